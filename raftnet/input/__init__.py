@@ -1,0 +1,1 @@
+"""What people type and save: times, sizes, addresses, options, texts. Read here, nowhere else."""

@@ -1,0 +1,66 @@
+"""Addresses as people type and paste them, into the one form that is kept.
+
+Rules: quotes, `http://`, a slash at the end, blanks and wide signs around or between addresses say
+nothing and are left out. What asks for more than an address can give is refused: encryption, a
+path, a user. What an address is at all: raftnet/wire/address.py.
+"""
+
+import ipaddress
+import re
+
+from raftnet.errors import MalformedError
+from raftnet.wire.address import format_address, parse_address
+
+QUOTES = "\"'`“”„‟‘’‚‛«»"
+INVISIBLE = "\u00a0\u00ad\u200b\u200c\u200d\u200e\u200f\u2060\ufeff"
+_AROUND = QUOTES + INVISIBLE + " \t\r\n"
+_WIDE = str.maketrans("：，；．", ":,;.")       # of Chinese and Japanese keyboards
+_ENCRYPTED = ("https", "wss", "tls", "ssl", "amqps", "rediss")
+
+
+def read_address(text: str) -> str:
+    """host:port; raises MalformedError."""
+    word = text.translate(_WIDE).strip(_AROUND + ",;")
+    scheme, mark, rest = word.partition("://")
+    if mark and scheme.lower() in _ENCRYPTED:
+        raise MalformedError(f"{text!r}: nodes speak no {scheme}, there is no encryption yet: "
+                             f"write {_host_and_port(rest)}")
+    word = (rest if mark else word).rstrip("/")
+    if "/" in word or "@" in word:
+        raise MalformedError(f"{text!r} has more than an address: write {_host_and_port(word)}")
+    if "," in word or ";" in word:
+        raise MalformedError(f"{text!r} is several addresses, where one is needed (where a command "
+                             "takes several: with blanks between them)")
+    host, _, port = word.rpartition(":")
+    if host.isdigit() and not port.isdigit() and port:
+        word = f"{port}:{host}"                 # 5001:127.0.0.1
+    return format_address(*parse_address(word))
+
+
+def _host_and_port(text: str) -> str:
+    return text.partition("/")[0].rpartition("@")[2]
+
+
+def read_addresses(text: str) -> list[str]:
+    """Addresses with commas between them, or blanks, or semicolons; at least one."""
+    words = re.split(r"[\s,;]+", text.translate(_WIDE).strip(_AROUND + ",;"))
+    return [read_address(word) for word in words]
+
+
+def is_address(text: str) -> bool:
+    """Whether it can be read as one."""
+    try:
+        read_address(text)
+    except MalformedError:
+        return False
+    return True
+
+
+def is_loopback(host: str) -> bool:
+    """Whether a host, without a port, is this machine as only its own programs reach it."""
+    if host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False        # a name: where it leads is not known

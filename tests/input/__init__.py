@@ -1,0 +1,1 @@
+"""Tests of raftnet/input: what people type and save."""
