@@ -28,6 +28,8 @@ class RaftConfig:
     log_memory_bytes_max: int = 64 * MIB    # applied entries kept in memory for followers
     snapshot_chunk_bytes: int = 256 * KIB   # of one SNAPSHOT message
     snapshot_window_bytes: int = 4 * MIB    # of them on their way to a follower, unanswered
+    lone_founder_ms: int = 500              # a node founds alone only after that: its directory may
+                                            # have been emptied, and then its cluster dials it
 
 
 @dataclass(slots=True)
@@ -46,7 +48,8 @@ class MachineConfig:
     """Limits of the replicated state: the same on every node, or their states would differ."""
 
     session_expiry_ms: int = 600_000        # replicated time without use
-    sessions_max: int = 100_000
+    sessions_max: int = 100_000             # beside as many as may wait (waiters_max)
+    closed_sessions_max: int = 1_000_000    # over it, a closed session counts as an open one
     kept_reply_bytes_max: int = 256 * MIB   # over it, new sessions are refused; none is evicted
     expiries_per_entry_max: int = 1_000     # effect of one entry on sessions and waiters, each
     execute_operations_max: int = 1_000
@@ -60,7 +63,8 @@ class MachineConfig:
     delay_ms_max: int = 2_592_000_000       # 30 days; also of a back-off
     ttl_ms_max: int = 31_536_000_000        # a year; of messages, keys and deduplication
     priorities: int = 8                     # of messages: 0, the ordinary one, to 7
-    history_max: int = 16                   # events kept of one message, the newest
+    history_max: int = 16                   # events kept of one message: the first, the newest
+    history_text_bytes_max: int = 1_024     # of consumers and reasons in them; two always fit
     settings_max: int = 1_000_000           # configured queues
     dedup_ids_max: int = 2_000_000          # of all queues
     keys_max: int = 10_000_000
@@ -77,22 +81,36 @@ class MachineConfig:
 class GatewayConfig:
     """How client requests become batches."""
 
-    batch_bytes_max: int = 1 * MIB          # an entry stops growing once it reaches this
-    batch_frames_max: int = 10_000
+    batch_bytes_max: int = 1 * MIB          # an entry stops growing once it reaches this, in bytes
+                                            # or in work (machine/work.py)
+    batch_frames_max: int = 5_000
+    costly_work: int = 32 * KIB             # a request with more work lets others go first
+    costly_shared_work: int = 64 * KIB      # of such requests in one entry, while others ask too,
+    costly_shared_ms: int = 1_000           # and so long after they did;
+    costly_ahead_ms: int = 40               # else work for so long may be proposed and not applied
     eager_bytes: int = 256 * KIB            # proposed even while the disk is busy
     waiting_bytes_max: int = 64 * MIB       # requests not yet proposed; then BUSY
     deadline_grain_ms: int = 50             # replicated deadlines are coalesced to this
-    apply_slice_ms: int = 20                # of committed entries in a turn; one is always applied
+    apply_slice_ms: int = 10                # of committed entries in a turn; one is always begun
+    apply_work_max: int = 256 * KIB         # of one entry in a turn, as machine/work.py counts; the
+                                            # rest is applied beside the loop
+    steps_turn_max: int = 1_000             # in a turn, of what is done for very many at once
+    held_turn_max: int = 500                # requests heard in a turn that were held before
+    answers_turn_max: int = 5_000           # that leave in a turn
     orphan_wait_ms: int = 5_000             # a new leader cancels a wait nobody came back for
     log_reply_bytes_max: int = 1 * MIB      # entries in one LOG reply
     reads_waiting_max: int = 10_000         # questions without an answer yet; then BUSY
-    reads_turn_bytes_max: int = 8 * MIB     # answers to questions in one turn of the loop
+    reads_turn_bytes_max: int = 2 * MIB     # answers to questions in one turn of the loop,
+    reads_slice_ms: int = 10                # which take no longer; one is always answered
+    statistics_waiting_max: int = 100       # questions for STATISTICS; then BUSY
+    statistics_queues_max: int = 2_500      # in one answer
     watches_max: int = 50_000               # at one node; then BUSY
     watches_per_client_max: int = 10_000    # on one connection; then TOO_LARGE
     watch_ring_bytes_max: int = 16 * MIB    # newest changes of keys, kept for who comes back
     watch_ring_changes_max: int = 50_000
     watch_backlog_bytes_max: int = 1 * MIB  # above it, a connection is told nothing more for now
     watch_turn_bytes_max: int = 8 * MIB     # told in one turn of the loop, to all
+    watch_turn_told_max: int = 4_000        # watches that are told the same in one turn
     watch_turn_scan_max: int = 20_000       # changes looked at in one turn for who is behind
     watch_progress_entries: int = 500       # a watch without events is told the index, once it is
     watch_progress_ms: int = 1_000          # so far behind, and so long after it was told last
@@ -105,12 +123,20 @@ class NetConfig:
     read_bytes: int = 256 * KIB             # one recv
     output_bytes_max: int = 32 * MIB        # a peer that reads slower than this is dropped
     output_pause_bytes: int = 4 * MIB       # above it, nothing more is read from that client
-    connections_max: int = 4_000
+    buffer_bytes_max: int = 128 * MIB       # of all clients: answers not taken, unfinished frames
+    untaken_ms: int = 60_000                # a client that takes nothing of what waits for it
+    connections_max: int = 12_000           # clients, if so many files may be open; see places.py
+    member_connections: int = 32            # places that are kept for other nodes
+    guests_max: int = 64                    # who comes beyond these may ask for little
+    guest_ms: int = 100                     # and keeps that place for so long at least
+    idle_ms: int = 5_000                    # a client without anything under way: then another one
+                                            # may have its place
     dial_timeout_ms: int = 3_000            # to connect and be greeted; more where that was slow
     dial_timeout_ms_max: int = 30_000
     dial_backoff_ms_min: int = 4            # a dying process may listen a moment longer than it
                                             # holds its connections
     dial_backoff_ms_max: int = 2_000
+    redial_ms_max: int = 250                # where no process listens; half of lone_founder_ms
     half_closed_ms: int = 5_000             # answers to a client that sends no more take no longer
     unfinished_frame_ms: int = 60_000       # a client's frame that was begun, without a byte more
     vanished_ms: int = 12_000               # a machine that is silent for so long, though asked
@@ -136,6 +162,22 @@ class SnapshotConfig:
 
 
 @dataclass(slots=True)
+class MemoryConfig:
+    """What a node may use, and how near to that it may come."""
+
+    limit_bytes: int = 0                    # of this process; 0: not known, and nothing is refused
+    warn_percent: int = 75                  # of the limit: people are told
+    full_percent: int = 90                  # what would make queues and keys hold more is refused
+    margin_percent: int = 10                # each ends only so far below where it begins
+    buffers_divisor: int = 16               # requests that wait, and entries kept in memory, each
+    buffers_bytes_min: int = 4 * MIB        # have this part of the limit, and at least so much
+    clients_divisor: int = 8                # buffer_bytes_max has this part, where that is less
+    look_ms: int = 500                      # between two looks; sooner where it could be full
+    look_ms_min: int = 50                   # before that,
+    growth_bytes_per_ms: int = 256 * KIB    # if it grew as fast as this
+
+
+@dataclass(slots=True)
 class Config:
     """All of a node's settings."""
 
@@ -145,4 +187,5 @@ class Config:
     gateway: GatewayConfig = field(default_factory=GatewayConfig)
     net: NetConfig = field(default_factory=NetConfig)
     snapshot: SnapshotConfig = field(default_factory=SnapshotConfig)
+    memory: MemoryConfig = field(default_factory=MemoryConfig)
     log_lines_per_second: int = 3           # of one kind of action; the rest is counted

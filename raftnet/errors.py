@@ -37,6 +37,7 @@ class ErrorCode(IntEnum):
     TRANSFER_FAILED = 24
     NO_SNAPSHOT = 25
     WATCH_GONE = 26
+    FULL = 27
 
 
 # What the reader of the code should do; one line each, also shown to people.
@@ -58,7 +59,7 @@ ERROR_MEANING = {
     ErrorCode.ADDRESS_TAKEN: "another node of the cluster has that address",
     ErrorCode.CHANGE_UNDER_WAY: "one membership change at a time: try again when it is done",
     ErrorCode.TOO_LARGE: "over a limit of this protocol: send less at once",
-    ErrorCode.SESSION_LIMIT: "not executed: the cluster keeps as many sessions as allowed",
+    ErrorCode.SESSION_LIMIT: "not executed: no room for another session; do as the text says",
     ErrorCode.WRONG_VERSION: "no protocol version in common",
     ErrorCode.GREETING_REQUIRED: "messages between nodes need a HELLO first on that connection",
     ErrorCode.OLD_COPY: "the node's data directory is an old copy: it must stop",
@@ -71,6 +72,8 @@ ERROR_MEANING = {
         "no snapshot was made, or it is no longer kept: ask this node for a new one",
     ErrorCode.WATCH_GONE:
         "changes that old are no longer kept: read again, and watch from the index of that read",
+    ErrorCode.FULL:
+        "not executed: the nodes have no memory left for more messages and keys",
     ErrorCode.TRANSFER_FAILED: "the same leader goes on: the other node did not take over in time",
 }
 
@@ -150,28 +153,43 @@ class DiskFullError(StorageError):
 
 
 class RefusedError(RaftnetError):
-    """A server refused a request, surely without executing it (client library)."""
+    """A server refused a request, surely without executing it (client library).
 
-    def __init__(self, code: int, text: str, leader: str | None = None):
+    `code` is an ErrorCode, `leader` an address. Where a command was refused, `status` says why
+    (wire/commands.py, Status), and `limit` names what it is over: `lease_ms_max`, or of a full
+    queue its setting, `max_messages`.
+    """
+
+    def __init__(self, code: int, text: str, leader: str | None = None, status: int | None = None,
+                 limit: str | None = None):
         super().__init__(text)
         self.code = code
         self.leader = leader
+        self.status = status
+        self.limit = limit
 
 
 class StateRefusedError(RefusedError):
     """What the queues or keys hold forbids a command: nothing was done (client library).
 
-    `status` is the command's (wire/commands.py, Status). `version` and `value`: what the key has
-    (CONFLICT; 0: it is absent). `position`: of the condition or operation in its list, from 0.
+    `version` and `value`: what the key has (CONFLICT; 0: it is absent). `position`: of the
+    condition or operation in its list, from 0; `reason`: that operation's own status (ABORTED).
     """
 
+    reason: int | None = None           # what an earlier version has pickled has none
+
     def __init__(self, status: int, text: str, version: int | None = None,
-                 value: bytes | None = None, position: int | None = None):
-        super().__init__(ErrorCode.BAD_REQUEST, text)
-        self.status = status
+                 value: bytes | None = None, position: int | None = None,
+                 limit: str | None = None, reason: int | None = None):
+        super().__init__(ErrorCode.BAD_REQUEST, text, status=status, limit=limit)
         self.version = version
         self.value = value
         self.position = position
+        self.reason = reason
+
+
+class LockError(RaftnetError):
+    """A lock that somebody else kept for too long, or that was lost (client library)."""
 
 
 class NoAnswerError(RaftnetError):

@@ -27,7 +27,8 @@ def parse_address(text: str) -> tuple[str, int]:
     else:
         host, colon, port = text.rpartition(":")
         if not colon:
-            raise MalformedError(f"{text!r} is not an address: host:port is needed")
+            raise MalformedError(f"{text!r} is not an address: host:port is needed, like "
+                                 "127.0.0.1:5001")
         if ":" in host:
             raise MalformedError(f"{text!r} is not an address: IPv6 is written [::1]:5001")
     if not host or len(host.encode("utf-8", "replace")) > HOST_BYTES_MAX \

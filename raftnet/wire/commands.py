@@ -1,4 +1,4 @@
-"""What is in an entry: the batch, and the commands in the requests of a batch (protocol.md).
+"""What is in an entry: the batch, and the commands in the requests of a batch (peers.md, Batch).
 
 Rules: a request's body stands in the log as the client sent it, and is decoded where it is applied;
 a command has its length before it, so that one malformed command costs no other. Encoders trust
@@ -56,16 +56,22 @@ class Operation(IntEnum):
     KV_DELETE = 22
     KV_LIST = 23
     TRANSACT = 24
+    LEASE_WITH = 25
+    INSPECT_WITH = 26
+    PURGE_WITH = 27
+    REDRIVE_WITH = 28
+    DESCRIBE_WITH = 29
     CANCEL = 32
     TIME = 33
 
 
 # The highest version of the replicated state that this program knows, and the one since which each
-# operation exists (protocol.md, Compatibility rules). An operation is added with a version of its
-# own, and is refused everywhere until the membership says that every member knows that version.
-STATE_VERSION = 2
+# operation exists (peers.md, Programs of several versions). An operation is added with a version of
+# its own, and is refused everywhere until the membership says that every member knows that version.
+STATE_VERSION = 3
 OPERATION_SINCE = {int(operation): 1 for operation in Operation}
 OPERATION_SINCE.update(dict.fromkeys(range(Operation.ENQUEUE_WITH, Operation.TRANSACT + 1), 2))
+OPERATION_SINCE.update(dict.fromkeys(range(Operation.LEASE_WITH, Operation.DESCRIBE_WITH + 1), 3))
 
 
 class Status(IntEnum):
@@ -190,12 +196,12 @@ def split_commands(body: bytes, offset: int) -> list[bytes]:
 
 def ends_of(body: bytes, offset: int) -> list[int]:
     """Where each of these pieces ends; none where the lengths do not add up."""
-    ends, end = [], len(body)
+    ends, last = [], len(body) - 4
     unpack = _U32.unpack_from
-    while offset + 4 <= end:
+    while offset <= last:
         offset += 4 + unpack(body, offset)[0]
         ends.append(offset)
-    return ends if offset == end else []
+    return ends if offset == last + 4 else []
 
 
 # --- decoding: each takes a command without its length; the operation is its first byte
@@ -237,11 +243,11 @@ def decode_enqueues(body: bytes, offset: int,
     append = messages.append
     unpack, unpack_two, startswith = _U32.unpack_from, _TWO_U32.unpack_from, body.startswith
     while offset < end:
-        while startswith(head, offset):
-            stop = offset + step            # behind the end: then the last line refuses it
-            append(body[offset + skip:stop])
-            offset = stop
-            commands += 1
+        if startswith(head, offset):
+            began = offset
+            while startswith(head, offset):     # behind the end: then the last line refuses it
+                append(body[offset + skip:(offset := offset + step)])
+            commands += (offset - began) // step
         if offset + 4 > end:
             break
         stop = offset + 4 + unpack(body, offset)[0]
@@ -304,7 +310,7 @@ def decode_dequeue(command: bytes) -> tuple[bytes, int, int]:
 
 
 def may_wait(command: bytes) -> bool:
-    """Of a DEQUEUE or LEASE: False only where its wait is 0."""
+    """Of a DEQUEUE, LEASE or LEASE_WITH: False only where its wait is 0."""
     wait_from = 6 + command[1] if len(command) > 1 else 0       # behind the name and the count
     return command[wait_from:wait_from + 4] != b"\0\0\0\0"
 
@@ -373,6 +379,10 @@ def decode_messages(payload: bytes) -> list[tuple[int, bytes]]:
     """[(id, message)]; raises MalformedError."""
     count = _U32.unpack_from(payload)[0] if len(payload) >= 4 else 0
     offset = 4 + 12 * count
+    if count == 1 and len(payload) >= offset:
+        _, message_id, length = _ONE_MESSAGE.unpack_from(payload)
+        if offset + length == len(payload):
+            return [(message_id, payload[offset:])]
     if len(payload) < offset:
         raise MalformedError("not a list of messages")
     numbers = struct.unpack_from(f">{count}Q{count}I", payload, 4)

@@ -13,7 +13,7 @@ from raftnet.errors import MalformedError
 from raftnet.wire import commands, kvcommands, queuecommands, requests, transactions
 from raftnet.wire.commands import Operation
 from raftnet.wire.kvcommands import Condition, ConditionKind
-from raftnet.wire.queuecommands import Overflow, Setting
+from raftnet.wire.queuecommands import Expired, Overflow, Setting
 from raftnet.wire.transactions import U64_MAX, KeyCondition, QueueCondition, TransactCondition
 
 MESSAGE_BYTES_SHOWN = 200
@@ -152,6 +152,8 @@ def describe_settings(settings: dict[int, int | bytes]) -> str:
             value = describe_name(value) if value else "default"
         elif setting == Setting.OVERFLOW:
             value = describe_number(Overflow, value)
+        elif setting == Setting.EXPIRED:
+            value = describe_number(Expired, value)
         texts.append(f"{describe_number(Setting, setting)} {value}")
     return " ".join(texts)
 
@@ -169,6 +171,19 @@ def _limited(command: bytes) -> str:
 def _redrive(command: bytes) -> str:
     queue, to, limit = queuecommands.decode_redrive(command)
     return describe_name(queue) + (f" to {describe_name(to)}" if to else "") + f" limit {limit}"
+
+
+def _purge_with(command: bytes) -> str:
+    queue, limit, leased = queuecommands.decode_purge_with(command)
+    return f"{describe_name(queue)} limit {limit}" + (" leased ones too" if leased else "")
+
+
+def _redrive_with(command: bytes) -> str:
+    queue, to, limit, after, ids = queuecommands.decode_redrive_with(command)
+    text = describe_name(queue) + (f" to {describe_name(to)}" if to else "") + f" limit {limit}"
+    if after is not None:
+        text += f" behind priority {after[0]} place {after[1]}"
+    return text + (f" ids {describe_list(map(str, ids), len(ids))}" if ids else "")
 
 
 def _queue(command: bytes) -> str:
@@ -258,6 +273,7 @@ _ARGUMENTS = {
     Operation.TRANSACT: _transact,
     Operation.ENQUEUE_WITH: _enqueue_with,
     Operation.LEASE: _lease,
+    Operation.LEASE_WITH: _lease,
     Operation.ACK: lambda command: _receipts(queuecommands.decode_ack(command)),
     Operation.NACK: _nack,
     Operation.EXTEND: _extend,
@@ -265,9 +281,13 @@ _ARGUMENTS = {
     Operation.DELETE_QUEUE: _queue,
     Operation.PURGE: _limited,
     Operation.REDRIVE: _redrive,
+    Operation.PURGE_WITH: _purge_with,
+    Operation.REDRIVE_WITH: _redrive_with,
     Operation.DESCRIBE: _queue,
+    Operation.DESCRIBE_WITH: _queue,
     Operation.LEASES: _limited,
     Operation.INSPECT: _limited,
+    Operation.INSPECT_WITH: _limited,
     Operation.KV_GET: lambda command: describe_name(kvcommands.decode_kv_get(command)),
     Operation.KV_PUT: _kv_put,
     Operation.KV_DELETE: _kv_delete,

@@ -6,7 +6,7 @@ from raftnet.wire.commands import Operation, Status
 from raftnet.wire.describe import (MESSAGE_BYTES_SHOWN, MESSAGES_SHOWN, describe_bytes,
                                    describe_list, describe_name, describe_number,
                                    describe_settings)
-from raftnet.wire.queueresults import Event, Inspected, Outcome, Reason
+from raftnet.wire.queueresults import Description, Event, Inspected, Leased, Outcome, Reason
 
 _TEXTS = (Status.LIMIT, Status.FULL, Status.IN_USE)     # their payload is text
 
@@ -69,10 +69,19 @@ def _enqueued_with(payload: bytes) -> str:
 
 
 def _leased(payload: bytes) -> str:
-    found = queueresults.decode_lease_result(payload)
+    return _deliveries(queueresults.decode_lease_result(payload))
+
+
+def _leased_with(payload: bytes) -> str:
+    now_ms, found = queueresults.decode_lease_with_result(payload)
+    return f"at {now_ms} ms {_deliveries(found)}"
+
+
+def _deliveries(found: list[Leased]) -> str:
     return describe_list(
         (f"{leased.id}:{leased.delivery}"
          + (f" (delivery {leased.deliveries})" if leased.deliveries > 1 else "")
+         + (f" (sent {leased.sent_ms} ms)" if leased.sent_ms else "")
          + f" {describe_bytes(leased.message)}" for leased in found), len(found))
 
 
@@ -91,8 +100,20 @@ def _redriven(payload: bytes) -> str:
     return f"{moved} moved {left} left"
 
 
+def _redriven_with(payload: bytes) -> str:
+    moved, left, following = queueresults.decode_redrive_with_result(payload)
+    return f"{moved} moved {left} left{' and more to look at' if following else ''}"
+
+
 def _description(payload: bytes) -> str:
-    found = queueresults.decode_describe_result(payload)
+    return _described(queueresults.decode_describe_result(payload))
+
+
+def _description_with(payload: bytes) -> str:
+    return _described(queueresults.decode_describe_with_result(payload))
+
+
+def _described(found: Description) -> str:
     return (f"{'' if found.configured else 'not '}configured ready {found.ready} bytes "
             f"{found.ready_bytes} delayed {found.delayed} leased {found.leased} waiting "
             f"{found.waiting} held bytes {found.held_bytes} dedup ids {found.dedup_ids} "
@@ -117,7 +138,14 @@ def describe_event(event: Event) -> str:
 
 
 def _inspected(payload: bytes) -> str:
-    now_ms, found = queueresults.decode_inspect_result(payload)
+    return _messages_at(*queueresults.decode_inspect_result(payload))
+
+
+def _inspected_with(payload: bytes) -> str:
+    return _messages_at(*queueresults.decode_inspect_with_result(payload))
+
+
+def _messages_at(now_ms: int, found: list[Inspected]) -> str:
     return f"at {now_ms} ms " + describe_list(map(_inspected_message, found), len(found))
 
 
@@ -125,6 +153,7 @@ def _inspected_message(message: Inspected) -> str:
     text = f"{message.id}:{describe_bytes(message.message)} (priority {message.priority}"
     text += f" deliveries {message.deliveries}" if message.deliveries else ""
     text += f" expires {message.expires_ms} ms" if message.expires_ms else ""
+    text += f" sent {message.sent_ms} ms" if message.sent_ms else ""
     text += f" from {describe_name(message.origin)}" if message.origin else ""
     return text + "".join(f", {describe_event(event)}" for event in message.history) + ")"
 
@@ -189,9 +218,14 @@ _READERS = {
         Operation.EXTEND: _outcomes,
         Operation.PURGE: _purged,
         Operation.REDRIVE: _redriven,
+        Operation.PURGE_WITH: _purged,
+        Operation.REDRIVE_WITH: _redriven_with,
         Operation.DESCRIBE: _description,
+        Operation.DESCRIBE_WITH: _description_with,
         Operation.LEASES: _leases,
         Operation.INSPECT: _inspected,
+        Operation.LEASE_WITH: _leased_with,
+        Operation.INSPECT_WITH: _inspected_with,
         Operation.KV_GET: _value,
         Operation.KV_PUT: _version,
         Operation.KV_DELETE: _version,

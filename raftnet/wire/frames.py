@@ -6,6 +6,7 @@ the bodies mean is in requests.py and wire/raftmessages.py.
 """
 
 import struct
+from collections.abc import Callable
 from enum import IntEnum
 from zlib import crc32
 
@@ -49,6 +50,10 @@ class Kind(IntEnum):
     INVITE_REPLY = 51
     CHANGE = 52
     CHANGE_REPLY = 53
+    MEMORY = 54
+    MEMORY_REPLY = 55
+    STATISTICS = 56
+    STATISTICS_REPLY = 57
     PRE_VOTE = 64
     PRE_VOTE_REPLY = 65
     VOTE = 66
@@ -78,9 +83,14 @@ class FrameReader:
 
     After a damaged frame `error` is set, and no more is read: where the next frame begins cannot be
     known. `offset` is then the position, in all bytes fed so far, of the frame that failed.
+
+    `may_hold(begin, size)`, if set, is asked about each frame that is not complete: its bytes so
+    far, and its length as far as that is known. Where it says no, the frame is passed over as it
+    comes, and nothing of it is kept. Once it has come, may_hold(b"", 0) tells so.
     """
 
-    __slots__ = ("_pieces", "_held", "_need", "error", "offset", "_bytes_max")
+    __slots__ = ("_pieces", "_held", "_need", "error", "offset", "_bytes_max", "may_hold",
+                 "_passes_over")
 
     def __init__(self, bytes_max: int = FRAME_BYTES_MAX):
         self._pieces: list[bytes] = []      # fed and not yet framed
@@ -89,10 +99,12 @@ class FrameReader:
         self._bytes_max = bytes_max
         self.error: FrameError | None = None
         self.offset = 0
+        self.may_hold: Callable[[bytes, int], bool] | None = None
+        self._passes_over = False
 
     @property
     def held(self) -> int:
-        """How many bytes of an unfinished frame are kept."""
+        """How many bytes of an unfinished frame have come."""
         return self._held
 
     def feed(self, data: bytes) -> list[tuple[int, int, bytes]]:
@@ -101,9 +113,9 @@ class FrameReader:
         if self._held or self.error is not None:
             data = self._with_held(data)
         start, end = 0, len(data)
-        while end - start >= HEADER_BYTES:
+        while (behind := start + HEADER_BYTES) <= end:
             length, checksum, version, kind, _, request_id = _UNPACK(data, start)
-            behind, stop = start + HEADER_BYTES, start + length + LENGTH_COUNTS_FROM
+            stop = start + length + LENGTH_COUNTS_FROM
             if stop > end or stop < behind or stop - start > self._bytes_max:
                 self._check_length(length + LENGTH_COUNTS_FROM)
                 break
@@ -116,29 +128,64 @@ class FrameReader:
                                         ErrorCode.WRONG_VERSION)
                 break
             frames.append((kind, request_id, body))
+            if stop == end:
+                self.offset += end
+                return frames
             start = stop
         self.offset += start
         if start < end and self.error is None:
-            self._pieces = [data[start:]]
             self._held = end - start
+            self._hold(data[start:])
         return frames
+
+    def _hold(self, piece: bytes) -> None:
+        """The beginning of a frame."""
+        if self.may_hold is None or self.may_hold(piece, self._need):
+            self._pieces = [piece]
+        else:
+            self._passes_over = True
 
     def _with_held(self, data: bytes) -> bytes:
         """The bytes of the unfinished frame and these; none where it is not complete yet."""
         if self.error is not None:
             return b""
+        if self._passes_over:
+            return self._pass_over(data)
         self._pieces.append(data)
         self._held += len(data)
         if self._held < self._need:
             return b""
         pieces, self._pieces = self._pieces, []
         self._held, self._need = 0, HEADER_BYTES
+        if self.may_hold is not None:
+            self.may_hold(b"", 0)
         return b"".join(pieces)
+
+    def _pass_over(self, data: bytes) -> bytes:
+        """What comes behind the frame that nobody wants."""
+        missing = self._need - self._held
+        if len(data) < missing:
+            self._held += len(data)
+            return b""
+        self.offset += self._need
+        self._held, self._need, self._passes_over = 0, HEADER_BYTES, False
+        if self.may_hold is not None:
+            self.may_hold(b"", 0)
+        return data[missing:]
 
     def _check_length(self, need: int) -> None:
         """Of a frame that is not complete: wait for so many bytes, if that is allowed."""
         if HEADER_BYTES <= need <= self._bytes_max:
             self._need = need
         else:
-            self.error = FrameError(f"a frame of {need} bytes: {HEADER_BYTES} to "
-                                    f"{self._bytes_max} are allowed")
+            self.error = FrameError(_describe_length(need, self._bytes_max))
+
+
+def _describe_length(need: int, bytes_max: int) -> str:
+    """What is wrong with a length that no frame may have: mostly, that there is no frame."""
+    begins = (need - LENGTH_COUNTS_FROM).to_bytes(LENGTH_COUNTS_FROM, "big")
+    if begins.isascii() and begins.decode().isprintable():
+        server = ", as a web server's answer" if begins == b"HTTP" else ""
+        return ("the other side is no raftnet program: what it sends begins with "
+                f"{begins.decode()!r}{server}")
+    return f"a frame of {need} bytes: {HEADER_BYTES} to {bytes_max} are allowed"

@@ -1,4 +1,4 @@
-"""The commands of the key-value store and their results (protocol.md, Commands).
+"""The commands of the key-value store and their results (protocol.md, Keys).
 
 Rules: as in commands.py: an encoder gives the command with its length, a decoder takes it without;
 decoders trust nobody and raise MalformedError. Keys have 1 to 255 bytes, values any number that a
@@ -97,6 +97,9 @@ def decode_kv_get(command: bytes) -> bytes:
 def encode_kv_put(key: bytes, value: bytes, ttl_ms: int = 0,
                   condition: Condition = NO_CONDITION) -> bytes:
     """Set the key where the condition holds. Result: its new version, or CONFLICT."""
+    if condition is NO_CONDITION:       # by far the most
+        return encode_command(Operation.KV_PUT, encode_name(key),
+                              _PLAIN_PUT.pack(ttl_ms, _NONE, len(value)), value)
     return encode_command(Operation.KV_PUT, encode_name(key), _U64.pack(ttl_ms),
                           encode_condition(condition), encode_counted(value))
 
@@ -164,7 +167,9 @@ def encode_version_result(version: int) -> bytes:
 
 def decode_version_result(payload: bytes) -> int:
     """The version."""
-    return take_rest(_U64, payload, 0)[0]
+    if len(payload) != _U64.size:
+        raise MalformedError("not a version")
+    return _U64.unpack(payload)[0]
 
 
 encode_kv_put_result = encode_kv_delete_result = encode_version_result

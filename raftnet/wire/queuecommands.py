@@ -1,4 +1,4 @@
-"""What the commands of queues say: leases, retries, dead letters, settings (protocol.md, Commands).
+"""What the commands of queues say: leases, retries, dead letters, settings (protocol.md, Leases).
 
 Rules: as in commands.py: an encoder gives the command with its length, a decoder takes it without;
 decoders trust nobody, raise MalformedError, and take time in proportion to the bytes. Counts and
@@ -9,17 +9,21 @@ receipt is u64 message id, u64 delivery):
 
     ENQUEUE_WITH  name, u8 priority, u64 delay_ms, u64 ttl_ms, u32 count, count x text (the
                   deduplication ids), count x u32 length, the messages
-    LEASE         name, u32 count, u32 wait_ms, u64 lease_ms, text consumer
+    LEASE, LEASE_WITH   name, u32 count, u32 wait_ms, u64 lease_ms, text consumer
     ACK           u32 count, that many receipts
     NACK          u64 delay_ms, text reason, u32 count, that many receipts
     EXTEND        u64 lease_ms, u32 count, that many receipts
     CONFIGURE     name, u8 count, count x (u8 setting, u64 value), text where DEAD_LETTER is one
-    DELETE_QUEUE, DESCRIBE      name
-    PURGE, LEASES, INSPECT      name, u32 limit
+    DELETE_QUEUE, DESCRIBE, DESCRIBE_WITH   name
+    PURGE, LEASES, INSPECT, INSPECT_WITH    name, u32 limit
+    PURGE_WITH    name, u32 limit, flag leased
     REDRIVE       name, text to, u32 limit
+    REDRIVE_WITH  name, text to, u32 limit, text after (empty, or a position), u32 count,
+                  count x u64 (message ids)
 """
 
 import struct
+from collections.abc import Sequence
 from enum import IntEnum
 
 from raftnet.errors import MalformedError
@@ -42,6 +46,7 @@ class Setting(IntEnum):
     DEDUP_WINDOW_MS = 7     # for which deduplication ids are remembered; 0: they are ignored
     BACKOFF_MS = 8          # delay of the first retry, doubling with each delivery
     BACKOFF_MAX_MS = 9      # and no longer than this
+    EXPIRED = 10            # what becomes of messages whose time to live ends: Expired
 
 
 class Overflow(IntEnum):
@@ -51,12 +56,22 @@ class Overflow(IntEnum):
     DEAD_LETTER = 1         # the oldest messages go to the dead letters
 
 
+class Expired(IntEnum):
+    """Values of the setting EXPIRED. Part of the protocol: never renumber."""
+
+    DEAD_LETTER = 0         # they go where DEAD_LETTER names a queue, and else are dropped
+    DROP = 1
+
+
 # What a queue has that was not told otherwise; the empty name stands for `<queue>.dead`.
 SETTING_DEFAULTS = {
     int(Setting.DEAD_LETTER): b"", int(Setting.DELIVERY_LIMIT): 20, int(Setting.TTL_MS): 0,
     int(Setting.MESSAGES_MAX): 0, int(Setting.BYTES_MAX): 0,
     int(Setting.OVERFLOW): int(Overflow.REFUSE), int(Setting.DEDUP_WINDOW_MS): 300_000,
-    int(Setting.BACKOFF_MS): 1_000, int(Setting.BACKOFF_MAX_MS): 600_000}
+    int(Setting.BACKOFF_MS): 1_000, int(Setting.BACKOFF_MAX_MS): 600_000,
+    int(Setting.EXPIRED): int(Expired.DEAD_LETTER)}
+# The version of the replicated state that they came with; all others with version 2.
+SETTING_SINCE = {int(Setting.EXPIRED): 3}
 
 _U32 = struct.Struct(">I")
 _U64 = struct.Struct(">Q")
@@ -64,7 +79,15 @@ _WITH = struct.Struct(">BQQI")          # priority, delay, time to live, count
 _LEASE = struct.Struct(">IIQ")          # count, wait, lease
 _ONE_RECEIPT = struct.Struct(">IQQ")    # count, and message id and delivery
 _SETTING = struct.Struct(">BQ")
-_DEAD_LETTER, _OVERFLOW = int(Setting.DEAD_LETTER), int(Setting.OVERFLOW)
+_PURGE_WITH = struct.Struct(">IB")      # limit, whether leased ones too
+_POSITION = struct.Struct(">BQ")        # priority, place
+_DEAD_LETTER = int(Setting.DEAD_LETTER)
+_VALUES_MAX = {int(Setting.OVERFLOW): int(max(Overflow)), int(Setting.EXPIRED): int(max(Expired)),
+               _DEAD_LETTER: 0}
+_OPERATION_AT = 4                       # behind the length
+_NEWER_FORMS = {int(Operation.LEASE): bytes((Operation.LEASE_WITH,)),
+                int(Operation.DESCRIBE): bytes((Operation.DESCRIBE_WITH,)),
+                int(Operation.INSPECT): bytes((Operation.INSPECT_WITH,))}
 
 
 def encode_enqueue_with(queue: bytes, messages: list[bytes], priority: int = 0, delay_ms: int = 0,
@@ -115,6 +138,14 @@ def decode_lease(command: bytes) -> tuple[bytes, int, int, int, bytes]:
     consumer, offset = take_text(command, offset)
     check_end(command, offset)
     return queue, count, wait_ms, lease_ms, consumer
+
+
+def newest_form(command: bytes) -> bytes:
+    """The same command, its length before it, with a result that tells more where there is such a
+    one. It came with a newer version of the replicated state, and its arguments are the same."""
+    newer = _NEWER_FORMS.get(command[_OPERATION_AT])
+    return command if newer is None else (
+        command[:_OPERATION_AT] + newer + command[_OPERATION_AT + 1:])
 
 
 # --- receipts
@@ -200,7 +231,7 @@ def decode_configure(command: bytes) -> tuple[bytes, dict[int, int | bytes]]:
         (setting, value), offset = take(_SETTING, command, offset)
         if setting in settings or setting not in SETTING_DEFAULTS:
             raise MalformedError(f"CONFIGURE: setting {setting} is unknown, or there twice")
-        if setting == _OVERFLOW and value > max(Overflow) or setting == _DEAD_LETTER and value:
+        if value > _VALUES_MAX.get(setting, value):
             raise MalformedError(f"CONFIGURE: {value} is no value of setting {setting}")
         settings[setting] = value
     if _DEAD_LETTER in settings:
@@ -246,6 +277,48 @@ def decode_redrive(command: bytes) -> tuple[bytes, bytes, int]:
     queue, offset = take_name(command)
     to, offset = take_text(command, offset)
     return queue, to, take_rest(_U32, command, offset)[0]
+
+
+def encode_purge_with(queue: bytes, limit: int, leased: bool) -> bytes:
+    """As PURGE; with `leased` also those that somebody holds, behind all others."""
+    return encode_command(Operation.PURGE_WITH, encode_name(queue), _PURGE_WITH.pack(limit, leased))
+
+
+def decode_purge_with(command: bytes) -> tuple[bytes, int, bool]:
+    """(queue, limit, whether leased ones too)."""
+    queue, offset = take_name(command)
+    limit, leased = take_rest(_PURGE_WITH, command, offset)
+    if leased > 1:
+        raise MalformedError("a flag is 0 or 1")
+    return queue, limit, bool(leased)
+
+
+def encode_redrive_with(queue: bytes, to: bytes = b"", limit: int = 1_000, after: bytes = b"",
+                        ids: Sequence[int] = ()) -> bytes:
+    """Send back dead letters, or with `ids` exactly these messages. Result: how many, how many are
+    left, and the `after` with which to go on, empty where nothing is left to look at."""
+    return encode_command(
+        Operation.REDRIVE_WITH, encode_name(queue), encode_text(to), _U32.pack(limit),
+        encode_text(after), struct.pack(f">I{len(ids)}Q", len(ids), *ids))
+
+
+def decode_redrive_with(
+        command: bytes) -> tuple[bytes, bytes, int, tuple[int, int] | None, tuple[int, ...]]:
+    """(from, to or empty, limit, position behind which to look or None, message ids)."""
+    queue, offset = take_name(command)
+    to, offset = take_text(command, offset)
+    (limit,), offset = take(_U32, command, offset)
+    after, offset = take_text(command, offset)
+    (count,), offset = take(_U32, command, offset)
+    if len(command) - offset != 8 * count or len(after) not in (0, _POSITION.size):
+        raise MalformedError("REDRIVE_WITH: the count does not fit, or what it is to go on behind")
+    ids = struct.unpack_from(f">{count}Q", command, offset)
+    return queue, to, limit, _POSITION.unpack(after) if after else None, ids
+
+
+def encode_position(priority: int, place: int) -> bytes:
+    """Of a message in its queue, for the `after` of a REDRIVE_WITH."""
+    return _POSITION.pack(priority, place)
 
 
 def encode_describe(queue: bytes) -> bytes:

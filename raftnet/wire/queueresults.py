@@ -1,7 +1,9 @@
-"""The results of the commands of queues (queuecommands.py; protocol.md, Commands).
+"""The results of the commands of queues (queuecommands.py; protocol.md, Leases).
 
 Rules: each pair of functions is one layout; decoders raise MalformedError for what is not exactly
-that layout, and believe a count only after it was compared with the bytes that are there.
+that layout, and believe a count only after it was compared with the bytes that are there. The rows
+of LEASE_WITH and INSPECT_WITH may grow: each says how long it is, and a reader takes the fields
+that it knows and leaves the rest alone.
 """
 
 import struct
@@ -39,6 +41,14 @@ class Leased(NamedTuple):
     delivery: int           # the receipt's second half
     deliveries: int         # how often it was delivered, this time included
     message: bytes
+
+    sent_ms = 0             # replicated time; 0: not known, or not told
+
+
+class LeasedWith(Leased):
+    """The same with what a LEASE_WITH tells beyond."""
+
+    sent_ms: int
 
 
 class Event(NamedTuple):
@@ -89,17 +99,30 @@ class Inspected(NamedTuple):
     history: tuple[Event, ...]
     message: bytes
 
+    sent_ms = 0             # replicated time; 0: not known, or not told
+
+
+class InspectedWith(Inspected):
+    """The same with what an INSPECT_WITH tells beyond."""
+
+    sent_ms: int
+
 
 _U32 = struct.Struct(">I")
+_U64 = struct.Struct(">Q")
 _TWO_U64 = struct.Struct(">QQ")
 _COUNTED = struct.Struct(">QI")             # replicated time now, count
 _DESCRIPTION = struct.Struct(">B7Q8Q")
+_DESCRIPTION_WITH = struct.Struct(">B7QB")  # without the settings, but how many there are
+_SETTING = struct.Struct(">BQ")
 _LEASED = struct.Struct(">QQII")            # id, delivery, deliveries, length
 _ONE_LEASED = struct.Struct(">IQQII")       # count, and a _LEASED
+_LEASED_WITH = struct.Struct(">IQQIQI")     # length of the rest; a _LEASED with when it was sent
 _LEASE = struct.Struct(">QQQQI")
 _INSPECTED = struct.Struct(">QBIQ")
 _EVENT = struct.Struct(">QQQIB")
 _NUMBERS = [int(setting) for setting in Setting if setting != Setting.DEAD_LETTER]
+_DESCRIBED = _NUMBERS[:8]       # those that DESCRIBE tells
 
 
 def encode_enqueue_with_result(ids: list[int], duplicates: list[int]) -> bytes:
@@ -145,6 +168,36 @@ def decode_lease_result(payload: bytes) -> list[Leased]:
     return leased
 
 
+def encode_lease_with_result(now_ms: int, leased: list[tuple[int, int, int, int, bytes]]) -> bytes:
+    """u64 replicated time now, u32 count; of each u32 length of the rest, u64 id, u64 delivery, u32
+    deliveries, u64 when it was sent, u32 length, the message."""
+    parts = [_COUNTED.pack(now_ms, len(leased))]
+    rest = _LEASED_WITH.size - _U32.size
+    for message_id, delivery, deliveries, sent_ms, message in leased:
+        size = len(message)
+        parts += (_LEASED_WITH.pack(rest + size, message_id, delivery, deliveries, sent_ms, size),
+                  message)
+    return b"".join(parts)
+
+
+def decode_lease_with_result(payload: bytes) -> tuple[int, list[LeasedWith]]:
+    """(replicated time now, the deliveries in the order of the queue)."""
+    (now_ms, count), offset = take(_COUNTED, payload, 0)
+    leased = []
+    for _ in range(count):
+        row, following = take_counted(payload, offset)
+        (_, message_id, delivery, deliveries, sent_ms, _), _ = take(_LEASED_WITH, payload, offset)
+        message, _ = take_counted(row, _LEASED_WITH.size - 2 * _U32.size)
+        if not (message_id and delivery and deliveries):
+            raise MalformedError("no delivery has such numbers")
+        found = LeasedWith(message_id, delivery, deliveries, message)
+        found.sent_ms = sent_ms
+        leased.append(found)
+        offset = following
+    check_end(payload, offset)
+    return now_ms, leased
+
+
 def encode_outcomes_result(outcomes: list[int] | bytes) -> bytes:
     """The result of ACK, NACK and EXTEND: u32 count, a byte for each receipt."""
     return _U32.pack(len(outcomes)) + bytes(outcomes)
@@ -171,11 +224,24 @@ encode_purge_result = encode_redrive_result = encode_moved_result
 decode_purge_result = decode_redrive_result = decode_moved_result
 
 
+def encode_redrive_with_result(moved: int, left: int, following: bytes) -> bytes:
+    """u64 moved, u64 left, text `after` of the next one."""
+    return _TWO_U64.pack(moved, left) + encode_text(following)
+
+
+def decode_redrive_with_result(payload: bytes) -> tuple[int, int, bytes]:
+    """(moved, left, `after` of the next one, empty where nothing is left to look at)."""
+    (moved, left), offset = take(_TWO_U64, payload, 0)
+    following, offset = take_text(payload, offset)
+    check_end(payload, offset)
+    return moved, left, following
+
+
 def encode_describe_result(description: Description) -> bytes:
     """u8 configured, seven u64, the settings 2 to 9 as u64, text dead letter."""
     *numbers, settings = description
-    return _DESCRIPTION.pack(*numbers, *[settings[setting] for setting in _NUMBERS]) + encode_text(
-        settings[Setting.DEAD_LETTER])
+    return _DESCRIPTION.pack(*numbers, *[settings[setting] for setting in _DESCRIBED]
+                             ) + encode_text(settings[Setting.DEAD_LETTER])
 
 
 def decode_describe_result(payload: bytes) -> Description:
@@ -186,8 +252,31 @@ def decode_describe_result(payload: bytes) -> Description:
     if configured > 1:
         raise MalformedError("a flag is 0 or 1")
     settings: dict[int, int | bytes] = {int(Setting.DEAD_LETTER): dead_letter}
-    settings.update(zip(_NUMBERS, numbers[7:]))
+    settings.update(zip(_DESCRIBED, numbers[7:]))
     return Description(bool(configured), *numbers[:7], settings)
+
+
+def encode_describe_with_result(description: Description) -> bytes:
+    """u8 configured, seven u64, u8 count, so many settings (u8 setting, u64 value), text dead
+    letter. More may follow."""
+    *numbers, settings = description
+    return b"".join((_DESCRIPTION_WITH.pack(*numbers, len(_NUMBERS)),
+                     *[_SETTING.pack(setting, settings[setting]) for setting in _NUMBERS],
+                     encode_text(settings[Setting.DEAD_LETTER])))
+
+
+def decode_describe_with_result(payload: bytes) -> Description:
+    """What the queue holds, and those of its settings that this program knows."""
+    (configured, *numbers, count), offset = take(_DESCRIPTION_WITH, payload, 0)
+    found: dict[int, int | bytes] = {}
+    for _ in range(count):
+        (setting, value), offset = take(_SETTING, payload, offset)
+        if setting in _NUMBERS:
+            found[setting] = value
+    dead_letter, _ = take_text(payload, offset)
+    if configured > 1:
+        raise MalformedError("a flag is 0 or 1")
+    return Description(bool(configured), *numbers, {int(Setting.DEAD_LETTER): dead_letter} | found)
 
 
 def encode_leases_result(now_ms: int, leases: list[tuple]) -> bytes:
@@ -234,11 +323,14 @@ def take_history(data: bytes, offset: int) -> tuple[tuple[Event, ...], int]:
 
 def encode_inspect_result(now_ms: int, messages: list[tuple]) -> bytes:
     """u64 replicated time now, u32 count, and each as Inspected has its fields."""
-    parts = [_COUNTED.pack(now_ms, len(messages))]
-    for message_id, priority, deliveries, expires_ms, origin, history, message in messages:
-        parts += (_INSPECTED.pack(message_id, priority, deliveries, expires_ms),
-                  encode_text(origin), encode_history(history), encode_counted(message))
-    return b"".join(parts)
+    return b"".join((_COUNTED.pack(now_ms, len(messages)),
+                     *[_encode_inspected(*message) for message in messages]))
+
+
+def _encode_inspected(message_id: int, priority: int, deliveries: int, expires_ms: int,
+                      origin: bytes, history: tuple[tuple, ...], message: bytes) -> bytes:
+    return b"".join((_INSPECTED.pack(message_id, priority, deliveries, expires_ms),
+                     encode_text(origin), encode_history(history), encode_counted(message)))
 
 
 def decode_inspect_result(payload: bytes) -> tuple[int, list[Inspected]]:
@@ -246,10 +338,38 @@ def decode_inspect_result(payload: bytes) -> tuple[int, list[Inspected]]:
     (now_ms, count), offset = take(_COUNTED, payload, 0)
     messages = []
     for _ in range(count):
-        numbers, offset = take(_INSPECTED, payload, offset)
-        origin, offset = take_text(payload, offset)
-        history, offset = take_history(payload, offset)
-        message, offset = take_counted(payload, offset)
-        messages.append(Inspected(*numbers, origin, history, message))
+        message, offset = _take_inspected(payload, offset)
+        messages.append(Inspected(*message))
+    check_end(payload, offset)
+    return now_ms, messages
+
+
+def _take_inspected(data: bytes, offset: int) -> tuple[tuple, int]:
+    numbers, offset = take(_INSPECTED, data, offset)
+    origin, offset = take_text(data, offset)
+    history, offset = take_history(data, offset)
+    message, offset = take_counted(data, offset)
+    return (*numbers, origin, history, message), offset
+
+
+def encode_inspect_with_result(now_ms: int, messages: list[tuple]) -> bytes:
+    """u64 replicated time now, u32 count; of each u32 length of the rest, the fields of Inspected,
+    u64 when it was sent."""
+    parts = [_COUNTED.pack(now_ms, len(messages))]
+    for *fields, sent_ms in messages:
+        parts.append(encode_counted(_encode_inspected(*fields) + _U64.pack(sent_ms)))
+    return b"".join(parts)
+
+
+def decode_inspect_with_result(payload: bytes) -> tuple[int, list[InspectedWith]]:
+    """(replicated time now, the messages)."""
+    (now_ms, count), offset = take(_COUNTED, payload, 0)
+    messages = []
+    for _ in range(count):
+        row, offset = take_counted(payload, offset)
+        fields, at = _take_inspected(row, 0)
+        found = InspectedWith(*fields)
+        (found.sent_ms,), _ = take(_U64, row, at)
+        messages.append(found)
     check_end(payload, offset)
     return now_ms, messages

@@ -1,4 +1,4 @@
-"""The Raft messages as bytes (protocol.md, Peer messages); no sockets here.
+"""The Raft messages as bytes (peers.md, Raft messages); no sockets here.
 
 Rules: one layout a kind; a decoder raises MalformedError on anything that is not exactly it, on
 entries that do not follow each other, are a membership that cannot be read or a batch without a

@@ -1,4 +1,4 @@
-"""The bodies of the frames that are not Raft messages (protocol.md, Client messages): greeting,
+"""The bodies of the frames that are not Raft messages (protocol.md, Requests): greeting,
 refusals, commands under a session, reads and status. Who belongs to the cluster: joining.py.
 
 Rules: struct only; every decoder raises MalformedError on anything that is not exactly the layout;
@@ -7,6 +7,7 @@ nothing here looks into commands (commands.py). Strings are UTF-8 with a 16-bit 
 
 import struct
 from dataclasses import dataclass, field
+from zlib import crc32
 
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.wire import frames
@@ -23,13 +24,19 @@ REQUEST_HEAD_BYTES = REQUEST.size               # 36
 _HELLO = struct.Struct(">BBBB16sQQQQQQIH")
 _REPLY = struct.Struct(">QIB")
 _REPLY_ENQUEUED = struct.Struct(">QIBQ")
+_FORM_AT = _REPLY.size - 1
 _RESULT = struct.Struct(">IB")
 _ONE_RESULT = struct.Struct(">QIBIB")      # a _REPLY and a _RESULT
+_SINGLE_REQUEST = struct.Struct(">BBHI16sQQI")     # a frame's header from its version on, a REQUEST
+_SINGLE_REPLY = struct.Struct(">IIBBHIQIB")         # a frame's header, and a _REPLY
+_KIND_REQUEST, _KIND_REPLY = int(frames.Kind.REQUEST), int(frames.Kind.REPLY)
+_TWO_U32 = struct.Struct(">II")
 _LOG = struct.Struct(">BQI")
 _LOG_REPLY = struct.Struct(">QQQI")
 _STATUS_REPLY = struct.Struct(">16sQQBQQQQQQIBBQHIIQBQQ")
 _MEMBER_STATUS = struct.Struct(">QBBBQIIIHQQ")
 _U16 = struct.Struct(">H")
+_U32 = struct.Struct(">I")
 _U64 = struct.Struct(">Q")
 UNKNOWN_AGE = 0xFFFFFFFF
 ROLES = ("follower", "candidate", "leader", "learner", "joining", "founding", "removed")
@@ -156,6 +163,14 @@ def encode_request(session: bytes, first_sequence: int, acknowledged: int,
     return b"".join((head, *commands))
 
 
+def encode_single_request(request_id: int, session: bytes, sequence: int, acknowledged: int,
+                          command: bytes) -> bytes:
+    """The whole frame of a REQUEST with one command."""
+    checked = _SINGLE_REQUEST.pack(frames.VERSION, _KIND_REQUEST, 0, request_id, session, sequence,
+                                   acknowledged, 1) + command
+    return _TWO_U32.pack(frames.LENGTH_COUNTS_FROM + len(checked), crc32(checked)) + checked
+
+
 def decode_request_head(body: bytes) -> tuple[bytes, int, int, int]:
     """(session, first sequence, acknowledged, count); raises MalformedError."""
     return unpack_head(REQUEST, body, "REQUEST")
@@ -197,12 +212,17 @@ class Reply:
 
 def decode_reply(body: bytes) -> Reply:
     """Raises MalformedError."""
+    if len(body) == _REPLY_ENQUEUED.size and body[_FORM_AT] == FORM_ENQUEUED:
+        first, count, _, message_id = _REPLY_ENQUEUED.unpack(body)
+        return Reply(first, count, message_id)
+    if len(body) >= _ONE_RESULT.size and body[_FORM_AT] == FORM_RESULTS:
+        first, count, _, length, status = _ONE_RESULT.unpack_from(body)
+        if count == 1 and length == len(body) - _ONE_RESULT.size + 1:       # by far the most
+            return Reply(first, 1, None, [(status, body[_ONE_RESULT.size:])])
     first, count, form = unpack_head(_REPLY, body, "REPLY")
     offset = _REPLY.size
     if form == FORM_ENQUEUED:
-        first, count, form, message_id = unpack_head(_REPLY_ENQUEUED, body, "REPLY")
-        check_end(_REPLY_ENQUEUED.size, body, "REPLY")
-        return Reply(first, count, first_message_id=message_id)
+        raise MalformedError(f"REPLY: {len(body)} bytes, {_REPLY_ENQUEUED.size} are needed")
     if form == FORM_RESULTS:
         results, end = decode_results(body, offset, count)
         check_end(end, body, "REPLY")
@@ -215,6 +235,26 @@ def decode_reply(body: bytes) -> Reply:
         check_end(end, body, "REPLY")
         return Reply(first, count, refusal=(code, text))
     raise MalformedError(f"REPLY: form {form} is unknown")
+
+
+def read_single_reply(data: bytes, request_id: int, sequence: int) -> Reply | None:
+    """The REPLY to such a request; None where the bytes are anything else than that one frame with
+    a result: FrameReader and decode_reply tell what."""
+    size = len(data)
+    if size < _SINGLE_REPLY.size + _RESULT.size:
+        return None
+    length, checksum, version, kind, _, its_id, first, count, form = _SINGLE_REPLY.unpack_from(data)
+    if (its_id != request_id or first != sequence or kind != _KIND_REPLY or count != 1
+            or length != size - frames.LENGTH_COUNTS_FROM or version != frames.VERSION
+            or crc32(data[frames.CHECKED_FROM:]) != checksum):
+        return None
+    if form == FORM_ENQUEUED and size == _SINGLE_REPLY.size + _U64.size:
+        return Reply(first, 1, _U64.unpack_from(data, _SINGLE_REPLY.size)[0])
+    if form == FORM_RESULTS:
+        length, status = _RESULT.unpack_from(data, _SINGLE_REPLY.size)
+        if length == size - _SINGLE_REPLY.size - _U32.size:
+            return Reply(first, 1, None, [(status, data[_SINGLE_REPLY.size + _RESULT.size:])])
+    return None
 
 
 def decode_results(body: bytes, offset: int, count: int) -> tuple[list[tuple[int, bytes]], int]:

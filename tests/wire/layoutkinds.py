@@ -1,4 +1,4 @@
-"""What a layout of protocol.md is to the tests, and how one is made of a decoder and an encoder."""
+"""What a layout is to the tests, and how one is made of a decoder and an encoder."""
 
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""How the program reads and writes each layout of protocol.md, by the heading of its table.
+"""How the program reads and writes each layout of the documents, by the heading of its table.
 
 A Layout decodes bytes to values by field name and encodes them again; the tests fill the document's
 table with values and compare. A layout that is missing here makes a test fail.
@@ -13,7 +13,8 @@ from raftnet.raft import membership as memberships
 from raftnet.raft.entry import EntryKind
 from raftnet.raft.types import Snapshot
 from raftnet.storage import damage, metafile, records, snapshot
-from raftnet.wire import commands, frames, joining, requests, snapshots, watches
+from raftnet.wire import (commands, frames, joining, memory, requests, snapshots, statistics,
+                          watches)
 from raftnet.wire.commands import Operation
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.raftmessages import decode_message, encode_message
@@ -78,6 +79,14 @@ def _status_values(body: bytes) -> dict:
     (member,) = status.members
     values["members"] = tuple(getattr(member, name) for name in MEMBER_FIELDS)
     return values
+
+
+def _status_in_short(body: bytes) -> dict:
+    status = requests.decode_status(body)
+    again = requests.encode_status(status)
+    return {"details": again[:95], "state_version": status.state_version,
+            "more_details": again[97:130], "address": status.address, "leader": status.leader,
+            "members": again[-12:]}
 
 
 def _membership(payload: bytes) -> tuple:
@@ -163,7 +172,7 @@ KINDS = ((False, False), (True, False), (False, True))      # (voter, stays) by 
 ENTRY = entries.encode_entry(7, 9, EntryKind.EMPTY, b"").data
 MEMBER, MEMBER_VALUES = fill(DOCUMENT.layouts()["Member status"], {})
 VOTER, VOTER_VALUES = fill(DOCUMENT.layouts()["Member"], {"kind": 2})
-QUEUE, QUEUE_VALUES = fill(DOCUMENT.layouts()["Queue in a list"], {})
+QUEUE, QUEUE_VALUES = fill(DOCUMENT.layouts()["Listed queue"], {})
 RESULT, RESULT_VALUES = fill(DOCUMENT.layouts()["Result"], {"length": 4, "payload": b"abc"})
 ONE_RESULT = [(RESULT_VALUES["status"], b"abc")]
 MEMBER_TUPLE = tuple(MEMBER_VALUES[name] for name in MEMBER_FIELDS)
@@ -197,12 +206,67 @@ WATCH_LAYOUTS = {
                            "watch"),
 }
 
+
+
+# --- statistics
+
+TWO_COLUMNS = {"column_count": 2, "columns": ([b"a", b"b"], ["a", "b"])}
+ROW, ROW_VALUES = fill(DOCUMENT.layouts()["Statistics row"], {"numbers": [5, 6]})
+ROW_TUPLE = ROW_VALUES["name"], (5, 6)
+TABLE, _ = fill(DOCUMENT.layouts()["Statistics table"], {
+    **TWO_COLUMNS, "name": b"t", "row_count": 2, "rows": 2 * ROW})
+TABLE_TUPLE = "t", ["a", "b"], 2 * [ROW_TUPLE]
+
+
+def _tables(body: bytes) -> tuple:
+    told = statistics.decode_statistics_reply(body)
+    return told.address, told.version, list(map(tuple, told.tables))
+
+
+def _tables_again(address: str, version: str, tables: list[tuple]) -> bytes:
+    return statistics.encode_statistics_reply(statistics.Statistics(address, version, tables))
+
+
+def _in_a_reply(data: bytes) -> bytes:
+    """A table as the only one."""
+    return bytes(4) + b"\0\1" + data
+
+
+def _in_a_table(data: bytes) -> bytes:
+    """A row as the only one, of two columns."""
+    return _in_a_reply(b"\1t" + b"\0\2" + b"\1a\1b" + b"\0\0\0\1" + data)
+
+
+STATISTICS_LAYOUTS = {
+    ("STATISTICS",): of_tuple(
+        statistics.decode_statistics, lambda *page: statistics.encode_statistics(
+            statistics.Page(*page)), "limit has_ready order prefix part after after_number",
+        order=(b"leased", "leased")),
+    ("STATISTICS_REPLY",): of_tuple(
+        _tables, _tables_again, "address version tables", ("table_count",), table_count=2,
+        tables=(2 * TABLE, 2 * [TABLE_TUPLE])),
+    ("Statistics table",): of_tuple(
+        lambda data: _tables(_in_a_reply(data))[2][0],
+        lambda *table: _tables_again("", "", [table])[6:], "name columns rows",
+        ("column_count", "row_count"), name=(b"t", "t"), row_count=2,
+        rows=(2 * ROW, 2 * [ROW_TUPLE]), **TWO_COLUMNS),
+    ("Statistics row",): of_tuple(
+        lambda data: _tables(_in_a_table(data))[2][0][2][0],
+        lambda *row: _tables_again("", "", [("t", ["a", "b"], [row])])[len(_in_a_table(b"")):],
+        "name numbers", numbers=([5, 6], (5, 6))),
+}
+
 LAYOUTS = {
     ("Frame",): of_tuple(
         _frame, lambda kind, request_id, body: frames.encode_frame(kind, request_id, body),
         "kind request_id body", ("length", "checksum", "version"),
         _seal(4, frames.CHECKED_FROM), length=15, version=1, body=b"abc"),
-    ("HELLO",): of_object(requests.decode_hello, requests.encode_hello, role=1),
+    ("HELLO",): Layout(
+        lambda body: {name: getattr(requests.decode_hello(body), name) for name in (
+            "version_min", "version_max", "role", "cluster_id", "address")}
+        | {"of_nodes": requests.encode_hello(requests.decode_hello(body))[20:74]},
+        lambda body: requests.encode_hello(requests.decode_hello(body)), {"role": 1}),
+    ("HELLO of a node",): of_object(requests.decode_hello, requests.encode_hello, role=1),
     ("ERROR",): of_tuple(requests.decode_error, lambda code, leader, text:
                          requests.encode_error(code, text, leader), "code leader text"),
     ("REQUEST",): of_tuple(_request, requests.encode_request,
@@ -231,6 +295,9 @@ LAYOUTS = {
     ("STATUS_REPLY",): Layout(
         _status_values, lambda body: requests.encode_status(requests.decode_status(body)),
         {"role": 2, "founded": True, "count": 1, "members": (MEMBER, MEMBER_TUPLE)}, ("count",)),
+    ("STATUS_REPLY in short",): Layout(
+        _status_in_short, lambda body: requests.encode_status(requests.decode_status(body)),
+        {"details": bytes(95), "more_details": bytes(33), "members": bytes(12)}),
     ("Member status",): Layout(lambda _: dict(MEMBER_VALUES), lambda data: data, {}),
     ("TAKE_SNAPSHOT",): of_tuple(lambda body: (snapshots.decode_take_snapshot(body),),
                                  snapshots.encode_take_snapshot, "local"),
@@ -262,6 +329,9 @@ LAYOUTS = {
                           operation=joining.CHANGE_SET),
     ("CHANGE_REPLY",): of_tuple(joining.decode_change_reply, joining.encode_change_reply,
                                 "index text"),
+    ("MEMORY_REPLY",): of_tuple(
+        memory.decode_memory_reply,
+        lambda *values: memory.encode_memory_reply(memory.MemoryUse(*values)), "used limit full"),
     ("PRE_VOTE",): of_message(Kind.PRE_VOTE),
     ("PRE_VOTE_REPLY",): of_message(Kind.PRE_VOTE_REPLY),
     ("VOTE",): of_message(Kind.VOTE),
@@ -296,11 +366,12 @@ LAYOUTS = {
     ("QUEUES",): of_command(commands.decode_queues, commands.encode_queues, "after limit"),
     **QUEUE_LAYOUTS,
     **WATCH_LAYOUTS,
+    **STATISTICS_LAYOUTS,
     **KEY_LAYOUTS,
     ("CANCEL",): of_command(commands.decode_cancel, commands.encode_cancel, "session sequence"),
     ("ENQUEUE result",): of_tuple(lambda data: (commands.decode_enqueue_result(data),),
                                   commands.encode_enqueue_result, "first_message_id"),
-    ("DEQUEUE and PEEK result",): of_tuple(
+    ("DEQUEUE result",): of_tuple(
         lambda data: (commands.decode_messages(data),), commands.encode_messages, "messages",
         ("count", "ids", "lengths"), count=2, ids=[5, 6], lengths=[1, 2],
         messages=(b"abb", [(5, b"a"), (6, b"bb")])),
@@ -312,7 +383,7 @@ LAYOUTS = {
     ("QUEUES result",): of_tuple(
         lambda data: (commands.decode_queue_list(data),), commands.encode_queue_list, "queues",
         ("count",), count=1, queues=(QUEUE, [(QUEUE_VALUES["queue"], QUEUE_VALUES["messages"])])),
-    ("Queue in a list",): of_tuple(
+    ("Listed queue",): of_tuple(
         lambda data: commands.decode_queue_list(b"\0\0\0\1" + data)[0],
         lambda *queue: commands.encode_queue_list([queue])[4:], "queue messages"),
     ("Entry",): of_tuple(_entry, lambda *values: entries.encode_entry(*values).data,

@@ -13,14 +13,18 @@ RECEIPT, RECEIPT_VALUES = fill(DOCUMENT.layouts()["Receipt"], {})
 RECEIPTS = {"count": 1, "receipts": (RECEIPT, [tuple(RECEIPT_VALUES.values())])}
 SETTING, _ = fill(DOCUMENT.layouts()["Setting"], {"setting": 1, "value": 0})
 LIMIT_SETTING, _ = fill(DOCUMENT.layouts()["Setting"], {"setting": 2, "value": 7})
-LEASE, LEASE_VALUES = fill(DOCUMENT.layouts()["Lease in a list"], {})
+LEASE, LEASE_VALUES = fill(DOCUMENT.layouts()["Listed lease"], {})
 EVENT, EVENT_VALUES = fill(DOCUMENT.layouts()["Event"], {})
-MESSAGE, MESSAGE_VALUES = fill(DOCUMENT.layouts()["Message in a list"], {
+MESSAGE, MESSAGE_VALUES = fill(DOCUMENT.layouts()["Listed message"], {
     "events": 1, "history": (EVENT, (tuple(EVENT_VALUES.values()),)), "length": 2,
     "message": b"mm"})
 INSPECTED = tuple(value for name, value in MESSAGE_VALUES.items() if name not in (
     "events", "length"))
-KEY, KEY_VALUES = fill(DOCUMENT.layouts()["Key in a list"], {"length": 2, "value": b"vv"})
+DELIVERED, DELIVERED_VALUES = fill(DOCUMENT.layouts()["Delivered message"], {
+    "row_bytes": 34, "length": 2, "message": b"mm"})
+DESCRIBED, _ = fill(DOCUMENT.layouts()["Described message"], {
+    "row_bytes": len(MESSAGE) + 8, "known": MESSAGE, "sent_ms": 7})
+KEY, KEY_VALUES = fill(DOCUMENT.layouts()["Listed key"], {"length": 2, "value": b"vv"})
 CONDITION = kvcommands.Condition(kvcommands.ConditionKind.EQUALS, b"old")
 SUBJECTS = [transactions.KeyCondition(b"k", CONDITION), transactions.QueueCondition(b"q", 1, 2),
             transactions.LeasedCondition(5, 7)]
@@ -37,6 +41,18 @@ def _description(data: bytes) -> tuple:
     numbers = [value for setting, value in sorted(found.settings.items()) if setting != 1]
     return (*found[:-1], b"".join(value.to_bytes(8, "big") for value in numbers),
             found.settings[1])
+
+
+def _delivered(data: bytes) -> list[tuple]:
+    """(id, delivery, deliveries, sent_ms, message) of each."""
+    return [(*found[:3], found.sent_ms, found[3])
+            for found in queueresults.decode_lease_with_result(data)[1]]
+
+
+def _described(data: bytes) -> list[tuple]:
+    """(as INSPECT has it, sent_ms) of each."""
+    return [(tuple(found), found.sent_ms)
+            for found in queueresults.decode_inspect_with_result(data)[1]]
 
 
 def _list_of(decode, encode, names: str, piece: bytes, value: tuple, heading_of_list: str,
@@ -83,7 +99,7 @@ QUEUE_LAYOUTS = {
     ("Receipt",): of_tuple(
         lambda data: queuecommands.decode_ack(b"\0\0\0\0\1" + data)[0],
         lambda *receipt: queuecommands.encode_ack([receipt])[9:], "id delivery"),
-    ("ACK, NACK and EXTEND result",): of_tuple(
+    ("ACK result",): of_tuple(
         lambda data: (queueresults.decode_outcomes_result(data),),
         queueresults.encode_outcomes_result, "outcomes", ("count",), count=2, outcomes=[0, 2]),
     ("NACK",): of_command(
@@ -107,7 +123,7 @@ QUEUE_LAYOUTS = {
     ("DELETE_QUEUE",): of_command(queuecommands.decode_delete_queue,
                                   queuecommands.encode_delete_queue, "queue"),
     ("PURGE",): of_limited(queuecommands.decode_purge, queuecommands.encode_purge),
-    ("PURGE and REDRIVE result",): of_tuple(
+    ("PURGE result",): of_tuple(
         queueresults.decode_moved_result, queueresults.encode_moved_result, "moved left"),
     ("REDRIVE",): of_command(queuecommands.decode_redrive, queuecommands.encode_redrive,
                              "queue to limit"),
@@ -124,7 +140,7 @@ QUEUE_LAYOUTS = {
     ("LEASES result",): _list_of(
         queueresults.decode_leases_result, queueresults.encode_leases_result, "now_ms leases",
         LEASE, tuple(LEASE_VALUES.values()), "leases"),
-    ("Lease in a list",): of_tuple(
+    ("Listed lease",): of_tuple(
         lambda data: queueresults.decode_leases_result(bytes(11) + b"\1" + data)[1][0],
         lambda *lease: queueresults.encode_leases_result(0, [lease])[12:],
         "id delivery deadline_ms taken_ms deliveries consumer"),
@@ -132,18 +148,57 @@ QUEUE_LAYOUTS = {
     ("INSPECT result",): _list_of(
         queueresults.decode_inspect_result, queueresults.encode_inspect_result,
         "now_ms messages", MESSAGE, INSPECTED, "messages"),
-    ("Message in a list",): of_tuple(
+    ("Listed message",): of_tuple(
         lambda data: queueresults.decode_inspect_result(bytes(11) + b"\1" + data)[1][0],
         lambda *message: queueresults.encode_inspect_result(0, [message])[12:],
         "id priority deliveries expires_ms origin history message", ("events", "length"),
         events=1, history=(EVENT, (tuple(EVENT_VALUES.values()),)), length=2, message=b"mm"),
+    ("LEASE_WITH result",): of_tuple(
+        lambda data: (queueresults.decode_lease_with_result(data)[0], _delivered(data)),
+        queueresults.encode_lease_with_result, "now_ms messages", ("count",), count=1,
+        messages=(DELIVERED, [tuple(value for name, value in DELIVERED_VALUES.items()
+                                    if name not in ("row_bytes", "length"))])),
+    ("Delivered message",): of_tuple(
+        lambda data: _delivered(bytes(11) + b"\1" + data)[0],
+        lambda *message: queueresults.encode_lease_with_result(0, [message])[12:],
+        "id delivery deliveries sent_ms message", ("row_bytes", "length"), row_bytes=34, length=2,
+        message=b"mm"),
+    ("INSPECT_WITH result",): of_tuple(
+        lambda data: (queueresults.decode_inspect_with_result(data)[0], _described(data)),
+        lambda now_ms, messages: queueresults.encode_inspect_with_result(
+            now_ms, [(*known, sent_ms) for known, sent_ms in messages]), "now_ms messages",
+        ("count",), count=1, messages=(DESCRIBED, [(INSPECTED, 7)])),
+    ("Described message",): of_tuple(
+        lambda data: _described(bytes(11) + b"\1" + data)[0],
+        lambda known, sent_ms: queueresults.encode_inspect_with_result(0, [(*known, sent_ms)])[12:],
+        "known sent_ms", ("row_bytes",), row_bytes=len(MESSAGE) + 8, known=(MESSAGE, INSPECTED)),
+    ("DESCRIBE_WITH result",): Layout(
+        lambda data: (lambda found: {
+            "configured": found.configured, "counts": data[1:57], "count": len(found.settings) - 1,
+            "settings": {n: value for n, value in found.settings.items() if n != 1},
+            "dead_letter": found.settings[1]})(queueresults.decode_describe_with_result(data)),
+        lambda data: queueresults.encode_describe_with_result(
+            queueresults.decode_describe_with_result(data)),
+        {"configured": True, "counts": bytes(56), "count": 9, "settings": (
+            b"".join(bytes((number,)) + bytes(7) + b"\1" for number in range(2, 11)),
+            dict.fromkeys(range(2, 11), 1))}),
+    ("PURGE_WITH",): of_command(queuecommands.decode_purge_with, queuecommands.encode_purge_with,
+                                "queue limit leased", leased=True),
+    ("REDRIVE_WITH",): of_command(
+        queuecommands.decode_redrive_with, lambda queue, to, limit, after, ids:
+        queuecommands.encode_redrive_with(
+            queue, to, limit, queuecommands.encode_position(*after) if after else b"", ids),
+        "queue to limit after ids", ("count",),
+        after=(queuecommands.encode_position(7, 8), (7, 8)), count=2, ids=([5, 6], (5, 6))),
+    ("REDRIVE_WITH result",): of_tuple(queueresults.decode_redrive_with_result,
+                                       queueresults.encode_redrive_with_result, "moved left next"),
     ("Event",): of_tuple(
         lambda data: queueresults.take_history(b"\1" + data, 0)[0][0],
         lambda *event: queueresults.encode_history((event,))[1:],
         "taken_ms ended_ms index deliveries reason consumer text"),
 }
 KEY_LAYOUTS = {
-    ("KV_PUT and KV_DELETE conflict",): of_tuple(
+    ("KV_PUT conflict",): of_tuple(
         kvcommands.decode_kv_conflict, kvcommands.encode_kv_conflict, "version value",
         value=b"abc"),
     ("KV_GET",): of_command(kvcommands.decode_kv_get, kvcommands.encode_kv_get, "key"),
@@ -155,7 +210,7 @@ KEY_LAYOUTS = {
         kvcommands.encode_kv_put(key, value, ttl_ms, condition), "key ttl_ms condition value",
         ("length",), condition=(kvcommands.encode_condition(CONDITION), CONDITION), length=3,
         value=b"abc"),
-    ("KV_PUT and KV_DELETE result",): of_tuple(
+    ("KV_PUT result",): of_tuple(
         lambda data: (kvcommands.decode_version_result(data),), kvcommands.encode_version_result,
         "version"),
     ("KV_DELETE",): of_command(
@@ -166,7 +221,7 @@ KEY_LAYOUTS = {
     ("KV_LIST result",): _list_of(
         kvcommands.decode_kv_list_result, kvcommands.encode_kv_list_result, "more keys", KEY,
         (KEY_VALUES["key"], KEY_VALUES["version"], b"vv"), "keys", more=True),
-    ("Key in a list",): of_tuple(
+    ("Listed key",): of_tuple(
         lambda data: kvcommands.decode_kv_list_result(b"\0\0\0\0\1" + data)[1][0],
         lambda *item: kvcommands.encode_kv_list_result(False, [item])[5:], "key version value",
         ("length",), length=2, value=b"vv"),
@@ -182,7 +237,7 @@ KEY_LAYOUTS = {
     ("TRANSACT conflict",): of_tuple(
         lambda data: (transactions.decode_conflict_result(data),),
         transactions.encode_conflict_result, "position"),
-    ("ABORTED",): of_tuple(transactions.decode_aborted_result,
+    ("EXECUTE abort",): of_tuple(transactions.decode_aborted_result,
                            transactions.encode_aborted_result, "position status payload",
                            payload=b"abc"),
 }

@@ -1,13 +1,17 @@
-"""How the program reads and writes the items of a state in a snapshot (protocol.md, State in a
+"""How the program reads and writes the items of a state in a snapshot (files.md, State in a
 snapshot). The others, and what a Layout is: layouts.py, layoutkinds.py.
 """
 
 from raftnet.config import MachineConfig, WireConfig
+from raftnet.machine import keptleases
+from raftnet.machine.closedsessions import ROW
 from raftnet.machine.machine import Machine
+from raftnet.machine.senttimes import runs
 from raftnet.machine.snapshot.sections import SECTIONS, SectionNumber
 from raftnet.machine.waits import Wait
+from raftnet.wire.commands import STATE_VERSION
 from tests.wire.document import DOCUMENT, fill
-from tests.wire.layoutkinds import Layout
+from tests.wire.layoutkinds import Layout, of_tuple
 
 _U64_MAX = 2 ** 64 - 1
 
@@ -24,6 +28,10 @@ def machine_above_all() -> Machine:
 def _with_item(section: int, data: bytes) -> Machine:
     """A machine with that item of a section."""
     machine = machine_above_all()
+    machine.state_version = STATE_VERSION
+    if section == SectionNumber.SENT:               # of messages that there are
+        queue = machine.executor.queues.make(data[1:1 + data[0]])
+        queue.restore((5, 6, 8), [b"a", b"b", b"c"])
     if section == SectionNumber.WAIT_LEASES:        # it is about a wait that there is
         wait = Wait(data[:16], int.from_bytes(data[16:24], "big"), 5, 1, b"q", 1)
         machine.executor.waits.restore(wait)
@@ -59,14 +67,19 @@ def _session_values(machine: Machine) -> tuple:
     return session_id, session.last, session.used_ms, session.firsts, session.replies
 
 
+def _closed_values(machine: Machine) -> tuple:
+    (row,) = machine.sessions.closed.rows()
+    return ROW.unpack(row)
+
+
 def _counter_values(machine: Machine) -> tuple:
     return machine.executor.leases.next_delivery, machine.executor.kv.version
 
 
 def _settings_values(machine: Machine) -> tuple:
     ((name, queue),) = machine.executor.queues.by_name.items()
-    dead_letter, *numbers = queue.settings
-    return name, b"".join(number.to_bytes(8, "big") for number in numbers), dead_letter
+    dead_letter, *numbers, expired = queue.settings
+    return name, b"".join(number.to_bytes(8, "big") for number in numbers), dead_letter, expired
 
 
 def _level_values(machine: Machine) -> tuple:
@@ -80,12 +93,18 @@ def _leased_values(machine: Machine) -> tuple:
     message = lease.message
     return (lease.queue, 1, message.place, message.id, message.priority, message.deliveries,
             message.expires_ms, lease.deadline_ms, lease.delivery, lease.taken_ms, lease.consumer,
-            message.origin, message.history, message.body)
+            message.origin, message.history, message.body, message.sent_ms)
 
 
 def _wait_lease_values(machine: Machine) -> tuple:
     (wait,) = machine.executor.waits.pending.values()
-    return wait.session, wait.first_sequence, wait.lease_ms, wait.consumer
+    return wait.session, wait.first_sequence, wait.lease_ms, wait.consumer, wait.tells_sent
+
+
+def _sent_values(machine: Machine) -> tuple:
+    ((name, queue),) = machine.executor.queues.by_name.items()
+    counts, times = zip(*runs(queue.sent, queue.ids), strict=True)
+    return name, 0, list(counts), list(times)
 
 
 def _dedup_values(machine: Machine) -> tuple:
@@ -111,22 +130,30 @@ ITEM_LAYOUTS = {
         SectionNumber.SESSIONS, "session last used_ms sequences replies", _session_values,
         ("count", "lengths"), count=2, sequences=[5, 6], lengths=[1, 2],
         replies=(b"abb", [b"a", b"bb"])),
+    ("Kept lease",): of_tuple(keptleases._REFERENCE.unpack, keptleases._REFERENCE.pack,
+                              "first_delivery delivery_count"),
+    ("Closed session",): of_item(SectionNumber.CLOSED_SESSIONS, "session last closed_ms",
+                                 _closed_values),
     ("Counters",): of_item(SectionNumber.COUNTERS, "next_delivery version", _counter_values),
     ("Settings of a queue",): of_item(
-        SectionNumber.SETTINGS, "queue settings dead_letter", _settings_values,
+        SectionNumber.SETTINGS, "queue settings dead_letter expired", _settings_values, expired=1,
         settings=b"".join(number.to_bytes(8, "big") for number in (5, 6, 7, 8, 1, 9, 10, 11))),
     ("Messages of a priority",): of_item(
         SectionNumber.LEVELS, "queue priority ids messages", _level_values, ("count", "lengths"),
         priority=3, count=2, ids=[5, 6], lengths=[1, 2], messages=(b"abb", [b"a", b"bb"])),
     ("Message in the state",): of_item(
         SectionNumber.MESSAGES, "queue where place id priority deliveries expires_ms until_ms "
-        "delivery taken_ms consumer origin history message", _leased_values, ("events", "length"),
+        "delivery taken_ms consumer origin history message sent_ms", _leased_values,
+        ("events", "length"),
         where=1, place=9_000, id=8_000, priority=3, until_ms=7_000, taken_ms=6_000, events=1,
         history=(_EVENT, (tuple(_EVENT_VALUES.values()),)), length=2, message=b"mm"),
-    ("Waiting lease",): of_item(SectionNumber.WAIT_LEASES, "session sequence lease_ms consumer",
-                                _wait_lease_values),
+    ("Waiting lease",): of_item(SectionNumber.WAIT_LEASES, "session sequence lease_ms consumer "
+                                "tells_sent", _wait_lease_values),
     ("Deduplication id",): of_item(SectionNumber.DEDUP, "queue expires_ms id dedup_id",
                                    _dedup_values),
     ("Key in the state",): of_item(SectionNumber.KEYS, "key version expires_ms value", _key_values,
                                    ("length",), length=2, value=b"vv"),
+    ("Times of messages",): of_item(
+        SectionNumber.SENT, "queue priority messages sent_ms", _sent_values, ("count",),
+        priority=0, count=2, messages=[1, 2], sent_ms=[7, 9]),
 }

@@ -37,6 +37,12 @@ QUEUE_CASES = [
     (queuecommands.encode_describe(b"q"), "describe q"),
     (queuecommands.encode_leases(b"q", 9), "leases q limit 9"),
     (queuecommands.encode_inspect(b"q", 9), "inspect q limit 9"),
+    (queuecommands.newest_form(queuecommands.encode_describe(b"q")), "describe_with q"),
+    (queuecommands.newest_form(queuecommands.encode_lease(b"q", 1)), "lease_with q 1 for 1 ms"),
+    (queuecommands.newest_form(queuecommands.encode_inspect(b"q", 9)), "inspect_with q limit 9"),
+    (queuecommands.encode_purge_with(b"q", 9, True), "purge_with q limit 9 leased ones too"),
+    (queuecommands.encode_redrive_with(b"q", b"r", 9, queuecommands.encode_position(7, 5), [4, 6]),
+     "redrive_with q to r limit 9 behind priority 7 place 5 ids 4 6"),
 ]
 KEY_CASES = [
     (kvcommands.encode_kv_get(b"a key"), 'kv_get "a key"'),
@@ -149,6 +155,12 @@ class DescribeTest(unittest.TestCase):
              "OK configured ready 1 bytes 2 delayed 3 leased 4 waiting 5 held bytes 6 dedup ids 7 "
              "dead_letter default delivery_limit 20 ttl_ms 0 messages_max 0 bytes_max 0 overflow "
              "refuse dedup_window_ms 300000 backoff_ms 1000 backoff_max_ms 600000"),
+            (Status.OK, queueresults.encode_describe_with_result(DESCRIPTION),
+             Operation.DESCRIBE_WITH,
+             "OK configured ready 1 bytes 2 delayed 3 leased 4 waiting 5 held bytes 6 dedup ids 7 "
+             "dead_letter default delivery_limit 20 ttl_ms 0 messages_max 0 bytes_max 0 overflow "
+             "refuse dedup_window_ms 300000 backoff_ms 1000 backoff_max_ms 600000 expired "
+             "dead_letter"),
             (Status.OK, queueresults.encode_leases_result(9, [(5, 7, 30, 8, 2, b"host:1")]),
              Operation.LEASES,
              "OK at 9 ms 5:7 (taken 8 ms until 30 ms delivery 2 by host:1)"),

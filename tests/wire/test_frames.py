@@ -57,6 +57,30 @@ class FrameReaderTest(unittest.TestCase):
         self.assertEqual(reader.feed(STREAM), FRAMES)
         self.assertEqual((reader.error, reader.held, reader.offset), (None, 0, len(STREAM)))
 
+    def test_one_that_is_not_held_is_passed_over(self):
+        """Whatever the slicing: nothing of it is kept, and what follows comes out."""
+        stream = encode_frame(*FRAMES[0]) + encode_frame(Kind.REQUEST, 9, bytes(5_000)) + STREAM
+        for size in (1, 7, 100, 4_000, 5_030):
+            asked = []
+
+            def may_hold(begin, length, asked=asked):
+                asked.append((begin[:16], length))
+                return length < 5_000
+            reader = FrameReader()
+            reader.may_hold = may_hold
+            pieces = [stream[at:at + size] for at in range(0, len(stream), size)]
+            with self.subTest(size=size):
+                frames_, most = [], 0
+                for piece in pieces:
+                    frames_ += reader.feed(piece)
+                    most = max(most, sum(map(len, reader._pieces)))
+                self.assertEqual(frames_, [FRAMES[0], *FRAMES])
+                self.assertEqual((reader.error, reader.held, reader.offset),
+                                 (None, 0, len(stream)))
+                self.assertLess(most, 400)
+                self.assertIn((stream[16:32], 5_016), asked)
+                self.assertEqual(asked[-1], (b"", 0))
+
     def test_byte_by_byte(self):
         reader = FrameReader()
         found = []

@@ -1,19 +1,21 @@
-"""protocol.md against the program: its tables, its layouts, its examples.
+"""The documents of the protocol against the program: their tables, their layouts, their examples.
 
-How: a layout table is filled with values that all differ, and what the program decodes from those
-bytes must be the same values under the same names; encoded again they must be the same bytes. Each
-example is decoded and encoded again too, and where a REPLY follows a REQUEST, a machine must give
-that reply. So a number, a type, an offset or an order that is changed on one side is found.
+How: a layout is filled with values that all differ, and what the program decodes from those bytes
+must be the same values under the same names; encoded again they must be the same bytes. Each
+example is taken apart by the tables alone, decoded and encoded again, and where a command or a
+request has a result, a machine must give it. So a number, a type, an offset or an order that is
+changed on one side is found. The first conversation is held with a real cluster in
+test_conversation.py.
 """
 
-import itertools
 import math
 import re
 import unittest
 
 from raftnet.client import session as client_session
-from raftnet.config import (GatewayConfig, MachineConfig, NetConfig, RaftConfig, SnapshotConfig,
-                            WireConfig)
+from raftnet.client.pool import SESSION_IDLE_S
+from raftnet.config import (GatewayConfig, MachineConfig, MemoryConfig, NetConfig, RaftConfig,
+                            SnapshotConfig, WireConfig)
 from raftnet.errors import ERROR_MEANING, ErrorCode
 from raftnet.machine.machine import Machine
 from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES
@@ -28,45 +30,54 @@ from raftnet.raft.entry import HEADER_BYTES as ENTRY_HEADER_BYTES
 from raftnet.raft.entry import PAYLOAD_BYTES_MAX, EntryKind, decode_entry, encode_entry
 from raftnet.raft.membership import QuorumRule, decode_membership, quorum
 from raftnet.storage import metafile, records, snapshot
-from raftnet.wire import (address, commands, frames, joining, kvcommands, queuecommands,
-                          queueresults, requests, snapshots, transactions, watches)
+from raftnet.wire import (address, commands, durations, frames, joining, kvcommands, limits,
+                          queuecommands, queueresults, requests, snapshots, statistics,
+                          transactions, watches)
 from raftnet.wire.commands import Operation, Status
 from raftnet.wire.frames import FrameReader, Kind
-from tests.wire.document import DOCUMENT, SIZES, encode, fill, size_of
+from tests.wire.document import DOCUMENT, FILES, ROOT, SIZES, Example, encode, fill, size_of
 from tests.wire.layouts import LAYOUTS
+from tests.wire.taking_apart import Parts
 
-CHAPTERS = ["Version history", "Conventions", "Connection and greeting", "Frame header and limits",
-            "Errors", "Catalogue", "Client messages", "Peer messages", "Commands and entries",
-            "Files on disk", "Guarantees", "Compatibility rules", "Glossary"]
+# Numbered tables, by their headings; some are in two documents.
 NUMBERS = {
-    "Role of the sender": {"PEER": requests.ROLE_PEER, "CLIENT": requests.ROLE_CLIENT},
-    "Error codes": ErrorCode.__members__,
-    "Kinds of frames": Kind.__members__,
-    "Forms of a REPLY": {"ENQUEUED": requests.FORM_ENQUEUED, "RESULTS": requests.FORM_RESULTS,
-                         "REFUSED": requests.FORM_REFUSED},
-    "Roles": {role: number for number, role in enumerate(requests.ROLES)},
-    "Operations": Operation.__members__,
-    "Statuses": Status.__members__,
-    "Outcomes": queueresults.Outcome.__members__,
-    "Settings": queuecommands.Setting.__members__,
-    "Overflow": queuecommands.Overflow.__members__,
-    "Reasons": queueresults.Reason.__members__,
-    "Kinds of conditions": kvcommands.ConditionKind.__members__,
-    "Subjects": transactions.Subject.__members__,
-    "What is watched": watches.WatchWhat.__members__,
-    "Types of changes": watches.EventType.__members__,
-    "Operations of a CHANGE": {"REMOVE": joining.CHANGE_REMOVE, "TRANSFER": joining.CHANGE_TRANSFER,
-                               "SET": joining.CHANGE_SET},
-    "Entry kinds": EntryKind.__members__,
-    "Kinds of members": {"LEARNER": memberships._LEARNER, "VOTER": memberships._VOTER,
-                         "LEARNER_THAT_STAYS": memberships._LEARNER_THAT_STAYS},
-    "Quorum rules": QuorumRule.__members__,
-    "Sections of the state": SectionNumber.__members__,
+    ("Role of the sender",): {"PEER": requests.ROLE_PEER, "CLIENT": requests.ROLE_CLIENT},
+    ("Error codes", "Errors of nodes and operators"): ErrorCode.__members__,
+    ("Kinds of frames", "Other kinds of frames"): Kind.__members__,
+    ("Forms of a REPLY",): {"ENQUEUED": requests.FORM_ENQUEUED, "RESULTS": requests.FORM_RESULTS,
+                            "REFUSED": requests.FORM_REFUSED},
+    ("Roles",): {role: number for number, role in enumerate(requests.ROLES)},
+    ("Operations", "Commands of the leader"): Operation.__members__,
+    ("Statuses",): Status.__members__,
+    ("Outcomes",): queueresults.Outcome.__members__,
+    ("Settings",): queuecommands.Setting.__members__,
+    ("Overflow",): queuecommands.Overflow.__members__,
+    ("Reasons",): queueresults.Reason.__members__,
+    ("Kinds of conditions",): kvcommands.ConditionKind.__members__,
+    ("Subjects",): transactions.Subject.__members__,
+    ("What is watched",): watches.WatchWhat.__members__,
+    ("Types of changes",): watches.EventType.__members__,
+    ("Operations of a CHANGE",): {
+        "REMOVE": joining.CHANGE_REMOVE, "TRANSFER": joining.CHANGE_TRANSFER,
+        "SET": joining.CHANGE_SET},
+    ("Entry kinds",): EntryKind.__members__,
+    ("Kinds of members",): {
+        "LEARNER": memberships._LEARNER, "VOTER": memberships._VOTER,
+        "LEARNER_THAT_STAYS": memberships._LEARNER_THAT_STAYS},
+    ("Quorum rules",): QuorumRule.__members__,
+    ("Sections of the state",): SectionNumber.__members__,
 }
 OTHER_LIMITS = {
     "resend_s": int(client_session.RESEND_S),
     "kept_reply_overhead_bytes": KEPT_REPLY_OVERHEAD_BYTES,
     "message_overhead_bytes": MESSAGE_OVERHEAD_BYTES,
+    "connections_max": NetConfig().connections_max,
+    "member_connections": NetConfig().member_connections,
+    "guests_max": NetConfig().guests_max,
+    "idle_ms": NetConfig().idle_ms,
+    "output_bytes_max": NetConfig().output_bytes_max,
+    "untaken_ms": NetConfig().untaken_ms,
+    "buffer_bytes_max": NetConfig().buffer_bytes_max,
     "half_closed_ms": NetConfig().half_closed_ms,
     "unfinished_frame_ms": NetConfig().unfinished_frame_ms,
     "read_command_bytes_max": reads._READ_BYTES_MAX,
@@ -82,12 +93,27 @@ OTHER_LIMITS = {
     "removed_max": memberships.REMOVED_MAX,
     "change_addresses_max": joining.CHANGE_ADDRESSES_MAX,
     "snapshot_part_bytes_max": snapshots.PART_BYTES_MAX,
+    "statistics_queues_max": GatewayConfig().statistics_queues_max,
+    "statistics_waiting_max": GatewayConfig().statistics_waiting_max,
     "snapshot_kept_ms": SnapshotConfig().kept_ms,
 }
 # Numbers that stand in a sentence.
 SENTENCES = [
-    f"A frame is {frames.HEADER_BYTES} bytes of header",
-    f"{12 + 4} to `frame_bytes_max` for the whole frame",
+    f"a header of {frames.HEADER_BYTES} bytes, one line of a hex dump, and a body",
+    f"so at least {frames.HEADER_BYTES - frames.LENGTH_COUNTS_FROM} |",
+    f"{requests.ROLE_CLIENT}: CLIENT; a node says {requests.ROLE_PEER}: PEER",
+    f"at most {client_session.IN_FLIGHT_FRAMES_MAX} requests and "
+    f"{client_session.IN_FLIGHT_BYTES_MAX // 2**20} MiB under way",
+    f"Up to {client_session.FRAME_COMMANDS_MAX:,} commands or "
+    f"{client_session.FRAME_COMMAND_BYTES_MAX // 2**10} KiB are a good size",
+    f"holds {GatewayConfig().waiting_bytes_max // 2**20} MiB of requests of all clients",
+    f"Once {MemoryConfig().full_percent} % of what the smallest voter may use are in use",
+    f"when less than {MemoryConfig().full_percent - MemoryConfig().margin_percent} % are in use",
+    f"a voter uses {MemoryConfig().full_percent} % of its limit",
+    f"over {NetConfig().output_pause_bytes // 2**20} MiB of answers wait",
+    f"unused for {SESSION_IDLE_S / 60:g} minutes is not used again",
+    f"not known to be written is the leader's to bound (here "
+    f"{RaftConfig().snapshot_window_bytes // 2**20} MiB)",
     f"Kinds from {frames.PEER_KINDS_FROM} on are messages between nodes",
     f"since the answering node heard it last; {requests.UNKNOWN_AGE:,}: never",
     f"1: as a learner that stays one; 2: returning; both: "
@@ -110,6 +136,10 @@ SENTENCES = [
     f"A piece is about {PIECE_BYTES:,} bytes long at most",
     f"| item_count | 1 to {PIECE_ITEMS_MAX} |",
     f"| layout_version | {LAYOUT_VERSION}: of pieces and items",
+    f"one for each column; {statistics.NOT_KNOWN:,}: not known",
+    f"`up_to_{durations.EDGES_MS[0]}_ms` to `up_to_{durations.EDGES_MS[-1]}_ms`",
+    f"at least {SnapshotConfig().log_bytes_min // 2**20} MiB; the maximum is that and what is free",
+    f"each of which more than {limits.NEAR_PERCENT} % are used",
     "0 is no, 1 is yes",
     f"some {GatewayConfig().watch_ring_bytes_max // 2**20} MiB of them",
     f"some {GatewayConfig().watch_progress_entries} entries were executed",
@@ -119,60 +149,74 @@ SENTENCES = [
     f"{watches.ENDED}: the watch is over",
     "1: founded, clients are served; the other bits are 0",
     "each a `u32` length and the body of a REQUEST",
-    f"all are {metafile.FORMAT}.",
+    f"All formats are {metafile.FORMAT}.",
     f"| u8 | version | {frames.VERSION} |",
-    f"| {frames.VERSION} | the first version |",
+    f"There is one version, {frames.VERSION}.",
 ]
-UNREAD_NOTES = ["checksum", "check", "zero", "session", "cluster_id", "cluster_id: none"]
+NOT_SHOWN = ["checksum", "zero", "session"]     # in notes: the value says nothing
 EXAMPLE_TIME_MS = 1_000         # replicated time in the examples
-HEADER_FIELDS = ["length", "checksum", "version", "kind", "zero", "request_id"]
+EXAMPLES_SESSION = b"examples" * 2
+NO_COMMAND = b"\0\0\0\1\xff"     # of no operation: beside it, results have the long form
 
 
 class TablesTest(unittest.TestCase):
     """The numbers of the document are those of the program."""
 
-    def test_chapters_in_order(self):
-        chapters = re.findall(r"^## (\d+)\. (.*)$", DOCUMENT.text, re.MULTILINE)
-        self.assertEqual(chapters, [(str(n), name) for n, name in enumerate(CHAPTERS, 1)])
-        for number, name in chapters:
-            anchor = f"{number}-{name.lower().replace(' ', '-')}"
-            self.assertIn(f"{number}. [{name}](#{anchor})", DOCUMENT.text)
+    def test_each_chapter_is_in_the_table_of_contents(self):
+        for name in FILES:
+            text = (ROOT / name).read_text(encoding="utf-8")
+            contents, *chapters = re.split(r"^## ", text, flags=re.MULTILINE)
+            links = re.findall(r"\[([^]]+)\]\(#", contents)
+            with self.subTest(name):
+                self.assertEqual([chapter.partition("\n")[0] for chapter in chapters], links)
 
     def test_numbers_and_names(self):
-        for heading, expected in NUMBERS.items():
-            with self.subTest(heading):
-                rows = DOCUMENT.numbered(heading)
+        for headings, expected in NUMBERS.items():
+            with self.subTest(headings):
+                rows = DOCUMENT.numbered(*headings)
                 found = [(row["name"], int(row["number"])) for row in rows]
                 self.assertEqual(found, [(name, int(n)) for name, n in expected.items()])
 
     def test_no_other_numbered_table(self):
         found = {heading for heading, tables in DOCUMENT.tables.items()
-                 for rows in tables if "number" in rows[0]}
-        self.assertEqual(found, set(NUMBERS))
+                 for rows in tables if rows and "number" in rows[0]}
+        self.assertEqual(found, {heading for headings in NUMBERS for heading in headings})
 
     def test_errors_say_what_the_program_says(self):
-        for row in DOCUMENT.numbered("Error codes"):
+        for row in DOCUMENT.numbered("Error codes", "Errors of nodes and operators"):
             code = ErrorCode(int(row["number"]))
-            client = ("same node" if code in client_session.RETRY_HERE else
-                      "other node" if code in client_session.RETRY_ELSEWHERE else "final")
             with self.subTest(code.name):
                 self.assertEqual(row["meaning, and what to do"], ERROR_MEANING[code])
-                self.assertEqual(row["client"], client)
+
+    def test_after_which_errors_to_send_again(self):
+        text = " ".join(DOCUMENT.text.split())
+        for where, expected in (("the same node", client_session.RETRY_HERE),
+                                ("another node", client_session.RETRY_ELSEWHERE)):
+            found = re.search(rf"Send again to {where} after ([A-Z_, and]+)\.", text)
+            codes = {ErrorCode[name] for name in re.findall(r"[A-Z_]+", found[1])}
+            self.assertEqual(codes, expected)
 
     def test_limits(self):
-        (rows,) = DOCUMENT.tables["Limits"]
-        found = {row["name"].strip("`"): int(row["value"].replace(",", "")) for row in rows}
+        # In the two tables, and beside the names elsewhere: `name` (value).
+        found = [(row["name"].strip("`"), row["value"]) for heading in ("Limits", "Limits of nodes")
+                 for row in DOCUMENT.tables[heading][0]]
+        found += re.findall(r"`([a-z_]+)` \(([\d,]+)\)", " ".join(DOCUMENT.text.split()))
         expected = dict(OTHER_LIMITS)
         for config in (WireConfig(), MachineConfig()):
             expected |= {name: getattr(config, name) for name in config.__dataclass_fields__}
-        self.assertEqual(found, expected)
+        self.assertEqual({(name, int(value.replace(",", ""))) for name, value in found},
+                         set(expected.items()))
         self.assertEqual(frames.FRAME_BYTES_MAX, WireConfig().frame_bytes_max)
         self.assertLessEqual(address.HOST_BYTES_MAX, 0xFFFF)
 
     def test_limits_that_are_named_exist(self):
-        (rows,) = DOCUMENT.tables["Limits"]
-        known = {row["name"].strip("`") for row in rows}
+        known = {*OTHER_LIMITS, *WireConfig.__dataclass_fields__,
+                 *MachineConfig.__dataclass_fields__}
         known |= {row["field"] for rows in DOCUMENT.layouts().values() for row in rows}
+        known |= {name for heading in ("Numbers of a node", "Numbers of a queue",
+                                       "Limits that are told")
+                  for row in DOCUMENT.tables[heading][0]        # test_statistics.py
+                  for name in re.findall(r"`(\w+)`", row["name"])}
         named = set(re.findall(r"`([a-z_]+_(?:max|ms|s|bytes))`", DOCUMENT.text))
         self.assertLessEqual(named, known)
 
@@ -183,7 +227,7 @@ class TablesTest(unittest.TestCase):
                 self.assertIn(sentence, text)
 
     def test_types(self):
-        (rows,) = DOCUMENT.tables["Conventions"]
+        (rows,) = DOCUMENT.tables["Types"]
         found = {row["type"]: row["bytes"] for row in rows}
         numbers = [f"`{kind}`" for kind in SIZES if kind != "flag"]
         sizes = [str(size) for kind, size in SIZES.items() if kind != "flag"]
@@ -240,11 +284,16 @@ class TablesTest(unittest.TestCase):
             Operation.DESCRIBE: queuecommands.encode_describe(b"q"),
             Operation.LEASES: queuecommands.encode_leases(b"q", 1),
             Operation.INSPECT: queuecommands.encode_inspect(b"q", 1),
+            Operation.PURGE_WITH: queuecommands.encode_purge_with(b"q", 1, True),
+            Operation.REDRIVE_WITH: queuecommands.encode_redrive_with(b"q"),
             Operation.KV_GET: kvcommands.encode_kv_get(b"k"),
             Operation.KV_PUT: kvcommands.encode_kv_put(b"k", b"v"),
             Operation.KV_DELETE: kvcommands.encode_kv_delete(b"k"),
             Operation.KV_LIST: kvcommands.encode_kv_list(),
             Operation.TRANSACT: transactions.encode_transact([], [])}
+        for older in (Operation.LEASE, Operation.INSPECT, Operation.DESCRIBE):
+            newest = queuecommands.newest_form(samples[older])
+            samples[Operation(newest[4])] = newest
         for row in DOCUMENT.numbered("Operations"):
             command = samples[Operation(int(row["number"]))]
             allowed = row["allowed in"].split(", ")
@@ -329,91 +378,92 @@ class LayoutsTest(unittest.TestCase):
 class ExamplesTest(unittest.TestCase):
     """The examples are what the program sends, and say what they show."""
 
-    def test_every_kind_has_an_example(self):
-        kinds = [FrameReader().feed(e.data)[0][0] for e in DOCUMENT.examples if not e.what]
-        self.assertEqual(set(kinds), set(Kind))
+    def test_every_kind_and_operation_has_an_example(self):
+        shown = {example.label or Kind(example.data[9]).name for example in DOCUMENT.examples}
+        operations = set(Operation.__members__) - {"CANCEL", "TIME"}
+        self.assertLessEqual(set(Kind.__members__) | operations, shown)
+
+    def test_the_tables_take_each_apart(self):
+        asked: list[int] = []           # operations whose results come next
+        for example in DOCUMENT.examples:
+            with self.subTest(example.heading, label=example.label):
+                parts = Parts(example.data, layout_of(example), list(asked))
+                asked = parts.commands or asked
+                self.assertEqual([data for data, _ in example.fields],
+                                 [data for _, data in parts.found])
+                if example.label in Kind.__members__:
+                    self.assertEqual(example.data[9], Kind[example.label])
+                elif example.label in Operation.__members__:
+                    self.assertEqual(example.data[4], Operation[example.label])
+                elif example.label in Status.__members__:
+                    self.assertEqual(example.data[4], Status[example.label])
+                for (name, data), (_, note) in zip(parts.found, example.fields):
+                    if not example.label:
+                        self.check_note(name, data, note)
+
+    def check_note(self, field: str, data: bytes, note: str) -> None:
+        """A note is the name of the field, of one of several, and its value."""
+        name, _, value = note.partition(" ")
+        self.assertIn(name, (field, field.removesuffix("s")))
+        number = re.fullmatch(r"(\d+)(?:: (\w+))?", value)
+        if number:
+            self.assertEqual(int(number[1]), int.from_bytes(data, "big"))
+        elif value:
+            self.assertTrue(value[0] == value[-1] == '"' and data.endswith(value[1:-1].encode()))
+        else:
+            self.assertIn(name, NOT_SHOWN)
+        tables = {"kind": Kind, "operation": Operation, "status": Status, "code": ErrorCode}
+        if name in tables:
+            self.assertEqual(tables[name][number[2]], int(number[1]))
+        elif name == "form":
+            self.assertEqual(NUMBERS["Forms of a REPLY",][number[2]], int(number[1]))
 
     def test_each_is_decoded_and_encoded_again(self):
+        asked = b""
         for example in DOCUMENT.examples:
-            with self.subTest(example.heading, what=example.what):
-                again = BLOCKS[example.what](example.data)
+            with self.subTest(example.heading, label=example.label):
+                if example.label in Operation.__members__:
+                    asked = example.data
+                    again = b"".join(commands_again(asked, 0))
+                elif example.label in Status.__members__:
+                    again = result_again(Operation(asked[4]).name, example.data)
+                else:
+                    again = FILES_AGAIN.get(example.label, frame_again)(example.data)
                 self.assertEqual(again.hex(" "), example.data.hex(" "))
 
-    def test_notes_say_what_the_bytes_are(self):
+    def test_results_are_what_a_machine_answers(self):
+        """All examples are one story, in the order of the document."""
+        machine = Machine(MachineConfig(), WireConfig())
+        machine.state_version = commands.STATE_VERSION
+        machine.time_ms = EXAMPLE_TIME_MS
+        expected, sequence, pairs = None, 1, 0
         for example in DOCUMENT.examples:
-            for data, note in example.pieces:
-                with self.subTest(example.heading, note=note):
-                    number = re.match(r"\w+ (\d+)(?:: (\w+))?$", note)
-                    text = re.match(r'\w+ "(.*)"', note)
-                    if number:
-                        self.assertEqual(int(number[1]), int.from_bytes(data, "big"))
-                        self.assertLessEqual(len(data), 8)
-                        self.check_name(note.split()[0], int(number[1]), number[2])
-                    elif text:
-                        self.assertTrue(data.rstrip(b"\0").endswith(text[1].encode()))
-                    else:
-                        self.assertIn(note, UNREAD_NOTES)
-
-    def check_name(self, field: str, number: int, name: str | None) -> None:
-        """A name behind a number is the one that the program has for it."""
-        if name is not None:
-            tables = {
-                "operation": ("Operations", "Operations of a CHANGE"), "status": ("Statuses",),
-                "code": ("Error codes",), "quorum_rule": ("Quorum rules",),
-                "form": ("Forms of a REPLY",), "role": ("Roles",),
-                "outcome": ("Outcomes",), "setting": ("Settings",), "subject": ("Subjects",),
-                "reason": ("Reasons",),
-                "kind": ("Kinds of frames", "Entry kinds", "Kinds of members",
-                         "Kinds of conditions")}[field]
-            self.assertIn((name, number), [pair for table in tables
-                                           for pair in NUMBERS[table].items()])
-
-    def test_notes_name_the_fields_of_the_layout(self):
-        for example in DOCUMENT.examples:
-            heading = BLOCK_HEADINGS.get(example.what) or self.heading_of(example.data)
-            names = [note.split()[0].rstrip(":") for _, note in example.pieces]
-            if not example.what:
-                self.assertEqual(names[:6], HEADER_FIELDS)
-                del names[:6]
-            fixed = itertools.takewhile(
-                lambda row: size_of(row["type"]) or row["type"] in ("string", "name"),
-                DOCUMENT.layouts().get(heading, []))
-            for name, row in itertools.zip_longest(names, fixed):
-                if row is None:
-                    break       # what follows is a list: its bytes are decoded elsewhere
-                with self.subTest(example.heading, layout=heading):
-                    self.assertEqual(name, row["field"])
-
-    def heading_of(self, frame: bytes) -> str:
-        """The heading of the layout of a frame's body."""
-        kind = Kind(FrameReader().feed(frame)[0][0])
-        return "HELLO" if kind == Kind.HELLO_REPLY else kind.name
-
-    def test_replies_are_what_a_machine_answers(self):
-        machines: dict[bytes, Machine] = {}     # each session is a story of its own
-        pairs = 0
-        sent = [FrameReader().feed(e.data)[0] for e in DOCUMENT.examples if not e.what]
-        # In the order of their sequences, not of the document: one session runs through it.
-        asked = {body[:24]: (request_id, body) for kind, request_id, body in sent
-                 if kind == Kind.REQUEST}
-        for head, (request_id, body) in sorted(asked.items()):
-            machine = machines.get(head[:16])
-            if machine is None:
-                machine = machines[head[:16]] = Machine(MachineConfig(), WireConfig())
-                machine.state_version = commands.STATE_VERSION
-                machine.time_ms = EXAMPLE_TIME_MS
-            (reply,) = [b for kind, i, b in sent if kind == Kind.REPLY and i == request_id]
-            with self.subTest(request_id=request_id):
-                self.assertEqual(run(machine, body), requests.decode_reply(reply))
-            pairs += 1
-        self.assertGreaterEqual(pairs, 3)
-        (read,) = [body for kind, _, body in sent if kind == Kind.READ]
-        (answer,) = [body for kind, _, body in sent if kind == Kind.READ_REPLY]
-        found = [machine.read(requests.decode_read(read)[1]) for machine in machines.values()]
-        self.assertIn(requests.decode_read_reply(answer)[1:], found)
+            label, data = example.label, example.data
+            body = data[frames.HEADER_BYTES:]
+            kind = data[9] if label in ("", *Kind.__members__) else None
+            with self.subTest(example.heading, label=label):
+                if kind == Kind.REQUEST:
+                    expected = run(machine, body)
+                elif kind == Kind.READ:
+                    expected = machine.read(requests.decode_read(body)[1])
+                elif label in Operation.__members__:
+                    reply = run(machine, requests.encode_request(
+                        EXAMPLES_SESSION, sequence, sequence - 1, [data, NO_COMMAND]))
+                    expected = reply.results[0]
+                    sequence += 2
+                elif kind == Kind.REPLY:
+                    self.assertEqual(requests.decode_reply(body), expected)
+                    pairs += 1
+                elif kind == Kind.READ_REPLY:
+                    self.assertEqual(requests.decode_read_reply(body)[1:], expected)
+                    pairs += 1
+                elif label in Status.__members__:
+                    self.assertEqual((data[4], data[5:]), expected)
+                    pairs += 1
+        self.assertGreater(pairs, len(Operation))
 
     def test_the_founding_entry_is_what_founders_write(self):
-        (example,) = [e for e in DOCUMENT.examples if e.what == "entry"]
+        (example,) = [e for e in DOCUMENT.examples if e.label == "entry"]
         members = decode_membership(decode_entry(example.data).payload).members
         addresses = [member.address for member in members]
         first, *others = members
@@ -421,6 +471,15 @@ class ExamplesTest(unittest.TestCase):
         for member in others:
             founders.learn(member.address, member.node_id, bytes(16))
         self.assertEqual(founders.entry_1()[1].data, example.data)
+
+
+def layout_of(example: Example) -> str:
+    """The heading of the layout that an example shows."""
+    if example.label in Operation.__members__:
+        return "Command"
+    if example.label in Status.__members__:
+        return "Result"
+    return FILE_LAYOUTS.get(example.label, "Frame")
 
 
 def frame_again(data: bytes) -> bytes:
@@ -438,7 +497,7 @@ def frame_again(data: bytes) -> bytes:
         for entry in layout.decode(body)["entries"]:
             assert entry_again(entry) == entry
         body = layout.again(body)
-    elif kind == Kind.STATUS:
+    elif kind in (Kind.STATUS, Kind.MEMORY):
         assert not body
     else:
         heading = "HELLO" if kind == Kind.HELLO_REPLY else Kind(kind).name
@@ -462,17 +521,28 @@ def commands_again(body: bytes, offset: int) -> list[bytes]:
         elif operation in (Operation.CLOSE, Operation.TIME):
             found.append(len(command).to_bytes(4, "big") + command)
         else:
-            arguments = LAYOUTS[operation.name,].again(command[1:])
+            heading = DOCUMENT.same.get(operation.name, operation.name)
+            arguments = LAYOUTS[heading,].again(command[1:])
             found.append((1 + len(arguments)).to_bytes(4, "big") + command[:1] + arguments)
     return found
 
 
+def result_again(operation: str, data: bytes) -> bytes:
+    """The result of that operation, decoded down to its payload, and encoded again."""
+    status, payload = Status(data[4]), data[5:]
+    heading = f"{operation} " + {Status.CONFLICT: "conflict"}.get(status, "result")
+    heading = DOCUMENT.same.get(heading, heading)
+    if payload:
+        payload = LAYOUTS[heading,].again(payload)
+    return (1 + len(payload)).to_bytes(4, "big") + bytes((status,)) + payload
+
+
 def request_again(body: bytes) -> bytes:
-    """A REQUEST's body."""
+    """A REQUEST's body. One example says more commands than it has, and is refused for that."""
     session, first, acknowledged, count = requests.decode_request_head(body)
     found = commands_again(body, requests.REQUEST_HEAD_BYTES)
-    assert len(found) == count
-    return requests.encode_request(session, first, acknowledged, found)
+    head = requests.encode_request(session, first, acknowledged, [b""] * count)
+    return head + b"".join(found)
 
 
 def entry_again(data: bytes) -> bytes:
@@ -496,11 +566,11 @@ def identity_again(data: bytes) -> bytes:
 
 
 BODIES = {Kind.REQUEST: request_again, Kind.REPLY: LAYOUTS["REPLY", "ENQUEUED"].again}
-BLOCK_HEADINGS = {"entry": "Entry", "identity": "Identity", "slot": "Meta slot",
-                  "log": "Log header", "record": "Record"}
-BLOCKS = {"": frame_again, "entry": entry_again, "identity": identity_again,
-          "slot": LAYOUTS["Meta slot",].again, "log": LAYOUTS["Log header",].again,
-          "record": LAYOUTS["Record",].again}
+FILE_LAYOUTS = {"entry": "Entry", "identity": "Identity", "slot": "Meta slot", "log": "Log header",
+                "record": "Record"}
+FILES_AGAIN = {"entry": entry_again, "identity": identity_again,
+               "slot": LAYOUTS["Meta slot",].again, "log": LAYOUTS["Log header",].again,
+               "record": LAYOUTS["Record",].again}
 
 
 if __name__ == "__main__":

@@ -19,7 +19,8 @@ CONDITIONS = [NO_CONDITION, Condition(1), Condition(2), Condition(3, b""), Condi
               Condition(4, U64)]
 SUBJECTS = [*[KeyCondition(LONGEST, condition) for condition in CONDITIONS],
             QueueCondition(b"q", 1), QueueCondition(b"q", 0, 5), LeasedCondition(5, U64)]
-SETTINGS = {1: b"dead", 2: 5, 3: U64, 4: 1, 5: 2, 6: 1, 7: 3, 8: 4, 9: 5}
+SETTINGS = {1: b"dead", 2: 5, 3: U64, 4: 1, 5: 2, 6: 1, 7: 3, 8: 4, 9: 5}     # DESCRIBE's
+ALL_SETTINGS = SETTINGS | {10: 1}
 # (encoded with its length, decoder, what it must give)
 COMMANDS = [
     (queuecommands.encode_enqueue_with(b"q", [b"a", b"", b"ccc"], 7, 1, U64),
@@ -30,14 +31,16 @@ COMMANDS = [
     (queuecommands.encode_lease(b"q", 30, 2, 5, b"host:1"), queuecommands.decode_lease,
      (b"q", 2, 5, 30, b"host:1")),
     (queuecommands.encode_lease(b"q", U64), queuecommands.decode_lease, (b"q", 1, 0, U64, b"")),
+    (queuecommands.newest_form(queuecommands.encode_lease(b"q", 30, 2, 5, b"host:1")),
+     queuecommands.decode_lease, (b"q", 2, 5, 30, b"host:1")),
     (queuecommands.encode_ack(RECEIPTS), queuecommands.decode_ack, RECEIPTS),
     (queuecommands.encode_nack(RECEIPTS, 7, LONGEST), queuecommands.decode_nack,
      (7, LONGEST, RECEIPTS)),
     (queuecommands.encode_nack(RECEIPTS[:1], None), queuecommands.decode_nack,
      (None, b"", RECEIPTS[:1])),
     (queuecommands.encode_extend(RECEIPTS, 7), queuecommands.decode_extend, (7, RECEIPTS)),
-    (queuecommands.encode_configure(b"q", SETTINGS), queuecommands.decode_configure,
-     (b"q", SETTINGS)),
+    (queuecommands.encode_configure(b"q", ALL_SETTINGS), queuecommands.decode_configure,
+     (b"q", ALL_SETTINGS)),
     (queuecommands.encode_configure(b"q", {9: 5, 1: b""}), queuecommands.decode_configure,
      (b"q", {9: 5, 1: b""})),
     (queuecommands.encode_configure(b"q", {}), queuecommands.decode_configure, (b"q", {})),
@@ -45,9 +48,20 @@ COMMANDS = [
     (queuecommands.encode_purge(b"q", 9), queuecommands.decode_purge, (b"q", 9)),
     (queuecommands.encode_redrive(b"q", b"r", 9), queuecommands.decode_redrive, (b"q", b"r", 9)),
     (queuecommands.encode_redrive(b"q"), queuecommands.decode_redrive, (b"q", b"", 1_000)),
+    (queuecommands.encode_purge_with(b"q", 9, True), queuecommands.decode_purge_with,
+     (b"q", 9, True)),
+    (queuecommands.encode_redrive_with(b"q"), queuecommands.decode_redrive_with,
+     (b"q", b"", 1_000, None, ())),
+    (queuecommands.encode_redrive_with(b"q", b"r", 9, queuecommands.encode_position(7, U64),
+                                       [U64, 1]),
+     queuecommands.decode_redrive_with, (b"q", b"r", 9, (7, U64), (U64, 1))),
     (queuecommands.encode_describe(b"q"), queuecommands.decode_describe, b"q"),
+    (queuecommands.newest_form(queuecommands.encode_describe(b"q")), queuecommands.decode_describe,
+     b"q"),
     (queuecommands.encode_leases(b"q", 9), queuecommands.decode_leases, (b"q", 9)),
     (queuecommands.encode_inspect(b"q", 9), queuecommands.decode_inspect, (b"q", 9)),
+    (queuecommands.newest_form(queuecommands.encode_inspect(b"q", 9)),
+     queuecommands.decode_inspect, (b"q", 9)),
     (kvcommands.encode_kv_get(LONGEST), kvcommands.decode_kv_get, LONGEST),
     *[(kvcommands.encode_kv_put(b"k", value, 5, condition), kvcommands.decode_kv_put,
        (b"k", 5, condition, value)) for condition in CONDITIONS for value in (b"", b"v")],
@@ -71,9 +85,15 @@ RESULTS = [
      queueresults.decode_enqueue_with_result, [(5, False), (U64, True)]),
     (queueresults.encode_lease_result(LEASED), queueresults.decode_lease_result, LEASED),
     (queueresults.encode_lease_result([]), queueresults.decode_lease_result, []),
+    (queueresults.encode_lease_with_result(U64, [(*leased[:3], 7, leased[3]) for leased in LEASED]),
+     queueresults.decode_lease_with_result, (U64, LEASED)),
+    (queueresults.encode_inspect_with_result(9, [(*message, 7) for message in INSPECTED]),
+     queueresults.decode_inspect_with_result, (9, INSPECTED)),
     (queueresults.encode_outcomes_result([0, 1, 2]), queueresults.decode_outcomes_result,
      [Outcome.DONE, Outcome.STALE, Outcome.DEAD_LETTERED]),
     (queueresults.encode_moved_result(1, U64), queueresults.decode_moved_result, (1, U64)),
+    (queueresults.encode_redrive_with_result(1, U64, b"on"),
+     queueresults.decode_redrive_with_result, (1, U64, b"on")),
     (queueresults.encode_describe_result(DESCRIPTION), queueresults.decode_describe_result,
      DESCRIPTION),
     (queueresults.encode_leases_result(9, LEASES), queueresults.decode_leases_result, (9, LEASES)),
@@ -105,7 +125,7 @@ class CodecsTest(unittest.TestCase):
 
     def test_every_operation_is_there(self):
         since = {operation for operation, version in commands.OPERATION_SINCE.items()
-                 if version == 2}
+                 if version >= 2}
         self.assertEqual({encoded[4] for encoded, _, _ in COMMANDS}, since)
 
     def test_every_truncation_and_a_tail_are_refused(self):
@@ -125,6 +145,40 @@ class CodecsTest(unittest.TestCase):
                         decode(payload[:end])
                 with self.assertRaises(MalformedError):
                     decode(payload + b"\0")
+
+    def test_a_description_may_grow(self):
+        described = DESCRIPTION._replace(settings=ALL_SETTINGS)
+        payload = queueresults.encode_describe_with_result(described)
+        self.assertEqual(queueresults.decode_describe_with_result(payload + b"more"), described)
+        for end in range(len(payload)):
+            with self.assertRaises(MalformedError):
+                queueresults.decode_describe_with_result(payload[:end])
+        more = struct.pack(">BQ", 200, 7)               # a setting that nobody knows here
+        grown = payload[:57] + bytes((payload[57] + 1,)) + more + payload[58:]
+        self.assertEqual(queueresults.decode_describe_with_result(grown), described)
+
+    def test_rows_may_grow(self):
+        for encode, decode, row, values in (
+                (queueresults.encode_lease_with_result, queueresults.decode_lease_with_result,
+                 (1, 2, 3, 7, b"one"), (1, 2, 3, b"one")),
+                (queueresults.encode_inspect_with_result, queueresults.decode_inspect_with_result,
+                 (*INSPECTED[0], 7), INSPECTED[0])):
+            known = encode(9, [row])[12:]
+            grown = struct.pack(">I", len(known)) + known[4:] + b"more"
+            now_ms, found = decode(struct.pack(">QI", 9, 2) + 2 * grown)
+            self.assertEqual((now_ms, found), (9, 2 * [values]))
+            self.assertEqual([message.sent_ms for message in found], [7, 7])
+
+    def test_no_older_result_is_taken_for_a_newer_one(self):
+        """Whoever resumes a request does not know which program sent it."""
+        for payload, _, _ in RESULTS[1:]:
+            for decode in (queueresults.decode_lease_with_result,
+                           queueresults.decode_inspect_with_result):
+                try:
+                    _, found = decode(payload)
+                except MalformedError:
+                    continue
+                self.assertEqual([message.sent_ms for message in found], 2 * [7])
 
     def test_open_results(self):
         for payload, decode, value, head in OPEN_RESULTS:
@@ -179,7 +233,7 @@ class CodecsTest(unittest.TestCase):
             (transactions.decode_transact, b"\x18\0\0\0\1\0\0\0\0" + bytes(4)),
             (queueresults.decode_enqueue_with_result, b"\0\0\0\1" + bytes(8) + b"\2"),
             (kvcommands.decode_kv_list_result, b"\2" + bytes(4))]
-        for settings in ({0: 1}, {10: 1}, {6: 2}):
+        for settings in ({0: 1}, {11: 1}, {6: 2}, {10: 2}):
             body = b"".join(struct.pack(">BQ", *pair) for pair in settings.items())
             none_or_unknown.append((queuecommands.decode_configure, b"\x0d\x01q\x01" + body))
         twice = struct.pack(">BQBQ", 2, 1, 2, 1)
