@@ -1,5 +1,5 @@
 """Deliveries: messages that are leased, come back, wait for a delay, run out of time, or become
-dead letters (protocol.md, Life of a message).
+dead letters (protocol.md, Leases).
 
 Rules: a message is always in exactly one state: ready, delayed, leased, or gone (taken,
 acknowledged, purged, expired). Each change inside an atomic list is noted in the executor's
@@ -7,19 +7,29 @@ journal, with the call that undoes it. One entry carries out at most `expiries_p
 each kind of what is due, in the order of (time, number); the next entries do the rest.
 """
 
+from operator import attrgetter
+
 from raftnet.machine.deadlines import DueQueues
+from raftnet.machine.eventcounts import (DELIVERY_LIMIT, DONE, EXPIRED, add_events,
+                                         count_events)
 from raftnet.machine.leases import Lease
-from raftnet.machine.message import Message, later
+from raftnet.machine.message import Message, later, longer_history
 from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES, Queue
-from raftnet.machine.settings import default_dead_letter, defaults_of
+from raftnet.machine.settings import Settings, default_dead_letter, defaults_of
+from raftnet.machine.senttimes import SPARE, Finder, forget
 from raftnet.wire.commands import Status
-from raftnet.wire.queueresults import Event, Reason, encode_lease_result
+from raftnet.wire.queuecommands import Expired
+from raftnet.wire.queueresults import (Event, Reason, encode_lease_result,
+                                       encode_lease_with_result)
 
 OK, LIMIT, REPLY_FULL = int(Status.OK), int(Status.LIMIT), int(Status.REPLY_FULL)
+_DROP = int(Expired.DROP)
 _LEASE_EXPIRED, _TTL_EXPIRED = int(Reason.LEASE_EXPIRED), int(Reason.TTL_EXPIRED)
 # What a leased message costs beside its bytes: MESSAGE_OVERHEAD_BYTES, delivery, deliveries.
 LEASED_OVERHEAD_BYTES = MESSAGE_OVERHEAD_BYTES + 12
+TOLD_OVERHEAD_BYTES = LEASED_OVERHEAD_BYTES + 12        # and when it was sent, and a length
 _DOUBLINGS_MAX = 63         # of a back-off: more than any maximum
+_TEXTS_BOUNDED_SINCE = 3    # version of the replicated state: before, only events were counted
 
 Result = tuple[int, bytes]
 
@@ -27,10 +37,11 @@ Result = tuple[int, bytes]
 class Deliveries:
     """Delivers the messages of an executor's queues, and carries out what is due in them."""
 
-    __slots__ = ("delays", "expiries", "dedups", "_executor", "_config")
+    __slots__ = ("delays", "expiries", "dedups", "_executor", "_time_of", "_config")
 
     def __init__(self, executor):
         self._executor = executor
+        self._time_of = Finder().time_of
         self._config = executor.config
         by_name = executor.queues.by_name
         self.delays = DueQueues(by_name, Queue.first_delay)
@@ -81,10 +92,15 @@ class Deliveries:
         self.put(to, queue, Message(
             self.place(), message.id, message.body, message.priority, 0,
             later(self._executor.now_ms, ttl_ms) if ttl_ms else 0, origin,
-            self._with_event(message, event)))
+            self._with_event(message, event), message.sent_ms))
 
     def _with_event(self, message: Message, event: Event) -> tuple[Event, ...]:
-        return (message.history + (event,))[-self._config.history_max:]
+        """Its history with one event more, as far as that is kept."""
+        config = self._config
+        if self._executor.state_version < _TEXTS_BOUNDED_SINCE:
+            return (*message.history, event)[-config.history_max:]
+        return longer_history(message.history, event, config.history_max,
+                              config.history_text_bytes_max)
 
     def dead_letters_of(self, name: bytes, queue: Queue) -> bytes:
         """The queue that gets its dead letters; empty: none does."""
@@ -94,21 +110,22 @@ class Deliveries:
     # --- deliveries
 
     def lease(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
-              consumer: bytes) -> tuple[Result, int]:
+              consumer: bytes, tells_sent: bool) -> tuple[Result, int]:
         """Take up to `count` messages for so long; the result, and the room that is left. At least
-        one is ready."""
+        one is ready. `tells_sent`: the result is that of a LEASE_WITH."""
         executor = self._executor
         leases = executor.leases
         count = min(count, self._config.leases_max - leases.by_delivery.size)
         if count <= 0:
             return (LIMIT, b"leases_max"), room
+        overhead = TOLD_OVERHEAD_BYTES if tells_sent else LEASED_OVERHEAD_BYTES
         if queue.special is None and queue.levels is None:      # all are plain, of priority 0
             if count == 1:
-                return self.lease_one(name, queue, room, lease_ms, consumer)
-            plain, room = queue.take(count, room, LEASED_OVERHEAD_BYTES)
+                return self.lease_one(name, queue, room, lease_ms, consumer, tells_sent)
+            plain, room = queue.take(count, room, overhead)
             items = [(place, body, 0) for place, body in plain]
         else:
-            items, room = queue.take_mixed(count, room, LEASED_OVERHEAD_BYTES)
+            items, room = queue.take_mixed(count, room, overhead)
         if not items:
             return (REPLY_FULL, b""), room
         now_ms = executor.now_ms
@@ -117,22 +134,27 @@ class Deliveries:
         delivery = leases.next_delivery
         for place, what, priority in items:
             if type(what) is bytes:
-                message = Message(place, place, what, priority, 1, 0, b"", ())
+                message = Message(place, place, what, priority, 1, 0, b"", (),
+                                  queue.sent_ms(place, priority) if priority
+                                  else self._time_of(queue.sent, place))
             else:
                 message = Message(place, what.id, what.body, priority, what.deliveries + 1,
-                                  what.expires_ms, what.origin, what.history)
+                                  what.expires_ms, what.origin, what.history, what.sent_ms)
             leased.append(Lease(delivery, message, name, deadline_ms, now_ms, consumer))
-            rows.append((message.id, delivery, message.deliveries, message.body))
+            rows.append((message.id, delivery, message.deliveries, message.sent_ms, message.body)
+                        if tells_sent else
+                        (message.id, delivery, message.deliveries, message.body))
             delivery += 1
         leases.begin(leased)
         queue.lend_all(leased)
         if executor.journal is not None:
             executor.journal.append((self._undo_lease, queue, leased, items))
         executor.touched(name)
-        return (OK, encode_lease_result(rows)), room
+        return (OK, encode_lease_with_result(now_ms, rows) if tells_sent
+                else encode_lease_result(rows)), room
 
-    def lease_one(self, name: bytes, queue: Queue, room: int, lease_ms: int,
-                  consumer: bytes) -> tuple[Result, int]:
+    def lease_one(self, name: bytes, queue: Queue, room: int, lease_ms: int, consumer: bytes,
+                  tells_sent: bool) -> tuple[Result, int]:
         """`lease` of one message where all are plain, in a straight line. Outside of a list nothing
         is to be settled afterwards: nobody waits, what is out keeps the queue, and no plain message
         is ever due."""
@@ -140,24 +162,30 @@ class Deliveries:
         leases = executor.leases
         body = queue.messages[0]
         size = len(body)
-        if size + LEASED_OVERHEAD_BYTES > room:
+        left = room - size - (TOLD_OVERHEAD_BYTES if tells_sent else LEASED_OVERHEAD_BYTES)
+        if left < 0:
             return (REPLY_FULL, b""), room
         queue.messages.popleft()
         place = queue.ids.popleft()
         queue.size_bytes -= size
         now_ms = executor.now_ms
         delivery = leases.next_delivery
-        lease = Lease(delivery, Message(place, place, body, 0, 1, 0, b"", ()), name,
+        times = queue.sent
+        sent_ms = self._time_of(times, place)
+        lease = Lease(delivery, Message(place, place, body, 0, 1, 0, b"", (), sent_ms), name,
                       later(now_ms, lease_ms), now_ms, consumer)
         leases.begin_one(lease)
         queue.lend(lease)
         if executor.journal is not None:
             executor.journal.append((self._undo_lease, queue, [lease], [(place, body, 0)]))
             executor.touched(name)
-        elif executor.queue_watch is not None:
-            executor.queue_watch.add(name)
-        return ((OK, encode_lease_result([(place, delivery, 1, body)])),
-                room - size - LEASED_OVERHEAD_BYTES)
+        else:
+            if SPARE < len(times) > len(queue.ids):
+                forget(times, queue.ids)
+            if (watched := executor.queue_watch) is not None:
+                watched.add(name)
+        return (OK, encode_lease_with_result(now_ms, [(place, delivery, 1, sent_ms, body)])
+                if tells_sent else encode_lease_result([(place, delivery, 1, body)])), left
 
     def _undo_lease(self, queue: Queue, leased: list[Lease], items: list) -> None:
         for lease in reversed(leased):
@@ -189,13 +217,16 @@ class Deliveries:
         nothing is to be settled while what else is leased keeps the queue."""
         executor = self._executor
         queue = executor.queues.by_name[lease.queue]
+        queue.done += 1
         if executor.journal is not None or queue.leased.size == 1:
+            if executor.journal is not None:
+                executor.journal.append((add_events, queue, DONE, -1))
             self.finish(lease)
             return
         executor.leases.end(lease)
         queue.end_lending(lease)
-        if executor.queue_watch is not None:
-            executor.queue_watch.add(lease.queue)
+        if (watched := executor.queue_watch) is not None:
+            watched.add(lease.queue)
 
     def _undo_finish(self, queue: Queue, lease: Lease) -> None:
         queue.lend(lease)
@@ -213,19 +244,71 @@ class Deliveries:
                   delay_ms: int | None) -> bool:
         """The delivery ended without success: the message comes back after `delay_ms` (None: the
         queue's back-off), or is a dead letter, which is the answer, or its time has ended."""
+        queue = self.finish(lease)
+        ready: list[Message] = []
+        is_dead = self._come_back(lease, queue, self._rules(lease.queue, queue), ended_ms, reason,
+                                  text, delay_ms, ready)
+        for message in ready:
+            self.put(lease.queue, queue, message)
+        return is_dead
+
+    def give_back_all(self, leases: list[Lease], reason: int, text: bytes,
+                      delay_ms: int | None) -> list[bool]:
+        """`give_back` of many, now: the same answers and effects. But what is kept in order changes
+        in that order, which takes a third of the time where they come in another."""
+        executor = self._executor
+        by_name, journal = executor.queues.by_name, executor.journal
+        out: dict[bytes, list[Lease]] = {}
+        for lease in sorted(leases, key=attrgetter("delivery")):
+            out.setdefault(lease.queue, []).append(lease)
+        executor.leases.end_all(leases)
+        for name, some in out.items():
+            by_name[name].end_lending_all(some)
+            if journal is not None:
+                journal.append((self._undo_end_all, by_name[name], some))
+        ready: dict[bytes, list[Message]] = {name: [] for name in out}
+        rules = {name: self._rules(name, by_name[name]) for name in out}
+        answers = []
+        for lease in leases:
+            name = lease.queue
+            executor.touched(name)
+            answers.append(self._come_back(lease, by_name[name], rules[name], executor.now_ms,
+                                           reason, text, delay_ms, ready[name]))
+        for name, messages in ready.items():
+            messages.sort(key=attrgetter("place"))
+            by_name[name].put_all(messages)
+            for message in messages:
+                if message.expires_ms:
+                    self.expiries.note(name, message.expires_ms, message.place)
+            if journal is not None:
+                journal.append((by_name[name].undo_put_all, messages))
+        return answers
+
+    def _undo_end_all(self, queue: Queue, leases: list[Lease]) -> None:
+        for lease in leases:
+            self._undo_finish(queue, lease)
+
+    def _rules(self, name: bytes, queue: Queue) -> tuple[Settings, bytes]:
+        """(settings, where its dead letters go)."""
+        return queue.settings or defaults_of(name), self.dead_letters_of(name, queue)
+
+    def _come_back(self, lease: Lease, queue: Queue, rules: tuple[Settings, bytes], ended_ms: int,
+                   reason: int, text: bytes, delay_ms: int | None, ready: list[Message]) -> bool:
+        """What becomes of the message of a delivery that ended without success: whether it is a
+        dead letter. Where it is ready at once, it is added to `ready`, and the caller puts it."""
         executor = self._executor
         name, message = lease.queue, lease.message
-        queue = self.finish(lease)
-        settings = queue.settings or defaults_of(name)
+        settings, dead = rules
         event = Event(lease.taken_ms, ended_ms, executor.index, message.deliveries, reason,
                       lease.consumer, text)
-        dead = self.dead_letters_of(name, queue)
+        count_events(executor, queue, reason)
         if dead and 0 < settings.delivery_limit <= message.deliveries:
+            count_events(executor, queue, DELIVERY_LIMIT)
             self.bury(name, dead, message, event)
             return True
         message = Message(message.place, message.id, message.body, message.priority,
                           message.deliveries, message.expires_ms, message.origin,
-                          self._with_event(message, event))
+                          self._with_event(message, event), message.sent_ms)
         if delay_ms is None:
             delay_ms = min(settings.backoff_max_ms, settings.backoff_ms
                            << min(message.deliveries - 1, _DOUBLINGS_MAX))
@@ -237,7 +320,7 @@ class Deliveries:
                 due_ms = min(due_ms, message.expires_ms)
             self.delay(name, queue, due_ms, message)
         else:
-            self.put(name, queue, message)
+            ready.append(message)
         return False
 
     # --- what is due
@@ -284,7 +367,7 @@ class Deliveries:
         else:
             self.put(name, queue, Message(
                 self.place(), message.id, message.body, message.priority, message.deliveries,
-                message.expires_ms, message.origin, message.history))
+                message.expires_ms, message.origin, message.history, message.sent_ms))
 
     def _expire(self, name: bytes, queue: Queue) -> None:
         self._time_out(name, queue, queue.expire())
@@ -295,10 +378,15 @@ class Deliveries:
 
     def _time_out(self, name: bytes, queue: Queue, message: Message) -> None:
         """A message that is nowhere any more has come to the end of its time: it is gone, or a dead
-        letter where the queue was told of a queue for these. Where that was the last that
-        happened to it too, it is gone: queues could send it round in a circle for ever."""
-        dead = queue.settings.dead_letter if queue.settings is not None else b""
-        if dead and not (message.history and message.history[-1].reason == _TTL_EXPIRED):
-            executor = self._executor
+        letter where the queue was told of a queue for these, and not to drop it. Where that was the
+        last that happened to it too, it is gone: queues could send it round in a circle for ever.
+        """
+        settings = queue.settings
+        dead = b"" if settings is None or settings.expired == _DROP else settings.dead_letter
+        executor = self._executor
+        if not dead or message.history and message.history[-1].reason == _TTL_EXPIRED:
+            count_events(executor, queue, EXPIRED)
+        else:
+            count_events(executor, queue, _TTL_EXPIRED)
             self.bury(name, dead, message, Event(
                 0, executor.now_ms, executor.index, message.deliveries, _TTL_EXPIRED, b"", b""))

@@ -44,7 +44,8 @@ def describe_state(machine: Machine, shown: int | None = MESSAGES_SHOWN) -> Iter
     yield from _key_lines(executor.kv, many)
     yield _count(len(waits), "waiting dequeue")
     yield from _some((_wait_line(wait) for wait in waits.values()), len(waits), many)
-    yield (f"{_count(len(sessions.by_id), 'session')}, "
+    closed = f"{len(sessions.closed)} closed ones, " if sessions.closed else ""
+    yield (f"{_count(len(sessions.by_id), 'session')}, {closed}"
            f"kept replies count {sessions.kept_bytes} bytes")
     yield from _some((_session_line(*item) for item in sessions.in_order()), len(sessions.by_id),
                      many)
@@ -81,9 +82,8 @@ def _queue_lines(name: bytes, queue: Queue, leases: Leases, shown: int | None) -
     if queue.settings is not None:
         yield f"{_INDENT}settings {describe_settings(queue.settings.by_number())}"
     everything = shown is None
-    yield from _some((f"{place} {describe_bytes(what)}" if isinstance(what, bytes)
-                      else _message_text(what, everything)
-                      for place, what in ready_messages(queue)), count, shown)
+    yield from _some((_message_text(queue.message_of(item), everything)
+                      for item in queue.items()), count, shown)
     yield from _some((f"leased {_message_text(lease.message, everything, lease.delivery)} until "
                       f"{lease.deadline_ms} ms, taken {lease.taken_ms} ms"
                       + (f" by {describe_name(lease.consumer)}" if lease.consumer else "")
@@ -108,6 +108,8 @@ def _message_text(message: Message, everything: bool, delivery: int | None = Non
                      else "delivered once")
     if message.expires_ms:
         known.append(f"expires {message.expires_ms} ms")
+    if message.sent_ms:
+        known.append(f"sent {message.sent_ms} ms")
     if message.origin:
         known.append(f"from {describe_name(message.origin)}")
     history = message.history if everything else message.history[-1:]

@@ -7,6 +7,7 @@ Rules: nobody uses the machine any more. Only here is it looked into what else t
 
 from collections.abc import Iterator
 
+from raftnet.machine.dedup import Dedup
 from raftnet.machine.machine import Machine
 from raftnet.machine.shardeddict import ShardedDict
 from raftnet.machine.queue import Level, Queue
@@ -26,6 +27,14 @@ def dismantle(machine: Machine, count: int) -> Iterator[None]:
     machine.executor.release()
 
 
+def give_back(dropped: list[Dedup]) -> None:
+    """Empty what nobody uses any more, so that no single step takes long."""
+    for dedup in dropped:
+        for what in (dedup.by_id, dedup._deadlines):
+            for _ in _given_back(what, _STEP_MAX):
+                pass
+
+
 def _all(machine: Machine, step: int) -> Iterator[int]:
     """Frees all, at most a few times `step` objects at a time, and says how many they were."""
     executor = machine.executor
@@ -34,6 +43,7 @@ def _all(machine: Machine, step: int) -> Iterator[int]:
         _, queue = queues.popitem()
         yield from _queue(queue, step)
     queues.clear()
+    yield from _entries(executor.queues.gone, step)
     yield from _given_back(executor.leases.by_delivery, step)
     yield from _given_back(executor.leases._deadlines, step)
     for due in (executor.deliveries.delays, executor.deliveries.expiries,
@@ -43,7 +53,7 @@ def _all(machine: Machine, step: int) -> Iterator[int]:
     while executor.kv.give_back(step):
         yield step
     yield from _entries(executor.waits.pending, step)
-    yield from _tail(executor.waits._deadlines, step)
+    yield from _given_back(executor.waits._deadlines, step)
     names = executor.queues._names
     while names._chunks:
         names.give_back(step)
@@ -87,13 +97,6 @@ def _entries(entries: dict, step: int) -> Iterator[int]:
             entries.popitem()
         yield some
     entries.clear()         # its table keeps its size until then
-
-
-def _tail(items: list, step: int) -> Iterator[int]:
-    while items:
-        some = min(step, len(items))
-        del items[-step:]
-        yield some
 
 
 def _given_back(what: SortedSet | ShardedDict, step: int) -> Iterator[int]:

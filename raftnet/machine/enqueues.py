@@ -10,8 +10,9 @@ live begins when the message is first ready.
 
 from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
+from raftnet.machine.eventcounts import count_events
 from raftnet.machine.message import Message, later
-from raftnet.machine.queue import Queue, message_of
+from raftnet.machine.queue import Queue
 from raftnet.machine.settings import defaults_of
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.commands import Status
@@ -173,7 +174,8 @@ class Enqueues:
             if executor.journal is not None:
                 executor.journal.append((queue.put_back, [item]))
             executor.touched(name)
-            message = message_of(item)
+            message = queue.message_of(item)
+            count_events(executor, queue, _OVERFLOW)
             self._deliveries.bury(name, dead, message, Event(
                 0, executor.now_ms, executor.index, message.deliveries, _OVERFLOW, b"", b""))
             executor.moves = max(0, executor.moves - 1)
@@ -200,17 +202,19 @@ class Enqueues:
         if not (priority or delay_ms or ttl_ms):
             executor.append(name, queue, messages)
             return
+        sent_ms = executor.sent_ms
         ready_ms = later(executor.now_ms, delay_ms)
         expires_ms = later(ready_ms, ttl_ms) if ttl_ms else 0
         for body in messages:
             place = deliveries.place()
             if delay_ms:
                 deliveries.delay(name, queue, ready_ms, Message(
-                    place, place, body, priority, 0, expires_ms, b"", ()))
+                    place, place, body, priority, 0, expires_ms, b"", (), sent_ms))
             elif expires_ms:
                 deliveries.put(name, queue, Message(
-                    place, place, body, priority, 0, expires_ms, b"", ()))
+                    place, place, body, priority, 0, expires_ms, b"", (), sent_ms))
             else:
+                queue.stamp(place, priority, sent_ms, executor.journal)
                 queue.put(place, body, priority)
                 if executor.journal is not None:
                     executor.journal.append((queue.undo_put, body, priority))

@@ -13,33 +13,40 @@ more of those than it has bytes itself.
 The straight lines (enqueue_runs, dequeue_single) are for ordinary queues
 (queue.py), and all that they know of the rest is that flag.
 
-The other operations are in queueoperations.py and kvoperations.py. Their classes get this object,
-use only its public names, and have `handlers` by operation. A handler decodes and checks a command;
+The other operations are in queueoperations.py, moves.py and kvoperations.py. Their classes get this
+object, use only its public names, and have `handlers` by operation. A handler decodes and checks a
+command;
 it returns (OK, (function, name, argument)), and `function(name, argument)` performs it, or (status,
 text). A function reports each queue that it changes with `touched`. Where `journal` is not None it
 appends the (function, *arguments) that undo each change.
 """
 
+from collections.abc import Callable
+
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine import transactions
+from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.enqueues import Enqueues
+from raftnet.machine.eventcounts import DONE, add_events
 from raftnet.machine.kv import KeyValue
 from raftnet.machine.kvoperations import KvOperations
 from raftnet.machine.leases import Leases
 from raftnet.machine.message import later
+from raftnet.machine.moves import Moves
 from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES, Item, Queue
 from raftnet.machine.queueoperations import QueueOperations
 from raftnet.machine.queues import Queues
+from raftnet.machine.senttimes import SPARE, forget
 from raftnet.machine.waits import Wait, Waits
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.commands import Operation, Status
 
 # Plain numbers: looking a member up in an enum class costs more than a command may.
-_ENQUEUE, _DEQUEUE, _EXECUTE, _LEASE, _TRANSACT = (
-    int(Operation.ENQUEUE), int(Operation.DEQUEUE), int(Operation.EXECUTE), int(Operation.LEASE),
-    int(Operation.TRANSACT))
+_ENQUEUE, _DEQUEUE, _EXECUTE, _LEASE_WITH, _TRANSACT = (
+    int(Operation.ENQUEUE), int(Operation.DEQUEUE), int(Operation.EXECUTE),
+    int(Operation.LEASE_WITH), int(Operation.TRANSACT))
 _PEEK, _SIZE, _QUEUES = int(Operation.PEEK), int(Operation.SIZE), int(Operation.QUEUES)
 OK, EMPTY, MALFORMED, UNKNOWN, LIMIT, REPLY_FULL, CANCELLED = map(int, list(Status)[:7])
 _COUNT_TEXT = b"count: 1 to dequeue_count_max"
@@ -64,9 +71,16 @@ class Executor:
         # Waits that were ended and not yet fetched by the machine, in order.
         self.ended: list[tuple[Wait, int, bytes]] = []
         # Queues touched since this node's watches last looked; None: it has none. Not replicated.
+        # Watches may end at any moment, while another thread applies an entry.
         self.queue_watch: set[bytes] | None = None
+        # Deduplication ids of queues that were deleted, and who gives their memory back: of a
+        # million at once, that takes half a second.
+        self.dropped: list[Dedup] = []
+        self.give_back: Callable[[list[Dedup]], object] = len
         self.now_ms = 0                 # replicated time of the entry that is applied
         self.index = 0                  # and its index
+        self.state_version = 1          # of the replicated state, as of that entry
+        self.sent_ms = 0                # as `now_ms`; 0 where messages do not keep when they came
         self.room = 0                   # bytes that this request's results may still have
         self.listings = 0               # QUEUES that this request may still ask
         self.moves = 0                  # what it may still move or pass over without returning it
@@ -77,7 +91,7 @@ class Executor:
         self.deliveries = Deliveries(self)
         self._enqueues = Enqueues(self, self.deliveries)
         self._operations = (QueueOperations(self, self.deliveries, self._enqueues),
-                            KvOperations(self))
+                            Moves(self, self.deliveries), KvOperations(self))
         self._handlers = {_ENQUEUE: self._prepare_enqueue, _DEQUEUE: self._prepare_dequeue,
                           _PEEK: self._prepare_peek, _SIZE: self._prepare_size,
                           _QUEUES: self._prepare_queues}
@@ -111,13 +125,16 @@ class Executor:
             if queue is not None and not queue.ordinary:
                 return None
         first_id = self.next_message_id
-        next_id = first_id
+        next_id, sent_ms = first_id, self.sent_ms
         for name, messages in runs:
-            self.queues.make(name).append(next_id, messages)
+            queue = self.queues.make(name)
+            if queue.sent[-1] != sent_ms:
+                queue.sent.extend((next_id, sent_ms))
+            queue.append(next_id, messages)
             next_id += len(messages)
         self.next_message_id = next_id
-        if self.queue_watch is not None:
-            self.queue_watch.update([name for name, _ in runs])
+        if (watched := self.queue_watch) is not None:
+            watched.update([name for name, _ in runs])
         return first_id
 
     def dequeue_single(self, command: bytes) -> Result | None:
@@ -157,21 +174,21 @@ class Executor:
 
     def begin_wait(self, command: bytes, session: bytes, sequence: int,
                    now_ms: int) -> Result | None:
-        """A DEQUEUE or LEASE alone in its request: as `perform`, but None where it waits from now
-        on."""
+        """A DEQUEUE, LEASE or LEASE_WITH alone in its request: as `perform`, but None where it
+        waits from now on."""
         if command == self._single[0]:
             return self._dequeue_one(self._single[1])
-        lease_ms, consumer = 0, b""
+        lease_ms, consumer, tells_sent = 0, b"", command[0] == _LEASE_WITH
         try:
-            if command[0] == _LEASE:
-                name, count, wait_ms, lease_ms, consumer = queuecommands.decode_lease(command)
-            else:
+            if command[0] == _DEQUEUE:
                 name, count, wait_ms = commands.decode_dequeue(command)
+            else:
+                name, count, wait_ms, lease_ms, consumer = queuecommands.decode_lease(command)
         except MalformedError:
             return MALFORMED, b""
         if not wait_ms:
             return self.perform(command)
-        if command[0] == _LEASE:
+        if command[0] != _DEQUEUE:
             over = self._operations[0].checked_lease(count, wait_ms, lease_ms)
             if over is not None:
                 return self.text(LIMIT, over)
@@ -181,13 +198,14 @@ class Executor:
             return self.text(LIMIT, b"wait_ms_max")
         queue = self.queues.by_name.get(name)
         if queue is not None and queue.ready():
-            result, self.room = self._fetch(name, queue, count, self.room, lease_ms, consumer)
+            result, self.room = self._fetch(name, queue, count, self.room, lease_ms, consumer,
+                                            tells_sent)
             self.settle_touched()
             return result
         if len(self.waits.pending) >= self.config.waiters_max:
             return self.text(LIMIT, b"waiters_max")
         wait = self.waits.begin(session, sequence, later(now_ms, wait_ms), name, count, lease_ms,
-                                consumer)
+                                consumer, tells_sent)
         self.queues.make(name).add_waiter(wait)
         return None
 
@@ -209,6 +227,8 @@ class Executor:
         """Add plain messages of priority 0, which take the next ids."""
         first_id = self.next_message_id
         self.next_message_id = first_id + len(messages)
+        if queue.sent[-1] != self.sent_ms:
+            queue.stamp(first_id, 0, self.sent_ms, self.journal)
         queue.append(first_id, messages)
         if self.journal is not None:
             self.journal.append((queue.undo_append, len(messages)))
@@ -219,15 +239,22 @@ class Executor:
         the order in which they were, and let the empty ones vanish."""
         assert self.journal is None
         touched, self._touched = self._touched, {}
-        if self.queue_watch is not None:
-            self.queue_watch.update(touched)
+        if (watched := self.queue_watch) is not None:
+            watched.update(touched)
         for name in touched:
             queue = self.queues.by_name.get(name)
-            if queue is None or queue.messages and queue.plain():
+            if queue is None:
+                continue
+            if SPARE < len(queue.sent) > len(queue.ids):
+                forget(queue.sent, queue.ids)
+            if queue.messages and queue.plain():
                 continue
             if queue.waiters is not None and queue.ready():
                 self._serve(name, queue)
             self.queues.settle(name)
+        if self.dropped:
+            dropped, self.dropped = self.dropped, []
+            self.give_back(dropped)
 
     def text(self, status: int, text: bytes) -> Result:
         """A refusal; its text only while there is room for it."""
@@ -303,9 +330,11 @@ class Executor:
         first_id = self.next_message_id
         if queue.ordinary and self.journal is None:
             self.next_message_id = first_id + len(messages)
+            if queue.sent[-1] != self.sent_ms:
+                queue.sent.extend((first_id, self.sent_ms))
             queue.append(first_id, messages)
-            if self.queue_watch is not None:
-                self.queue_watch.add(name)
+            if (watched := self.queue_watch) is not None:
+                watched.add(name)
         else:
             self.append(name, queue, messages)
         return OK, commands.encode_enqueue_result(first_id)
@@ -326,9 +355,12 @@ class Executor:
             return REPLY_FULL, b""
         self.room -= size + MESSAGE_OVERHEAD_BYTES
         queue.size_bytes -= size
+        queue.done += 1
         payload = commands.encode_one_message(queue.ids.popleft(), queue.messages.popleft())
-        if self.queue_watch is not None:
-            self.queue_watch.add(name)
+        if SPARE < len(queue.sent) > len(queue.ids):
+            forget(queue.sent, queue.ids)
+        if (watched := self.queue_watch) is not None:
+            watched.add(name)
         if not queue.messages:
             self.queues.settle(name)
         return OK, payload
@@ -338,23 +370,25 @@ class Executor:
         if queue is None or not queue.ready():
             return EMPTY, b""
         if self.journal is not None or not queue.ordinary:
-            result, self.room = self._fetch(name, queue, count, self.room, 0, b"")
+            result, self.room = self._fetch(name, queue, count, self.room, 0, b"", False)
             return result
         taken, self.room = queue.take(count, self.room)
         if not taken:
             return REPLY_FULL, b""
-        if self.queue_watch is not None:
-            self.queue_watch.add(name)
+        queue.done += len(taken)
+        forget(queue.sent, queue.ids)
+        if (watched := self.queue_watch) is not None:
+            watched.add(name)
         if not queue.messages:
             self.queues.settle(name)
         return OK, commands.encode_messages(taken)
 
     def _fetch(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
-               consumer: bytes) -> tuple[Result, int]:
+               consumer: bytes, tells_sent: bool) -> tuple[Result, int]:
         """Take messages for ever or, with `lease_ms`, so long; the result, and the room left. At
         least one is ready."""
         if lease_ms:
-            return self.deliveries.lease(name, queue, count, room, lease_ms, consumer)
+            return self.deliveries.lease(name, queue, count, room, lease_ms, consumer, tells_sent)
         if queue.special is None and queue.levels is None:      # all are plain, of priority 0
             taken, room = queue.take(count, room)
             undo, found = (queue.undo_take, taken), taken
@@ -363,8 +397,9 @@ class Executor:
             undo, found = (queue.put_back, taken), _plain(taken)
         if not taken:
             return (REPLY_FULL, b""), room
+        queue.done += len(taken)
         if self.journal is not None:
-            self.journal.append(undo)
+            self.journal += (undo, (add_events, queue, DONE, -len(taken)))
         self._touched[name] = None
         return (OK, commands.encode_messages(found)), room
 
@@ -407,7 +442,7 @@ class Executor:
             queue.remove_waiter(wait)
             self.waits.end(wait)
             result, _ = self._fetch(name, queue, wait.count, self.result_bytes_max, wait.lease_ms,
-                                    wait.consumer)
+                                    wait.consumer, wait.tells_sent)
             self.ended.append((wait, *result))
         self._touched.pop(name, None)       # by what was fetched; the caller settles it
 

@@ -60,6 +60,13 @@ class Leases:
         del self.by_delivery[lease.delivery]
         self._deadlines.discard((lease.deadline_ms, lease.delivery))
 
+    def end_all(self, leases: list[Lease]) -> None:
+        """Forget some."""
+        for lease in leases:
+            del self.by_delivery[lease.delivery]
+        self._deadlines.discard_rising(sorted([(lease.deadline_ms, lease.delivery)
+                                               for lease in leases]))
+
     def extend(self, lease: Lease, deadline_ms: int) -> None:
         """It ends at another time."""
         self._deadlines.discard((lease.deadline_ms, lease.delivery))

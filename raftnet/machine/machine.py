@@ -19,38 +19,55 @@ of both versions agree. One that does not know the version stops at that very en
 from collections.abc import Sequence
 from dataclasses import dataclass
 from struct import Struct
+from typing import overload
 from zlib import crc32
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError
+from raftnet.machine import keptleases, work
 from raftnet.machine.executor import CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN, Executor
+from raftnet.machine.keptleases import Done
 from raftnet.machine.kv import Change
 from raftnet.machine.sessions import Session, Sessions
 from raftnet.machine.versions import hide_newer, hide_newer_operations
+from raftnet.machine.work import Runs
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.membership import decode_membership
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Operation
-from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES
+from raftnet.wire.requests import (
+    INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, SESSION_BYTES)
 
 _STAMP_BYTES = 8
 _CLOSE_COMMAND = bytes((Operation.CLOSE,))
-_MAY_WAIT = (bytes((Operation.DEQUEUE,)), bytes((Operation.LEASE,)))     # first byte of a command
+_MAY_WAIT = frozenset(map(int, (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH)))
 _CANCEL, _TIME = int(Operation.CANCEL), int(Operation.TIME)
 _BATCH = int(EntryKind.BATCH)
-_ENQUEUE, _DEQUEUE, _LEASE, _CLOSE = map(int, (
-    Operation.ENQUEUE, Operation.DEQUEUE, Operation.LEASE, Operation.CLOSE))
+_ENQUEUE, _DEQUEUE, _CLOSE = map(int, (Operation.ENQUEUE, Operation.DEQUEUE, Operation.CLOSE))
 _LENGTH_BYTES = 4                           # before each request, and before each command
 _REQUESTS_FROM = HEADER_BYTES + _STAMP_BYTES
 # A request of one command: its head, the command's length and operation, length of a queue's name.
 _unpack_single = Struct(">16sQQIIBB").unpack_from
 _COMMAND_FROM = REQUEST_HEAD_BYTES + _LENGTH_BYTES      # of the request: its only command
+_NAME_FROM = _COMMAND_FROM + 2                          # behind operation and length
 _unpack_one_message = Struct(">II").unpack_from         # how many, and the size of the first
 _ONE_MESSAGE_BYTES = 8
+_ENQUEUE_BYTE = bytes((Operation.ENQUEUE,))
+_REQUEST_WORK = 100                         # of any, beside its commands
+_SIMPLE_WORK = 350                          # of a single simple command, all in all
+_SIMPLE = work.SIMPLE
+_SHORT_BYTES = 1_000                        # too few for 257 commands, so that
+_COUNT_AT = REQUEST_HEAD_BYTES - 1          # ... the last byte of their number tells all
+_LARGE_BYTES = 300 * 1024                   # a larger request is counted before it is decoded
 _unpack_u64 = Struct(">Q").unpack_from
+# The version of the replicated state since which sessions keep less: no messages that are leased,
+# and of closed ones next to nothing.
+SPARING_SINCE = 3
 _READS = frozenset(map(int, (
     Operation.PEEK, Operation.SIZE, Operation.QUEUES, Operation.DESCRIBE, Operation.LEASES,
-    Operation.INSPECT, Operation.KV_GET, Operation.KV_LIST)))
+    Operation.INSPECT, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH, Operation.KV_GET,
+    Operation.KV_LIST)))
+_SENT_SINCE = 3                             # version in which messages keep when they were sent
 
 
 @dataclass(slots=True)
@@ -75,45 +92,78 @@ class Machine:
         self.state_version = 1      # of the replicated state; Invariant: <= STATE_VERSION
         self.sessions = Sessions(machine_config)
         self.executor = Executor(machine_config, wire_config)
+        # Another thread uses it: nobody else may look at more than `applied_index`, `digest`,
+        # `time_ms`, and how much there is (node/serving/figures.py). Who lends it takes it back.
+        self.is_lent = False
+        # Of an entry that is applied in part, and where the rest of it begins; see `apply`.
+        self.unfinished: Applied | None = None
+        self._rest: tuple[bytes, int] = b"", 0
         self._due_ms = 0            # nothing is due before this
         self._config = machine_config
         self._message_bytes_max = wire_config.message_bytes_max
         self._state_version_max = commands.STATE_VERSION
 
-    def apply(self, entry: Entry) -> Applied:
+    @overload
+    def apply(self, entry: Entry) -> Applied: ...
+
+    @overload
+    def apply(self, entry: Entry, work_max: int) -> Applied | None: ...
+
+    def apply(self, entry: Entry, work_max: int | None = None) -> Applied | None:
         """Apply the next entry. Never raises for anything that a client can send.
+
+        None: what is left of it is more than `work_max` (work.py). Then call `go_on`, and this
+        again for the end. In between it is lent to who does.
 
         Raises RaftnetError, with nothing changed, at a membership whose state version this program
         does not know: the node must stop.
         """
         index, data = entry.index, entry.data
         assert index == self.applied_index + 1, "entries are applied in order"
-        replies: list[bytes | None] = []
-        applied = Applied(replies, [])
-        if entry.kind == _BATCH:
-            self.executor.index = index
-            self._apply_batch(data, applied)
-        elif entry.kind == EntryKind.MEMBERSHIP:
-            self._follow_version(entry)
-        self.applied_index = index
-        self.digest = crc32(data, self.digest)
-        if len(replies) == 1 and not applied.completions:
-            self.digest = crc32(replies[0] or b"", self.digest)
+        if self.unfinished is not None:
+            applied, self.unfinished, self.is_lent = self.unfinished, None, False
         else:
-            results = [reply or b"" for reply in replies]
-            results += [reply for _, _, reply in applied.completions]
-            self.digest = crc32(b"".join(results), self.digest)
+            applied = Applied([], [])
+            if entry.kind == _BATCH:
+                self.executor.index = index
+                rest = self._apply_batch(data, applied, 0, work_max)
+                if rest:
+                    self.unfinished, self._rest, self.is_lent = applied, (data, rest), True
+                    return None
+            elif entry.kind == EntryKind.MEMBERSHIP:
+                self._follow_version(entry)
+        replies = applied.replies
+        self.applied_index = index
+        if applied.completions:
+            replies = replies + [reply for _, _, reply in applied.completions]
+        self.digest = crc32(b"".join(filter(None, replies)), crc32(data, self.digest))
         return applied
+
+    def go_on(self) -> Sequence[Change]:
+        """Do what is left of the unfinished entry, in any thread; what it changes in the keys."""
+        data, rest = self._rest
+        self._rest = b"", 0
+        self._apply_batch(data, self.unfinished, rest, None)
+        return self.unfinished.changes
 
     # --- what the gateway asks
 
     def last_sequence(self, session: bytes) -> int | None:
         """The highest sequence of the session that was executed; None: unknown session."""
         known = self.sessions.by_id.get(session)
-        return None if known is None else known.last
+        return self.sessions.closed.last(session) if known is None else known.last
 
     def kept_reply(self, session: bytes, first_sequence: int) -> bytes | None:
         """The REPLY body of the frame that began there, where it is kept."""
+        return self._sent_again(self._kept(session, first_sequence))
+
+    def keeps_leases(self, session: bytes, first_sequence: int) -> bool:
+        """That reply gives leases: it is made anew each time, which may take milliseconds, and is
+        as they are then."""
+        kept = self._kept(session, first_sequence)
+        return kept is not None and keptleases.is_kept(kept)
+
+    def _kept(self, session: bytes, first_sequence: int) -> bytes | None:
         known = self.sessions.by_id.get(session)
         at = None if known is None else known.find(first_sequence)
         return None if at is None else known.replies[at]
@@ -126,11 +176,6 @@ class Machine:
         """(session, first sequence, deadline in replicated ms) of all waits, in order of asking."""
         return [(wait.session, wait.first_sequence, wait.deadline_ms)
                 for wait in self.executor.waits.pending.values()]
-
-    def ready(self, name: bytes) -> int:
-        """Messages of that queue that could be taken now."""
-        queue = self.executor.queues.by_name.get(name)
-        return 0 if queue is None else queue.ready()
 
     def next_deadline_ms(self) -> int | None:
         """Replicated time at which something is due next: the end of a wait, lease, delay, time to
@@ -161,37 +206,70 @@ class Machine:
 
     # --- a batch
 
-    def _apply_batch(self, data: bytes, applied: Applied) -> None:
-        """`data` is the whole entry: read in place, because its payload would be a copy."""
-        if len(data) < _REQUESTS_FROM:
-            return
-        stamp_ms = _unpack_u64(data, HEADER_BYTES)[0]
-        assert stamp_ms >= self.time_ms, "stamps never decrease along a log"
-        self.time_ms = self.executor.now_ms = stamp_ms
-        # What has ended may be due for nothing. The short way below makes nothing that is ever due
-        # but a session's use, which comes later.
-        looks = stamp_ms >= self._due_ms
-        if looks:
-            self._expire(applied)
-        offset = _REQUESTS_FROM
-        for stop in commands.ends_of(data, offset):
-            reply = self._apply_short(data, offset + _LENGTH_BYTES, stop)
+    def _apply_batch(self, data: bytes, applied: Applied, rest: int, work_max: int | None) -> int:
+        """`data` is the whole entry: read in place, because its payload would be a copy. `rest`:
+        where an earlier call stopped, or 0. Where this one does, as all that follows would be more
+        than `work_max`; 0: everything is done."""
+        looks, executor = True, self.executor
+        if not rest:
+            if len(data) < _REQUESTS_FROM:
+                return 0
+            stamp_ms = _unpack_u64(data, HEADER_BYTES)[0]
+            assert stamp_ms >= self.time_ms, "stamps never decrease along a log"
+            self.time_ms = executor.now_ms = stamp_ms
+            executor.state_version = version = self.state_version
+            executor.sent_ms = stamp_ms if version >= _SENT_SINCE else 0
+            # What has ended may be due for nothing. The short way below makes nothing that is ever
+            # due but a session's use, which comes later.
+            looks = stamp_ms >= self._due_ms
+            if looks:
+                self._expire(applied)
+            rest = _REQUESTS_FROM
+        for stop in commands.ends_of(data, rest):
+            reply = self._apply_short(data, rest + _LENGTH_BYTES, stop)
             if reply is None:
                 looks = True
-                body = data[offset + _LENGTH_BYTES:stop]
+                body = data[rest + _LENGTH_BYTES:stop]
                 if self.state_version < self._state_version_max:
                     body = hide_newer(body, self.state_version)
-                reply = self._apply_request(body, applied)
+                runs, size = None, len(body)
+                if (_COMMAND_FROM < size < _SHORT_BYTES and body[_COUNT_AT] == 1
+                        and body[_COMMAND_FROM] in _SIMPLE):
+                    asked = _SIMPLE_WORK
+                else:
+                    if work_max is not None and size > _LARGE_BYTES and (
+                            work.of_request(body, executor, work_max) > work_max):
+                        return rest
+                    if body[_COMMAND_FROM:_COMMAND_FROM + 1] == _ENQUEUE_BYTE:
+                        runs = commands.decode_enqueues(body, REQUEST_HEAD_BYTES,
+                                                        self._message_bytes_max)
+                    asked = 0 if work_max is None else self._work_of(body, runs, work_max)
+                if work_max is not None:
+                    work_max -= asked
+                    if work_max < 0:
+                        return rest
+                reply = self._apply_request(body, runs, applied)
             applied.replies.append(reply)
-            if self.executor.ended:
+            if executor.ended:
                 self._complete(applied)
-            offset = stop
+            rest = stop
         if looks:
-            executor = self.executor
             self._due_ms = min(self.sessions.due_ms, executor.waits.due_ms(),
                                executor.deliveries.due_ms(), executor.kv.due_ms())
             if executor.kv.changes:
                 applied.changes = executor.kv.take_changes()
+        return 0
+
+    def _work_of(self, body: bytes, runs: tuple[Runs, int] | None, enough: int) -> int:
+        """How much a request asks for that is no simple one; more than `enough` is not counted to
+        the end."""
+        found = None if runs is None else work.of_runs(runs[0], self.executor)
+        if found is None:
+            found = work.of_request(body, self.executor, enough)
+        session = self.sessions.by_id.get(body[:SESSION_BYTES])
+        if session is not None and session.waiting:
+            found += work.SERVED * session.waiting      # a CLOSE among them ends all that waits
+        return found + _REQUEST_WORK
 
     def _apply_short(self, data: bytes, offset: int, stop: int) -> bytes | None:
         """The reply to a request from `offset` to `stop` that is one command of a session in step:
@@ -199,23 +277,24 @@ class Machine:
         and nothing was done, where it is anything else: `_apply_request` does the same and more.
         A log of single requests is replayed at three times the speed.
         """
-        command = offset + _COMMAND_FROM
-        if command + 2 > stop:
+        name_at = offset + _NAME_FROM
+        if name_at > stop:
             return None
         session_id, first, acknowledged, count, length, operation, name_bytes = _unpack_single(
             data, offset)
         session = self.sessions.by_id.get(session_id)
         if (session is None or first != session.last + 1 or count != 1 or session.waiting
-                or command + length != stop):
+                or name_at + length - 2 != stop):
             return None
         executor = self.executor
         if operation == _ENQUEUE:
-            start = command + 2 + name_bytes + _ONE_MESSAGE_BYTES
+            behind = name_at + name_bytes
+            start = behind + _ONE_MESSAGE_BYTES
             size = stop - start
             if (size < 0 or size > self._message_bytes_max or not name_bytes
-                    or _unpack_one_message(data, start - _ONE_MESSAGE_BYTES) != (1, size)):
+                    or _unpack_one_message(data, behind) != (1, size)):
                 return None
-            name = data[command + 2:start - _ONE_MESSAGE_BYTES]
+            name = data[name_at:behind]
             queue = executor.queues.by_name.get(name)
             if queue is None:
                 queue = executor.queues.make(name)
@@ -223,14 +302,16 @@ class Machine:
                 return None
             message_id = executor.next_message_id
             executor.next_message_id = message_id + 1
+            if queue.sent[-1] != executor.sent_ms:
+                queue.sent.extend((message_id, executor.sent_ms))
             queue.ids.append(message_id)
             queue.messages.append(data[start:stop])
             queue.size_bytes += size
-            if executor.queue_watch is not None:
-                executor.queue_watch.add(name)
+            if (watched := executor.queue_watch) is not None:
+                watched.add(name)
             reply = requests.encode_reply_enqueued(first, 1, message_id)
         elif operation == _DEQUEUE:
-            result = executor.dequeue_single(data[command:stop])
+            result = executor.dequeue_single(data[name_at - 2:stop])
             if result is None:
                 return None
             reply = requests.encode_reply_results(first, [result])
@@ -268,53 +349,88 @@ class Machine:
             if expiry_ms is None or expiry_ms > now_ms:
                 break
             sessions.expire_one()
+        if sessions.closed:
+            sessions.expire_closed(now_ms)
         sessions.update_due(now_ms)
 
     def _complete(self, applied: Applied) -> None:
         """Encode and keep the replies of the waits that the executor ended."""
         for wait, status, payload in self.executor.ended:
             first = wait.first_sequence
-            reply = requests.encode_reply_results(first, [(status, payload)])
-            self.sessions.complete(wait.session, first, reply, self.time_ms)
+            reply = kept = requests.encode_reply_results(first, [(status, payload)])
+            if wait.lease_ms and self.state_version >= SPARING_SINCE:
+                kept = keptleases.keep_single(reply, wait.tells_sent)
+            self.sessions.complete(wait.session, first, kept, self.time_ms)
             applied.completions.append((wait.session, first, reply))
         self.executor.ended.clear()
 
     # --- a request
 
-    def _apply_request(self, body: bytes, applied: Applied) -> bytes | None:
+    def _apply_request(self, body: bytes, runs: tuple[Runs, int] | None,
+                       applied: Applied) -> bytes | None:
         if len(body) < REQUEST_HEAD_BYTES:
             return _refused(0, 0, ErrorCode.BAD_REQUEST, "the head is cut short")
         session_id, first, acknowledged, count = REQUEST.unpack_from(body)
         if not count:
             return _refused(first, 0, ErrorCode.BAD_REQUEST, "no commands")
         if session_id == NO_SESSION:
-            return self._perform_request(body, first, count, None)[0]
+            return self._perform_request(body, runs, first, count, None)[0]
         if session_id == INTERNAL_SESSION:
             return self._perform_internal(body, first, count)
         session = self.sessions.by_id.get(session_id)
         if session is None:
-            if first != 1:
-                return _refused(first, count, ErrorCode.SESSION_EXPIRED, "unknown session")
-            if self.sessions.full():
-                return _refused(first, count, ErrorCode.SESSION_LIMIT, "no room for a session")
+            refusal = self._why_not_open(session_id, first, count)
+            if refusal is not None:
+                return refusal
             session = self.sessions.open(session_id, self.time_ms)
         elif first != session.last + 1:
             self.sessions.use(session_id, session, self.time_ms)
-            return _repeated(session, first, count)
+            at = session.find(first, count)
+            return (_not_next(first, count, session.last) if at is None
+                    else self._sent_again(session.replies[at]))
+        leases = self.executor.leases
+        next_delivery = leases.next_delivery
         if count == 1 and not session.waiting:
             reply = self._single_reply(body, first)
             if reply is not None:
-                self.sessions.step(session_id, session, acknowledged, reply, self.time_ms)
+                self.sessions.step(
+                    session_id, session, acknowledged, reply if leases.next_delivery
+                    == next_delivery else self._to_keep(body, reply), self.time_ms)
                 return reply
         self.sessions.use(session_id, session, self.time_ms)
         self.sessions.acknowledge(session, acknowledged)    # while the kept frames end at `last`
         session.last += count
-        reply, close = self._perform_request(body, first, count, session_id)
+        reply, close, done = self._perform_request(body, runs, first, count, session_id)
         if close:
             self._close(session_id, session, applied)
         else:
-            self.sessions.keep(session_id, session, first, reply)
+            self.sessions.keep(session_id, session, first, reply if leases.next_delivery
+                               == next_delivery else self._to_keep(body, reply, done))
         return reply
+
+    def _why_not_open(self, session_id: bytes, first: int, count: int) -> bytes | None:
+        """The refusal of a request whose session is not open; None: it opens."""
+        last = self.sessions.closed.last(session_id)
+        if first != (last or 0) + 1:
+            return (_refused(first, count, ErrorCode.SESSION_EXPIRED, "unknown session")
+                    if last is None else _not_next(first, count, last))
+        if self.state_version >= SPARING_SINCE:
+            text = self.sessions.why_full(self.time_ms)
+        else:
+            text = "no room for a session" if self.sessions.full() else ""
+        return _refused(first, count, ErrorCode.SESSION_LIMIT, text) if text else None
+
+    def _to_keep(self, body: bytes, reply: bytes | None, done: Done | None = None) -> bytes | None:
+        """What is kept of the reply to a request that leased something, or had others do so."""
+        if reply is None or self.state_version < SPARING_SINCE:
+            return reply
+        return keptleases.keep(body, reply, done)
+
+    def _sent_again(self, kept: bytes | None) -> bytes | None:
+        """What a retry is told; None: it waits, or nothing is kept."""
+        if kept is None or not keptleases.is_kept(kept):
+            return kept
+        return keptleases.sent_again(kept, self.executor.leases, self.time_ms)
 
     def _single_reply(self, body: bytes, first: int) -> bytes | None:
         """The reply to a request of one command, where that is whole and neither enqueues nor may
@@ -326,34 +442,35 @@ class Machine:
         if operation == _ENQUEUE or operation == _CLOSE:
             return None
         command = body[_COMMAND_FROM:]
-        if (operation == _DEQUEUE or operation == _LEASE) and commands.may_wait(command):
+        if operation in _MAY_WAIT and commands.may_wait(command):
             return None
         executor = self.executor
         executor.begin_request()
         return requests.encode_reply_results(first, [executor.perform(command)])
 
-    def _perform_request(self, body: bytes, first: int, count: int,
-                         session_id: bytes | None) -> tuple[bytes | None, bool]:
-        """(REPLY body or None where it waits, whether it closes its session)."""
+    def _perform_request(self, body: bytes, runs: tuple[Runs, int] | None, first: int, count: int,
+                         session_id: bytes | None) -> tuple[bytes | None, bool, Done | None]:
+        """(REPLY body or None where it waits, whether it closes its session, what was done where
+        that is at hand). `runs`: where it has only ENQUEUEs, these."""
         executor = self.executor
-        runs = commands.decode_enqueues(body, REQUEST_HEAD_BYTES, self._message_bytes_max)
         if runs is not None and runs[1] == count:
             first_id = executor.enqueue_runs(runs[0])
             if first_id is not None:
-                return requests.encode_reply_enqueued(first, count, first_id), False
+                return requests.encode_reply_enqueued(first, count, first_id), False, None
         try:
             pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
         except MalformedError as error:
-            return _refused(first, count, ErrorCode.BAD_REQUEST, str(error)), False
+            return _refused(first, count, ErrorCode.BAD_REQUEST, str(error)), False, None
         if len(pieces) != count:
-            return _refused(first, count, ErrorCode.BAD_REQUEST, "the count does not fit"), False
+            refusal = _refused(first, count, ErrorCode.BAD_REQUEST, "the count does not fit")
+            return refusal, False, None
         executor.begin_request()
         next_id = executor.next_message_id
-        if count == 1 and session_id is not None and pieces[0][:1] in _MAY_WAIT:
+        if count == 1 and session_id is not None and pieces[0] and pieces[0][0] in _MAY_WAIT:
             result = executor.begin_wait(pieces[0], session_id, first, self.time_ms)
             if result is None:
-                return None, False
-            return requests.encode_reply_results(first, [result]), False
+                return None, False, None
+            return requests.encode_reply_results(first, [result]), False, None
         close = False
         results = []
         for piece in pieces:
@@ -364,8 +481,8 @@ class Machine:
                 results.append(executor.perform(piece))
         if (runs is not None and all(status == OK for status, _ in results)
                 and executor.next_message_id - next_id == sum(len(run[1]) for run in runs[0])):
-            return requests.encode_reply_enqueued(first, count, next_id), close
-        return requests.encode_reply_results(first, results), close
+            return requests.encode_reply_enqueued(first, count, next_id), close, None
+        return requests.encode_reply_results(first, results), close, (pieces, results)
 
     def _close(self, session_id: bytes, session: Session, applied: Applied) -> None:
         """Drop what is kept; a wait that is still open is cancelled."""
@@ -375,7 +492,10 @@ class Machine:
         for first in waiting:
             self.executor.end_wait(pending[session_id, first], CANCELLED)
         self._complete(applied)
-        self.sessions.close(session)
+        if self.state_version >= SPARING_SINCE:
+            self.sessions.close_for_good(session_id, session, self.time_ms)
+        else:
+            self.sessions.close(session)
 
     def _perform_internal(self, body: bytes, first: int, count: int) -> bytes:
         """The leader's own commands, without a session's guard: a repetition finds nothing."""
@@ -405,15 +525,12 @@ class Machine:
         return UNKNOWN
 
 
-def _repeated(session: Session, first: int, count: int) -> bytes | None:
-    """The answer to a request that is not the session's next: the kept reply (None while it waits),
-    only for exactly the frame that was sent first; else a refusal that is not kept."""
-    if first > session.last:
-        return _refused(first, count, ErrorCode.OUT_OF_ORDER, f"next is {session.last + 1}")
-    at = session.find(first, count)
-    if at is None:
-        return _refused(first, count, ErrorCode.ALREADY_ACKNOWLEDGED, "no reply is kept")
-    return session.replies[at]
+def _not_next(first: int, count: int, last: int) -> bytes:
+    """The refusal of a request that is not its session's next, and whose reply is not kept for
+    exactly the frame that was sent first. It is not kept either."""
+    if first > last:
+        return _refused(first, count, ErrorCode.OUT_OF_ORDER, f"next is {last + 1}")
+    return _refused(first, count, ErrorCode.ALREADY_ACKNOWLEDGED, "no reply is kept")
 
 
 def _refused(first: int, count: int, code: ErrorCode, text: str) -> bytes:

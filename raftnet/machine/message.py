@@ -3,7 +3,7 @@
 Rules: never changed; what happens to a message makes a new one of it, so that undoing means to put
 the old one back. An ordinary message (queue.py) becomes one with its first delivery. Ready in a
 queue, none of these is plain: a plain one has no deliveries, expiry, origin, history, and its place
-is its id.
+is its id. When it was sent, senttimes.py knows.
 """
 
 from raftnet.wire.queueresults import Event
@@ -14,10 +14,11 @@ U64_MAX = 0xFFFF_FFFF_FFFF_FFFF     # of the numbers and times in snapshots and 
 class Message:
     """A message with all that is known of it."""
 
-    __slots__ = ("place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "history")
+    __slots__ = ("place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "history",
+                 "sent_ms")
 
     def __init__(self, place: int, message_id: int, body: bytes, priority: int, deliveries: int,
-                 expires_ms: int, origin: bytes, history: tuple[Event, ...]):
+                 expires_ms: int, origin: bytes, history: tuple[Event, ...], sent_ms: int = 0):
         self.place = place              # order of delivery within the priority; each is given once
         self.id = message_id
         self.body = body
@@ -26,8 +27,32 @@ class Message:
         self.expires_ms = expires_ms    # replicated time; 0: never
         self.origin = origin            # where it became a dead letter first; empty: it is none
         self.history = history          # oldest first
+        self.sent_ms = sent_ms          # replicated time of its enqueue; 0: not known
 
 
 def later(now_ms: int, span_ms: int) -> int:
     """That time from now, as far as times can be told."""
     return min(now_ms + span_ms, U64_MAX)
+
+
+def longer_history(history: tuple[Event, ...], event: Event, events_max: int,
+                   text_bytes_max: int) -> tuple[Event, ...]:
+    """With one event more. What made the message fail first and what did so last are kept, and of
+    those between as many of the newest as there may be."""
+    longer = (*history, event)
+    if len(longer) <= 2 or len(longer) <= events_max and (
+            sum(map(_text_bytes, longer)) <= text_bytes_max):
+        return longer
+    first = longer[0]
+    room = text_bytes_max - _text_bytes(first) - _text_bytes(event)
+    newest = [event]
+    for earlier in reversed(longer[1:-1]):
+        room -= _text_bytes(earlier)
+        if room < 0 or len(newest) + 1 == events_max:
+            break
+        newest.append(earlier)
+    return first, *reversed(newest)
+
+
+def _text_bytes(event: Event) -> int:
+    return len(event.consumer) + len(event.text)

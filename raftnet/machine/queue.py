@@ -15,11 +15,13 @@ What an `undo_` method or `put_back` takes back is the last thing that was done 
 back. Nothing here knows limits, commands or sessions, nor what the time is.
 """
 
+from array import array
 from collections import OrderedDict, deque
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
 
+from raftnet.machine import senttimes
 from raftnet.machine.deadlines import Deadlines
 from raftnet.machine.dedup import Dedup
 from raftnet.machine.leases import Lease, Leases
@@ -68,7 +70,8 @@ class Queue(Level):
     """A queue, and its messages of priority 0. Invariant: a level in `levels` has a message."""
 
     __slots__ = ("size_bytes", "away_bytes", "ordinary", "waiters", "levels", "leased", "delayed",
-                 "settings", "dedup", "expiries")
+                 "settings", "dedup", "expiries", "sent", "sent_above", "done", "events",
+                 "held_before", "leased_before")
 
     def __init__(self):
         self.ids = deque()
@@ -86,6 +89,14 @@ class Queue(Level):
         self.expiries: Deadlines | None = None
         self.settings: Settings | None = None
         self.dedup: Dedup | None = None
+        # When plain messages were sent (senttimes.py): of priority 0, and of the others by
+        # priority; here, because a level that vanished in a list may come back.
+        self.sent = senttimes.no_times()
+        self.sent_above: dict[int, array] | None = None
+        # Event counts (eventcounts.py), which are no part of the replicated state.
+        self.done = 0                       # messages that were taken for good, or acknowledged
+        self.events: list[int] | None = None            # what happens seldom
+        self.held_before = self.leased_before = 0       # messages, when counting began
 
     # --- what is there
 
@@ -107,7 +118,7 @@ class Queue(Level):
     def plain(self) -> bool:
         """It is ordinary, and there is nothing to tidy: where it is vacant, it is as a new one."""
         return (self.ordinary and self.leased is None and self.delayed is None
-                and self.expiries is None and self.dedup is None)
+                and self.expiries is None and self.dedup is None and self.sent_above is None)
 
     def vacant(self) -> bool:
         """Nothing is there that would be missed: the queue need not exist."""
@@ -124,11 +135,44 @@ class Queue(Level):
             self.delayed = None
         if self.dedup is not None and not self.dedup:
             self.dedup = None
+        if self.sent_above is not None:
+            levels = self.levels or {}
+            self.sent_above = {priority: times for priority, times in self.sent_above.items()
+                               if priority in levels} or None
+            for priority, times in (self.sent_above or {}).items():
+                senttimes.forget(times, levels[priority].ids)
 
     def update_ordinary(self) -> None:
         """Whether it is ordinary, after something changed."""
         self.ordinary = not (self.special is not None or self.levels or self.waiters
                              or self.settings is not None and self.settings.bind_enqueues)
+
+    # --- when messages were sent
+
+    def stamp(self, place: int, priority: int, sent_ms: int, journal: list | None) -> None:
+        """Plain messages of that priority, from that place on, are sent at that time."""
+        times = self.sent
+        if priority:
+            if not sent_ms:
+                return                  # nothing is known so far either
+            if self.sent_above is None:
+                self.sent_above = {}
+            times = self.sent_above.setdefault(priority, senttimes.no_times())
+        if times[-1] != sent_ms:
+            if journal is not None:
+                journal.append((senttimes.cut, times, len(times)))
+            times.extend((place, sent_ms))
+
+    def sent_ms(self, place: int, priority: int) -> int:
+        """When that plain message was sent, also if it was taken just now; 0: not known."""
+        times = self.sent if not priority else (self.sent_above or {}).get(priority)
+        return 0 if times is None else senttimes.time_of(times, place)
+
+    def message_of(self, item: Item) -> Message:
+        """The message of an item, also of a plain one, which may have been taken just now."""
+        place, what, priority = item
+        return Message(place, place, what, priority, 0, 0, b"", (), self.sent_ms(place, priority)
+                       ) if type(what) is bytes else what
 
     # --- plain messages of priority 0
 
@@ -201,7 +245,7 @@ class Queue(Level):
         taken = []
         while len(taken) < count:
             priority = max(self.levels) if self.levels else 0
-            first = self._level(priority).first()
+            first = self.level(priority).first()
             if first is None:
                 break
             size = _length(first[1]) + overhead
@@ -233,7 +277,7 @@ class Queue(Level):
         """Take back a `take_mixed` or `take_oldest`: they are the next ones again."""
         for place, what, priority in reversed(taken):
             if type(what) is bytes:
-                level = self._level(priority)
+                level = self.level(priority)
                 level.ids.appendleft(place)
                 level.messages.appendleft(what)
                 self.size_bytes += len(what)
@@ -255,7 +299,7 @@ class Queue(Level):
     def put(self, place: int, what: bytes | Message, priority: int) -> None:
         """Add one: a plain one at the end of its priority, else to where its place is."""
         if type(what) is bytes:
-            level = self._level(priority)
+            level = self.level(priority)
             level.ids.append(place)
             level.messages.append(what)
             self.size_bytes += len(what)
@@ -263,13 +307,51 @@ class Queue(Level):
             self._add_special(what)
         self.update_ordinary()
 
+    def put_all(self, messages: list[Message]) -> None:
+        """`put` of some that are not plain, in order of place."""
+        by_priority: dict[int, list[tuple[int, Message]]] = {}
+        for message in messages:
+            by_priority.setdefault(message.priority, []).append((message.place, message))
+            self.size_bytes += len(message.body)
+            if message.expires_ms:
+                self._note_expiry(message)
+        for priority, items in by_priority.items():
+            level = self.level(priority)
+            if level.special is None:
+                level.special = SortedSet()
+            level.special.add_rising(items)
+        self.update_ordinary()
+
+    def undo_put_all(self, messages: list[Message]) -> None:
+        """Take back a `put_all`."""
+        for message in messages:
+            self._remove_special(message)
+        self.update_ordinary()
+
+    def remove(self, message: Message) -> None:
+        """Remove a ready one that is not plain, wherever it is."""
+        self._remove_special(message)
+        self.update_ordinary()
+
+    def special_behind(self, position: tuple[int, int] | None) -> Iterator[Message]:
+        """The ready ones that are not plain, in the order of delivery, as they are asked for: those
+        behind that (priority, place), or all."""
+        levels = {0: self, **(self.levels or {})}
+        for priority in sorted(levels, reverse=True):
+            special = levels[priority].special
+            if special is None or position is not None and priority > position[0]:
+                continue
+            is_there = position is not None and priority == position[0]
+            for _, message in special.after((position[1] + 1 if is_there else 0,)):
+                yield message
+
     def undo_put(self, what: bytes | Message, priority: int) -> None:
         """Take back a `put`."""
         if type(what) is bytes:
-            level = self._level(priority)
+            level = self.level(priority)
             level.ids.pop()
             self.size_bytes -= len(level.messages.pop())
-            self._settle_level(level, priority)
+            self.settle_level(level, priority)
         else:
             self._remove_special(what)
         self.update_ordinary()
@@ -306,6 +388,11 @@ class Queue(Level):
         """It came back, or is gone."""
         self.leased.discard(lease.delivery)
         self.away_bytes -= len(lease.message.body)
+
+    def end_lending_all(self, leases: list[Lease]) -> None:
+        """The same of some, in order of delivery."""
+        self.leased.discard_rising([lease.delivery for lease in leases])
+        self.away_bytes -= sum([len(lease.message.body) for lease in leases])
 
     def leases(self, leases: Leases) -> Iterator[Lease]:
         """Those of all leases that are its own, by delivery, as they are asked for."""
@@ -357,9 +444,10 @@ class Queue(Level):
         """Who has waited longest."""
         return next(iter(self.waiters.values()))
 
-    # --- inside
+    # --- what else is done with its messages (middle.py)
 
-    def _level(self, priority: int) -> Level:
+    def level(self, priority: int) -> Level:
+        """Of that priority, new where there was none."""
         if not priority:
             return self
         if self.levels is None:
@@ -369,51 +457,50 @@ class Queue(Level):
             level = self.levels[priority] = Level()
         return level
 
-    def _settle_level(self, level: Level, priority: int) -> None:
+    def settle_level(self, level: Level, priority: int) -> None:
         """Let an empty one vanish."""
         if priority and not level.messages and level.special is None:
             del self.levels[priority]
             if not self.levels:
                 self.levels = None
 
+    # --- inside
+
     def _remove_first(self, item: Item) -> None:
         """The next one of its priority goes."""
         _, what, priority = item
         if type(what) is bytes:
-            level = self._level(priority)
+            level = self.level(priority)
             level.ids.popleft()
             level.messages.popleft()
             self.size_bytes -= len(what)
-            self._settle_level(level, priority)
+            self.settle_level(level, priority)
         else:
             self._remove_special(what)
 
     def _add_special(self, message: Message) -> None:
-        level = self._level(message.priority)
+        level = self.level(message.priority)
         if level.special is None:
             level.special = SortedSet()
         level.special.add((message.place, message))
         self.size_bytes += len(message.body)
         if message.expires_ms:
-            if self.expiries is None:
-                self.expiries = Deadlines()
-            self.expiries.add((message.expires_ms, message.place, message))
+            self._note_expiry(message)
+
+    def _note_expiry(self, message: Message) -> None:
+        if self.expiries is None:
+            self.expiries = Deadlines()
+        self.expiries.add((message.expires_ms, message.place, message))
 
     def _remove_special(self, message: Message) -> None:
-        level = self._level(message.priority)
+        level = self.level(message.priority)
         level.special.discard((message.place, message))
         if not level.special:
             level.special = None
-            self._settle_level(level, message.priority)
+            self.settle_level(level, message.priority)
         self.size_bytes -= len(message.body)
         if message.expires_ms:
             self.expiries.discard((message.expires_ms, message.place, message))
-
-
-def message_of(item: Item) -> Message:
-    """The message of an item, also of a plain one."""
-    place, what, priority = item
-    return Message(place, place, what, priority, 0, 0, b"", ()) if type(what) is bytes else what
 
 
 def _length(what: bytes | Message) -> int:

@@ -1,10 +1,9 @@
-"""The commands on queues beside the plain ones of executor.py: leases and their ends, settings,
-purge, redrive, and the three that only look (DESCRIBE, LEASES, INSPECT).
+"""The commands on queues beside the plain ones of executor.py: leases and their ends, settings, and
+the three that only look (DESCRIBE, LEASES, INSPECT). PURGE and REDRIVE are in moves.py.
 
 Rules: as in executor.py: a command is decoded and checked first, then performed. Only decoding
 raises, and only MalformedError. The bytes of a result count against the request's room, except the
-byte for each receipt, whose command has sixteen. PURGE and REDRIVE pass over a bounded number of
-messages a request; a list ends where the room does.
+byte for each receipt, whose command has sixteen. A list ends where the room does.
 """
 
 from collections.abc import Callable
@@ -13,27 +12,29 @@ from itertools import islice
 from raftnet.machine.dedup import Dedup
 from raftnet.machine.enqueues import Enqueues
 from raftnet.machine.deliveries import Deliveries
-from raftnet.machine.queue import Item, Queue, message_of
+from raftnet.machine.leases import Lease
+from raftnet.machine.queue import Queue
 from raftnet.machine.settings import Settings, defaults_of
 from raftnet.wire import queuecommands, queueresults
 from raftnet.wire.commands import Operation, Status
 from raftnet.wire.queuecommands import Setting
-from raftnet.wire.queueresults import Description, Event, Outcome, Reason
+from raftnet.wire.queueresults import Description, Outcome, Reason
 
 OK, EMPTY, LIMIT, REPLY_FULL, STALE, IN_USE = map(int, (
     Status.OK, Status.EMPTY, Status.LIMIT, Status.REPLY_FULL, Status.STALE, Status.IN_USE))
 _, _STALE, _DEAD_LETTERED = map(int, Outcome)       # 0 is DONE
-_NACKED, _REDRIVEN = int(Reason.NACKED), int(Reason.REDRIVEN)
+_NACKED = int(Reason.NACKED)
 _DEAD_LETTER = int(Setting.DEAD_LETTER)
 _ONE_DONE = (OK, queueresults.encode_outcomes_result(b"\0"))
-_MOVED_BYTES = 16           # the result of PURGE and REDRIVE
-_PASSED_PER_MOVED = 10      # messages that REDRIVE looks at for each that it may move
-_NO_ROOM_LIMIT = 1 << 62
 _DESCRIPTION_BYTES = 122            # of DESCRIBE beside the dead-letter queue's name
+_DESCRIPTION_WITH_BYTES = 140       # the same of DESCRIBE_WITH
 _LIST_BYTES = 12                    # of LEASES and INSPECT: replicated time, count
 _LEASE_BYTES = 37                   # of one of LEASES, beside the consumer
 _MESSAGE_BYTES = 27                 # of one of INSPECT, beside message, origin and history
 _EVENT_BYTES = 31                   # of one event of a history, beside consumer and text
+_SENT_BYTES = 12                    # what INSPECT_WITH tells of each beyond, and a length
+_LEASE_WITH, _INSPECT_WITH, _DESCRIBE_WITH = map(int, (
+    Operation.LEASE_WITH, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH))
 
 Result = tuple[int, bytes]
 Prepared = tuple[int, tuple | bytes]
@@ -48,8 +49,8 @@ class QueueOperations:
         self._executor = executor
         self._config = executor.config
         self._deliveries = deliveries
-        # The last LEASE that could be performed, its queue, and (count, lease_ms, consumer):
-        # consumers send the same bytes for ever.
+        # The last LEASE that could be performed, its queue, and (count, lease_ms, consumer, whether
+        # it is a LEASE_WITH): consumers send the same bytes for ever.
         self._last_lease: tuple = None, b"", ()
         self.handlers: dict[int, Callable[[bytes], Prepared]] = {
             int(Operation.ENQUEUE_WITH): enqueues.prepare_with,
@@ -59,11 +60,12 @@ class QueueOperations:
             int(Operation.EXTEND): self._prepare_extend,
             int(Operation.CONFIGURE): self._prepare_configure,
             int(Operation.DELETE_QUEUE): self._prepare_delete,
-            int(Operation.PURGE): self._prepare_purge,
-            int(Operation.REDRIVE): self._prepare_redrive,
             int(Operation.DESCRIBE): self._prepare_describe,
+            int(Operation.DESCRIBE_WITH): self._prepare_describe,
             int(Operation.LEASES): self._prepare_leases,
             int(Operation.INSPECT): self._prepare_inspect,
+            int(Operation.LEASE_WITH): self._prepare_lease,
+            int(Operation.INSPECT_WITH): self._prepare_inspect,
         }
 
     # --- decode and check
@@ -88,7 +90,7 @@ class QueueOperations:
         over = self.checked_lease(count, wait_ms, lease_ms)
         if over is not None:
             return LIMIT, over
-        self._last_lease = command, name, (count, lease_ms, consumer)
+        self._last_lease = command, name, (count, lease_ms, consumer, command[0] == _LEASE_WITH)
         return OK, (self._lease, *self._last_lease[1:])
 
     def _prepare_ack(self, command: bytes) -> Prepared:
@@ -131,27 +133,18 @@ class QueueOperations:
     def _prepare_delete(self, command: bytes) -> Prepared:
         return OK, (self._delete, queuecommands.decode_delete_queue(command), None)
 
-    def _prepare_purge(self, command: bytes) -> Prepared:
-        return self._limited(self._purge, *queuecommands.decode_purge(command),
-                             self._config.purge_count_max, b"limit: 1 to purge_count_max")
-
-    def _prepare_redrive(self, command: bytes) -> Prepared:
-        name, to, limit = queuecommands.decode_redrive(command)
-        if to == name:
-            return LIMIT, b"a queue's dead letters go to another queue"
-        return self._limited(self._redrive, name, limit, self._config.redrive_count_max,
-                             b"limit: 1 to redrive_count_max", (to, limit))
-
     def _prepare_describe(self, command: bytes) -> Prepared:
-        return OK, (self._describe, queuecommands.decode_describe(command), None)
+        return OK, (self._describe, queuecommands.decode_describe(command),
+                    command[0] == _DESCRIBE_WITH)
 
     def _prepare_leases(self, command: bytes) -> Prepared:
         return self._limited(self._leases, *queuecommands.decode_leases(command),
                              self._config.shown_count_max, b"limit: 1 to shown_count_max")
 
     def _prepare_inspect(self, command: bytes) -> Prepared:
-        return self._limited(self._inspect, *queuecommands.decode_inspect(command),
-                             self._config.shown_count_max, b"limit: 1 to shown_count_max")
+        name, limit = queuecommands.decode_inspect(command)
+        return self._limited(self._inspect, name, limit, self._config.shown_count_max,
+                             b"limit: 1 to shown_count_max", (limit, command[0] == _INSPECT_WITH))
 
     def _limited(self, function, name: bytes, limit: int, most: int, text: bytes,
                  argument: tuple | None = None) -> Prepared:
@@ -161,17 +154,17 @@ class QueueOperations:
 
     # --- deliveries
 
-    def _lease(self, name: bytes, what: tuple[int, int, bytes]) -> Result:
+    def _lease(self, name: bytes, what: tuple[int, int, bytes, bool]) -> Result:
         executor = self._executor
         queue = executor.queues.by_name.get(name)
         if queue is None or not (queue.messages or queue.ready()):
             return EMPTY, b""
         if not executor.moves:
             return REPLY_FULL, b""
-        count, lease_ms, consumer = what
+        count, lease_ms, consumer, tells_sent = what
         first = executor.leases.next_delivery
         result, executor.room = self._deliveries.lease(
-            name, queue, min(count, executor.moves), executor.room, lease_ms, consumer)
+            name, queue, min(count, executor.moves), executor.room, lease_ms, consumer, tells_sent)
         executor.moves -= executor.leases.next_delivery - first
         return result
 
@@ -194,13 +187,25 @@ class QueueOperations:
 
     def _nack(self, receipts: list[tuple[int, int]], how: tuple[int | None, bytes]) -> Result:
         delay_ms, text = how
-        deliveries, now_ms = self._deliveries, self._executor.now_ms
+        deliveries = self._deliveries
+        if len(receipts) == 1:
+            lease = deliveries.held(*receipts[0])
+            if lease is None:
+                return self._outcomes(bytearray((_STALE,)))
+            return self._outcomes(bytearray((_DEAD_LETTERED if deliveries.give_back(
+                lease, self._executor.now_ms, _NACKED, text, delay_ms) else 0,)))
         outcomes = bytearray(len(receipts))
+        found: dict[int, tuple[int, Lease]] = {}        # by delivery: each ends once
         for at, (message_id, delivery) in enumerate(receipts):
             lease = deliveries.held(message_id, delivery)
-            if lease is None:
+            if lease is None or delivery in found:
                 outcomes[at] = _STALE
-            elif deliveries.give_back(lease, now_ms, _NACKED, text, delay_ms):
+            else:
+                found[delivery] = at, lease
+        leases = [lease for _, lease in found.values()]
+        answers = deliveries.give_back_all(leases, _NACKED, text, delay_ms)
+        for (at, _), is_dead in zip(found.values(), answers):
+            if is_dead:
                 outcomes[at] = _DEAD_LETTERED
         return self._outcomes(outcomes)
 
@@ -265,82 +270,23 @@ class QueueOperations:
         executor, before = self._executor, queue.dedup
         executor.dedup_count += len(dedup or ()) - len(before or ())
         queue.dedup = dedup
+        executor.dropped.append(before)
         if executor.journal is not None:
             executor.journal.append((self._undo_set_dedup, queue, before))
 
     def _undo_set_dedup(self, queue: Queue, before) -> None:
         self._executor.dedup_count += len(before or ()) - len(queue.dedup or ())
         queue.dedup = before
-
-    def _purge(self, name: bytes, limit: int) -> Result:
-        executor = self._executor
-        if executor.room < _MOVED_BYTES or not executor.moves:
-            return REPLY_FULL, b""
-        executor.room -= _MOVED_BYTES
-        queue = executor.queues.by_name.get(name)
-        if queue is None:
-            return OK, queueresults.encode_purge_result(0, 0)
-        limit = min(limit, executor.moves)
-        journal = executor.journal
-        executor.touched(name)
-        removed = 0
-        while removed < limit:
-            item = queue.take_oldest()
-            if item is None:
-                break
-            if journal is not None:
-                journal.append((queue.put_back, [item]))
-            removed += 1
-        while removed < limit and queue.delayed:
-            delayed = queue.end_delay()
-            if journal is not None:
-                journal.append((queue.delay, *delayed))
-            removed += 1
-        executor.moves -= removed
-        left = queue.ready() + len(queue.delayed or ())
-        return OK, queueresults.encode_purge_result(removed, left)
-
-    def _redrive(self, name: bytes, what: tuple[bytes, int]) -> Result:
-        executor = self._executor
-        if executor.room < _MOVED_BYTES or not executor.moves:
-            return REPLY_FULL, b""
-        executor.room -= _MOVED_BYTES
-        queue = executor.queues.by_name.get(name)
-        if queue is None:
-            return OK, queueresults.encode_redrive_result(0, 0)
-        to, limit = what
-        executor.touched(name)
-        passed, stay, moving = [], [], []
-        for _ in range(min(limit * _PASSED_PER_MOVED, executor.moves)):
-            items, _ = queue.take_mixed(1, _NO_ROOM_LIMIT)
-            if not items:
-                break
-            passed += items
-            destination = _destination(items[0], name, to)
-            if destination:
-                moving.append((destination, items[0]))
-                if len(moving) == limit:
-                    break
-            else:
-                stay += items
-        executor.moves -= len(passed)
-        queue.put_back(stay)
-        if executor.journal is not None:
-            executor.journal.append((queue.put_back, passed))
-            executor.journal.append((queue.take_mixed, len(stay), _NO_ROOM_LIMIT))
-        for destination, item in moving:
-            message = message_of(item)
-            self._deliveries.send_back(destination, message, Event(
-                0, executor.now_ms, executor.index, message.deliveries, _REDRIVEN, b"", b""))
-        return OK, queueresults.encode_redrive_result(len(moving), queue.ready())
+        self._executor.dropped.remove(before)
 
     # --- what only looks at a queue
 
-    def _describe(self, name: bytes, _: None) -> Result:
+    def _describe(self, name: bytes, tells_all: bool) -> Result:
         executor = self._executor
         queue = executor.queues.by_name.get(name)
         settings = (queue and queue.settings) or defaults_of(name)
-        size = _DESCRIPTION_BYTES + len(settings.dead_letter)
+        size = len(settings.dead_letter) + (
+            _DESCRIPTION_WITH_BYTES if tells_all else _DESCRIPTION_BYTES)
         if size > executor.room:
             return REPLY_FULL, b""
         executor.room -= size
@@ -351,7 +297,8 @@ class QueueOperations:
                 queue.settings is not None, queue.ready(), queue.size_bytes,
                 len(queue.delayed or ()), len(queue.leased or ()), len(queue.waiters or ()),
                 queue.size_bytes + queue.away_bytes, len(queue.dedup or ()), settings.by_number())
-        return OK, queueresults.encode_describe_result(description)
+        return OK, (queueresults.encode_describe_with_result(description) if tells_all
+                    else queueresults.encode_describe_result(description))
 
     def _leases(self, name: bytes, limit: int) -> Result:
         executor = self._executor
@@ -372,31 +319,30 @@ class QueueOperations:
         executor.room -= len(payload)
         return OK, payload
 
-    def _inspect(self, name: bytes, limit: int) -> Result:
+    def _inspect(self, name: bytes, what: tuple[int, bool]) -> Result:
         executor = self._executor
         room = executor.room - _LIST_BYTES
         queue = executor.queues.by_name.get(name)
         if queue is None or not queue.ready():
             return EMPTY, b""
+        limit, tells_sent = what
         found = []
         for item in islice(queue.items(), limit):
-            message = message_of(item)
+            message = queue.message_of(item)
             room -= _MESSAGE_BYTES + len(message.body) + len(message.origin)
+            if tells_sent:
+                room -= _SENT_BYTES
             for event in message.history:
                 room -= _EVENT_BYTES + len(event.consumer) + len(event.text)
             if room < 0:
                 break
-            found.append((message.id, message.priority, message.deliveries, message.expires_ms,
-                          message.origin, message.history, message.body))
+            row = (message.id, message.priority, message.deliveries, message.expires_ms,
+                   message.origin, message.history, message.body)
+            found.append((*row, message.sent_ms) if tells_sent else row)
         if not found:
             return executor.no_room()
-        payload = queueresults.encode_inspect_result(executor.now_ms, found)
+        encode = (queueresults.encode_inspect_with_result if tells_sent
+                  else queueresults.encode_inspect_result)
+        payload = encode(executor.now_ms, found)
         executor.room -= len(payload)
         return OK, payload
-
-
-def _destination(item: Item, name: bytes, to: bytes) -> bytes:
-    """Where a message of the queue `name` is sent back to; empty: it stays."""
-    what = item[1]
-    destination = to or (b"" if type(what) is bytes else what.origin)
-    return b"" if destination == name else destination

@@ -5,32 +5,41 @@ does not exist. The names are put in order when somebody asks, or when many came
 that is filled and emptied again and again costs its place in the order only once in a while.
 """
 
+from collections.abc import Iterator
+from itertools import islice
+
+from raftnet.machine import eventcounts
 from raftnet.machine.deadlines import DueQueues
 from raftnet.machine.queue import Queue
 from raftnet.machine.sortedset import SortedSet
 
+GONE_MAX = 1_000            # that vanished and still have their event counts
 _CHANGED_MAX = 1_000        # names whose place in the order is not settled yet
+_BEGUN_AT_ONCE = 1_000
 
 
 class Queues:
     """All queues by name."""
 
-    __slots__ = ("by_name", "due", "_names", "_changed", "_spare")
+    __slots__ = ("by_name", "due", "gone", "forgotten", "is_counting", "_names", "_changed")
 
     def __init__(self):
         self.by_name: dict[bytes, Queue] = {}
         self.due: tuple[DueQueues, ...] = ()    # one for each kind of what may be due
+        # Those that vanished and have counted anything, the latest at the end; else they are as
+        # good as new. Where consumers keep up, a queue comes and goes with every message, and
+        # making it costs more than the rest of an enqueue. Invariant: at most twice GONE_MAX.
+        self.gone: dict[bytes, Queue] = {}
+        self.forgotten = Queue()        # always empty: it has the counts of those before these
+        self.is_counting = True         # events; else these counts mean nothing yet
         self._names = SortedSet()
         self._changed: set[bytes] = set()       # came or went since they were put in order
-        # One that vanished and is as good as new: where consumers keep up, a queue comes and goes
-        # with every message, and making it costs more than the rest of an enqueue.
-        self._spare: Queue | None = None
 
     def make(self, name: bytes) -> Queue:
         """The queue of that name, new where there was none."""
         queue = self.by_name.get(name)
         if queue is None:
-            queue, self._spare = self._spare or Queue(), None
+            queue = self.gone.pop(name, None) or Queue()
             self.by_name[name] = queue
             self._changed.add(name)
             if len(self._changed) > _CHANGED_MAX:
@@ -44,10 +53,11 @@ class Queues:
             return
         if queue.vacant():
             del self.by_name[name]
-            if queue.plain():
-                self._spare = queue
-            else:
+            if not queue.plain():
                 self._update_due(name)
+                queue.tidy()
+            if queue.done or queue.events:
+                self.gone[name] = queue
             self._changed.add(name)
             if len(self._changed) > _CHANGED_MAX:
                 self._put_in_order()
@@ -59,6 +69,17 @@ class Queues:
         for due in self.due:
             if name in due.noted:
                 due.update(name)
+
+    def begin_counting(self) -> Iterator[None]:
+        """Count events from now on. That takes a step for each thousand queues, and nothing may
+        change between them."""
+        self.gone.clear()
+        eventcounts.begin(self.forgotten)
+        for number, queue in enumerate(self.by_name.values(), 1):
+            eventcounts.begin(queue)
+            if not number % _BEGUN_AT_ONCE:
+                yield
+        self.is_counting = True
 
     def listing(self, after: bytes, limit: int, room: int,
                 passes: int) -> tuple[list[tuple[bytes, int]], bool, int]:
@@ -97,3 +118,6 @@ class Queues:
             else:
                 names.discard(name)
         self._changed.clear()
+        if len(self.gone) > GONE_MAX:
+            for name in list(islice(self.gone, len(self.gone) - GONE_MAX)):
+                eventcounts.hand_over(self.gone.pop(name), self.forgotten)

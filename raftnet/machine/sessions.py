@@ -4,6 +4,11 @@ Rules: a session admits exactly the frame that begins at last + 1; frames theref
 other without a gap, and a kept frame ends where the next one begins. Replies leave from the front
 only, when they are acknowledged. A session expires when it is unused for a replicated time, never
 while it waits; limits refuse new sessions and evict none.
+
+Since version 3 of the replicated state a closed session goes to the ClosedSessions until it
+expires. If these are full, it stays among the others and counts as one: it must be known, or a late
+copy of its first request would be executed again. And there may be as many sessions more as
+requests may wait, so that those who wait leave room for others.
 """
 
 from bisect import bisect_left, bisect_right
@@ -11,6 +16,7 @@ from collections import OrderedDict
 from collections.abc import Iterator
 
 from raftnet.config import MachineConfig
+from raftnet.machine.closedsessions import ClosedSessions
 
 # What a kept reply costs beside its bytes: its objects and its places in two lists, roughly.
 KEPT_REPLY_OVERHEAD_BYTES = 100
@@ -43,10 +49,11 @@ class Session:
 class Sessions:
     """All sessions by id."""
 
-    __slots__ = ("by_id", "kept_bytes", "due_ms", "_unused", "_config")
+    __slots__ = ("by_id", "closed", "kept_bytes", "due_ms", "_unused", "_config")
 
     def __init__(self, config: MachineConfig):
         self.by_id: dict[bytes, Session] = {}
+        self.closed = ClosedSessions()
         self.kept_bytes = 0         # of all kept replies, overhead included
         self.due_ms = 0             # no session expires before this; see update_due
         # Those that can expire, the longest unused first: all but those that wait.
@@ -54,14 +61,35 @@ class Sessions:
         self._config = config
 
     def full(self) -> bool:
-        """No new session may open."""
+        """No new session may open, before version 3 of the replicated state."""
         return (len(self.by_id) >= self._config.sessions_max
                 or self.kept_bytes >= self._config.kept_reply_bytes_max)
 
+    def why_full(self, now_ms: int) -> str:
+        """The same since version 3: which limit it is, and what to do; "": one may open. All nodes
+        must give the same text, so it changes with a version only."""
+        config = self._config
+        most = config.sessions_max + config.waiters_max
+        if len(self.by_id) < most and self.kept_bytes < config.kept_reply_bytes_max:
+            return ""
+        expiry_ms = self.next_expiry_ms() or now_ms + config.session_expiry_ms
+        seconds = max(1, -((now_ms - expiry_ms) // 1000))
+        again = f"try again in {seconds} s, when the longest unused session ends"
+        if len(self.by_id) >= most:
+            return (f"sessions_max: {most} sessions are open, the most allowed: close those that "
+                    f"are done, or {again}")
+        return (f"kept_reply_bytes_max: {self.kept_bytes} bytes of replies are kept for retries, "
+                f"and {config.kept_reply_bytes_max} are allowed: lease large messages or dequeue "
+                f"fewer at once, and {again}")
+
     def open(self, session_id: bytes, now_ms: int) -> Session:
-        """A new session."""
+        """A new session, or a closed one that goes on."""
         assert session_id not in self.by_id
         session = self.by_id[session_id] = self._unused[session_id] = Session(now_ms)
+        last = self.closed.last(session_id)
+        if last is not None:
+            self.closed.reopen(session_id)
+            session.last = last
         return session
 
     def in_order(self) -> Iterator[tuple[bytes, Session]]:
@@ -156,6 +184,13 @@ class Sessions:
         assert not session.waiting
         self._drop(session, len(session.firsts))
 
+    def close_for_good(self, session_id: bytes, session: Session, now_ms: int) -> None:
+        """`close` since version 3: it no longer counts, while there is room for closed ones."""
+        self.close(session)
+        if len(self.closed) < self._config.closed_sessions_max:
+            del self.by_id[session_id], self._unused[session_id]
+            self.closed.add(session_id, session.last, now_ms)
+
     def next_expiry_ms(self) -> int | None:
         """Replicated time at which the longest unused session expires."""
         for session in self._unused.values():
@@ -164,15 +199,23 @@ class Sessions:
 
     def update_due(self, now_ms: int) -> None:
         """After the expiries of an entry: nothing is due before the one that comes next, and what
-        is used from now on comes later still."""
-        expiry_ms = self.next_expiry_ms()
+        is used or closed from now on comes later still."""
+        expiry_ms, closed_ms = self.next_expiry_ms(), self.closed.first_ms()
         self.due_ms = now_ms + self._config.session_expiry_ms if expiry_ms is None else expiry_ms
+        if closed_ms is not None:
+            self.due_ms = min(self.due_ms, closed_ms + self._config.session_expiry_ms)
 
     def expire_one(self) -> None:
         """Forget the longest unused session."""
         session_id, session = self._unused.popitem(last=False)
         del self.by_id[session_id]
         self._drop(session, len(session.firsts))
+
+    def expire_closed(self, now_ms: int) -> None:
+        """Forget the closed ones whose time is over, as many as an entry may. Nobody is woken for
+        that: it can wait for the next entry."""
+        self.closed.expire(now_ms - self._config.session_expiry_ms,
+                           self._config.expiries_per_entry_max)
 
     def _drop(self, session: Session, count: int) -> None:
         self.kept_bytes -= count * KEPT_REPLY_OVERHEAD_BYTES

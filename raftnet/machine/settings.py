@@ -4,6 +4,7 @@ Rules: never changed, CONFIGURE makes new ones. A queue whose name ends in `.dea
 for one more ending, has no dead-letter queue and no delivery limit unless it is told.
 """
 
+from functools import lru_cache
 from typing import NamedTuple
 
 from raftnet.wire.queuecommands import SETTING_DEFAULTS, Setting
@@ -25,6 +26,7 @@ class Settings(NamedTuple):
     dedup_window_ms: int        # 0: ids are ignored
     backoff_ms: int
     backoff_max_ms: int
+    expired: int                # wire.queuecommands.Expired
 
     @property
     def bind_enqueues(self) -> bool:
@@ -47,6 +49,7 @@ _DEFAULTS = Settings(*[SETTING_DEFAULTS[int(setting)] for setting in Setting])
 _DEFAULTS_OF_THE_DEAD = _DEFAULTS.changed({_LIMIT: 0})
 
 
+@lru_cache(maxsize=1_000)           # asked for every message that comes back
 def default_dead_letter(name: bytes) -> bytes:
     """The dead-letter queue of one that was told of none; empty: there is none."""
     if name.endswith(DEAD_LETTER_ENDING) or len(name) + len(DEAD_LETTER_ENDING) > _NAME_BYTES_MAX:

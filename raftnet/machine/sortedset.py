@@ -15,6 +15,7 @@ from collections.abc import Iterator
 
 CHUNK_ITEMS_MAX = 512                           # about sqrt of as many as a machine may hold
 _JOINED_ITEMS_MAX = CHUNK_ITEMS_MAX // 2        # two neighbours with no more become one
+_SPARSE = 16            # one item in so many is better removed by itself
 
 
 class SortedSet:
@@ -130,6 +131,31 @@ class SortedSet:
                 self._join(which)
             elif which and size + len(self._chunks[which - 1]) <= _JOINED_ITEMS_MAX:
                 self._join(which - 1)
+
+    def discard_rising(self, items: list[bytes]) -> None:
+        """`discard` items that are in order, each once, and all among them. Quick where they are
+        close to each other."""
+        at = 0
+        while at < len(items):
+            which = bisect_right(self._firsts, items[at]) - 1
+            is_last = which + 1 == len(self._firsts)
+            end = len(items) if is_last else bisect_left(items, self._firsts[which + 1], at)
+            chunk = self._chunks[which]
+            if _SPARSE * (end - at) < len(chunk):
+                for item in items[at:end]:
+                    self.discard(item)
+            else:
+                gone = set(items[at:end])
+                kept = [item for item in chunk if item not in gone]
+                self.size -= end - at
+                if kept:
+                    self._chunks[which], self._firsts[which] = kept, kept[0]
+                else:
+                    del self._chunks[which], self._firsts[which]
+                if kept and which and (
+                        len(kept) + len(self._chunks[which - 1]) <= _JOINED_ITEMS_MAX):
+                    self._join(which - 1)
+            at = end
 
     def _join(self, which: int) -> None:
         """One chunk out of this and the next."""

@@ -3,18 +3,21 @@
 Rules: while the members run programs of several versions, the replicated state has the highest
 version that all of them know, and a command of a newer one gets status UNKNOWN on every node alike:
 on an old program because it does not know the operation, on a new one because its number is
-replaced here, before anything looks at the command, by one that is never given. Lengths stay as
+replaced here, before anything looks at the command, by one that is never given. So is the number
+of a setting that is newer, which is malformed on an old program. Lengths stay as
 they are, so that whatever is malformed is so on every node. Called only while the state is behind
 this program; else it costs a comparison a batch.
 """
 
-from raftnet.wire import commands
+from raftnet.wire import commands, queuecommands
 from raftnet.wire.commands import Operation
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
 
-_NEVER_GIVEN = 0                # no operation has or will have that number
+_NEVER_GIVEN = 0                # no operation and no setting has or will have that number
 _EXECUTE = int(Operation.EXECUTE)
 _TRANSACT = int(Operation.TRANSACT)
+_CONFIGURE = int(Operation.CONFIGURE)
+_SETTING_BYTES = 9
 _LIST_HEAD_BYTES = 5            # operation and count, before the commands or conditions of a list
 
 
@@ -48,9 +51,8 @@ def _hide(data: bytearray, offset: int, end: int, version: int) -> None:
 def _hide_one(data: bytearray, start: int, stop: int, version: int) -> None:
     if start == stop:
         return
-    if commands.OPERATION_SINCE.get(data[start], 0) > version:
-        data[start] = _NEVER_GIVEN
-    elif data[start] == _EXECUTE:
+    _hide_newer(data, start, stop, version)
+    if data[start] == _EXECUTE:
         _hide_list(data, start + _LIST_HEAD_BYTES, stop, version)
     elif data[start] == _TRANSACT:
         offset = start + _LIST_HEAD_BYTES
@@ -66,5 +68,19 @@ def _hide_list(data: bytearray, offset: int, stop: int, version: int) -> None:
     while offset + 4 <= stop:
         inner = offset + 4
         offset = inner + int.from_bytes(data[offset:inner], "big")
-        if inner < offset <= stop and commands.OPERATION_SINCE.get(data[inner], 0) > version:
-            data[inner] = _NEVER_GIVEN
+        if inner < offset <= stop:
+            _hide_newer(data, inner, offset, version)
+
+
+def _hide_newer(data: bytearray, start: int, stop: int, version: int) -> None:
+    """The operation, or settings that it has."""
+    if commands.OPERATION_SINCE.get(data[start], 0) > version:
+        data[start] = _NEVER_GIVEN
+    elif data[start] == _CONFIGURE and start + 1 < stop:
+        count_at = start + 2 + data[start + 1]
+        if count_at >= stop:
+            return
+        end = min(stop, count_at + 1 + _SETTING_BYTES * data[count_at])
+        for at in range(count_at + 1, end, _SETTING_BYTES):
+            if queuecommands.SETTING_SINCE.get(data[at], 0) > version:
+                data[at] = _NEVER_GIVEN

@@ -2,15 +2,12 @@
 meanwhile.
 
 Rules: a wait knows its queue by name only, so that no cycle comes into being. The order of asking
-is the order of the dict; deadlines lie in a heap whose ended members are left until they come up
-or are more than half of it. What ends a wait is decided in executor.py and machine.py.
+is the order of the dict. What ends a wait is decided in executor.py and machine.py.
 """
 
 from dataclasses import dataclass
-from heapq import heapify, heappop, heappush
 
-_NEVER_MS = 1 << 64     # above every stamp
-_HEAP_SLACK = 64        # ended members that are not worth rebuilding the heap for
+from raftnet.machine.deadlines import Deadlines
 
 
 @dataclass(slots=True)
@@ -25,7 +22,7 @@ class Wait:
     count: int              # messages it wants at most
     lease_ms: int = 0       # for so long; 0: for ever, it is a dequeue
     consumer: bytes = b""   # of a lease
-    pending: bool = True    # False once it is answered
+    tells_sent: bool = False        # a lease with the newer form of result
 
 
 class Waits:
@@ -36,13 +33,14 @@ class Waits:
     def __init__(self):
         self.pending: dict[tuple[bytes, int], Wait] = {}            # in order of asking
         self.next_number = 1        # Invariant: above that of every wait
-        self._deadlines: list[tuple[int, int, Wait]] = []           # heap; ended ones included
+        self._deadlines = Deadlines()                               # (time, number, wait)
 
     def begin(self, session: bytes, first_sequence: int, deadline_ms: int, queue: bytes,
-              count: int, lease_ms: int = 0, consumer: bytes = b"") -> Wait:
+              count: int, lease_ms: int = 0, consumer: bytes = b"",
+              tells_sent: bool = False) -> Wait:
         """A new wait, behind all others."""
         wait = Wait(session, first_sequence, deadline_ms, self.next_number, queue, count, lease_ms,
-                    consumer)
+                    consumer, tells_sent)
         self.next_number += 1
         self.restore(wait)
         return wait
@@ -50,23 +48,18 @@ class Waits:
     def restore(self, wait: Wait) -> None:
         """One that is numbered, behind all others: new, or out of a snapshot."""
         self.pending[wait.session, wait.first_sequence] = wait
-        heappush(self._deadlines, (wait.deadline_ms, wait.number, wait))
+        self._deadlines.add((wait.deadline_ms, wait.number, wait))
 
     def end(self, wait: Wait) -> None:
         """Forget it: it is answered."""
         del self.pending[wait.session, wait.first_sequence]
-        wait.pending = False
-        if len(self._deadlines) > 2 * len(self.pending) + _HEAP_SLACK:
-            self._deadlines = [item for item in self._deadlines if item[2].pending]
-            heapify(self._deadlines)
+        self._deadlines.discard((wait.deadline_ms, wait.number, wait))
 
     def due_ms(self) -> int:
         """No wait ends by its deadline before this."""
-        return self._deadlines[0][0] if self._deadlines else _NEVER_MS
+        return self._deadlines.due_ms()
 
     def earliest(self) -> Wait | None:
         """The wait whose deadline comes first."""
-        deadlines = self._deadlines
-        while deadlines and not deadlines[0][2].pending:
-            heappop(deadlines)
-        return deadlines[0][2] if deadlines else None
+        first = self._deadlines.earliest()
+        return None if first is None else first[2]

@@ -31,7 +31,7 @@ def state_of(machine: Machine) -> tuple:
 def fields_of(message: Message) -> tuple:
     """All of a message."""
     return (message.place, message.id, message.body, message.priority, message.deliveries,
-            message.expires_ms, message.origin, message.history)
+            message.expires_ms, message.origin, message.history, message.sent_ms)
 
 
 def ready_of(queue: Queue) -> list[tuple]:
@@ -40,7 +40,7 @@ def ready_of(queue: Queue) -> list[tuple]:
     found = []
     for priority in sorted(levels, reverse=True):
         level = levels[priority]
-        here = [(place, place, body, priority, 0, 0, b"", ())
+        here = [(place, place, body, priority, 0, 0, b"", (), queue.sent_ms(place, priority))
                 for place, body in zip(level.ids, level.messages)]
         here += [fields_of(message) for message in special_of(level)]
         assert len({fields[0] for fields in here}) == len(here), "two messages at one place"

@@ -13,6 +13,7 @@ NEVER_MS = 10**15           # sessions expire later than anything here
 QUEUES = (b"a", b"b", b"c", b"a.dead", b"b.dead", b"x" * 252)
 KEYS = (b"k", b"l", b"m")
 LIMITS = {"session_expiry_ms": NEVER_MS, "expiries_per_entry_max": 2, "history_max": 4,
+          "history_text_bytes_max": 9,
           "leases_max": 12, "settings_max": 4, "dedup_ids_max": 9, "purge_count_max": 4,
           "overflow_extra_max": 1, "overflow_extra_bytes": 25}
 
@@ -49,8 +50,9 @@ class Work:
 
     def waiting(self, queue: bytes) -> bytes:
         """One that waits where the queue is empty."""
-        return self.random.choice((commands.encode_dequeue(queue, 2, 60),
-                                   queuecommands.encode_lease(queue, 30, 2, 90, b"me")))
+        lease = queuecommands.encode_lease(queue, 30, 2, 90, b"me")
+        return self.random.choice((commands.encode_dequeue(queue, 2, 60), lease,
+                                   queuecommands.newest_form(lease)))
 
     def body(self) -> bytes:
         return bytes([self.random.randrange(97, 123)]) * self.random.choice((0, 1, 1, 5, 30))
@@ -72,8 +74,9 @@ class Work:
 
     def _lease(self, queue):
         choose = self.random.choice
-        return queuecommands.encode_lease(queue, choose((1, 10, 30, 30, 90, 0)),
-                                          choose((1, 1, 2, 5)), 0, choose((b"", b"me")))
+        lease = queuecommands.encode_lease(queue, choose((1, 10, 30, 30, 90, 0)),
+                                           choose((1, 1, 2, 5)), 0, choose((b"", b"me")))
+        return choose((lease, queuecommands.newest_form(lease)))
 
     def _receipts(self):
         seen = self.look()
@@ -96,7 +99,8 @@ class Work:
     def _configure(self, queue):
         choose = self.random.choice
         values = {1: (b"", b"a", b"c", b"b.dead"), 2: (0, 1, 2, 5), 3: (0, 0, 45), 4: (0, 3, 6),
-                  5: (0, 40, 90), 6: (0, 1, 1), 7: (0, 20, 100), 8: (0, 4, 20), 9: (10, 60)}
+                  5: (0, 40, 90), 6: (0, 1, 1), 7: (0, 20, 100), 8: (0, 4, 20), 9: (10, 60),
+                  10: (0, 0, 1)}
         changed = self.random.sample(sorted(values), self.random.randrange(4))
         return queuecommands.encode_configure(
             queue, {setting: choose(values[setting]) for setting in changed})
@@ -105,18 +109,29 @@ class Work:
         return queuecommands.encode_delete_queue(queue)
 
     def _purge(self, queue):
-        return queuecommands.encode_purge(queue, self.random.choice((1, 2, 4, 4, 5)))
+        choose = self.random.choice
+        limit = choose((1, 2, 4, 4, 5))
+        return choose((queuecommands.encode_purge(queue, limit),
+                       queuecommands.encode_purge_with(queue, limit, choose((False, True)))))
 
     def _redrive(self, queue):
         others = [name for name in QUEUES if name != queue]
-        return queuecommands.encode_redrive(queue, self.random.choice([b"", b"", *others]),
-                                            self.random.choice((1, 2, 5)))
+        choose = self.random.choice
+        to, limit = choose([b"", b"", *others]), choose((1, 2, 5))
+        if choose((False, True)):
+            return queuecommands.encode_redrive(queue, to, limit)
+        most = self.look().unknown[0]
+        ids = [self.random.randrange(1, most + 1) for _ in range(choose((0, 0, limit)))]
+        after = choose((b"", b"", queuecommands.encode_position(choose((0, 7)), most // 2)))
+        return queuecommands.encode_redrive_with(queue, to, limit, after, ids)
 
     def _looking(self, queue):
         return self.random.choice((
             commands.encode_size(queue), commands.encode_peek(queue, 3), commands.encode_queues(),
             queuecommands.encode_describe(queue), queuecommands.encode_leases(queue, 3),
-            queuecommands.encode_inspect(queue, 4), queuecommands.encode_inspect(queue, 1)))
+            queuecommands.newest_form(queuecommands.encode_describe(queue)),
+            queuecommands.encode_inspect(queue, 4), queuecommands.encode_inspect(queue, 1),
+            queuecommands.newest_form(queuecommands.encode_inspect(queue, 4))))
 
     def _condition(self):
         return self.random.choice((
@@ -153,6 +168,7 @@ class HistoryCase(MachineCase):
         """A new machine, and what it will be given."""
         self.start(result_bytes_max=result_bytes_max, message_bytes_max=29 + seed % 3, **LIMITS)
         self.sessions = 0
+        self.closing = random.Random(seed)
         return Work(seed, lambda: seen_in(self.machine))
 
     def step(self, work: Work) -> None:
@@ -168,6 +184,10 @@ class HistoryCase(MachineCase):
                 session = b"%016d" % self.sessions
                 pieces = [work.waiting(chance.choice(empty))]
             bodies.append(requests.encode_request(session, 1, 0, pieces))
+        answered = [name for name, session in self.machine.sessions.by_id.items()
+                    if not session.waiting]
+        if answered and self.closing.random() < 0.1:
+            bodies.append(requests.encode_request(answered[0], 2, 1, [commands.encode_close()]))
         self.apply(*bodies, at=self.machine.time_ms + chance.choice((0, 0, 1, 3, 10, 40)))
 
     def ready(self, name: bytes) -> int:

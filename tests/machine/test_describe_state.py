@@ -24,10 +24,10 @@ class DescribeTest(MachineCase):
         self.ask(b"C" * 16, 1, queuecommands.encode_lease(b"v", 30, 1, 2000, b"c 1"))
         self.assertEqual(self.lines(2), [
             f"applied up to 4, digest {self.machine.digest:08x}",
-            "replicated time 5 ms, state version 2, next message id 5, next delivery 1",
+            "replicated time 5 ms, state version 3, next message id 5, next delivery 1",
             "2 queues with 4 messages",
             "queue q: 1 message, 300 bytes",
-            f'    4 "{"x" * 200}"... (300 bytes)',
+            f'    4 "{"x" * 200}"... (300 bytes) (sent 5 ms)',
             'queue "two words": 3 messages, 4 bytes',
             '    1 "1"',
             r'    2 "\\xff\n"',
@@ -57,11 +57,12 @@ class DescribeTest(MachineCase):
         self.fill()
         self.assertEqual(self.lines(), [
             f"applied up to 7, digest {self.machine.digest:08x}",
-            "replicated time 0 ms, state version 2, next message id 9, next delivery 6",
+            "replicated time 0 ms, state version 3, next message id 9, next delivery 6",
             "2 queues with 7 messages",
             "queue q: 2 messages, 2 bytes, 1 returned, 2 leased, 2 delayed",
             "    settings dead_letter default delivery_limit 2 ttl_ms 0 messages_max 9 bytes_max 0 "
-            "overflow refuse dedup_window_ms 300000 backoff_ms 1000 backoff_max_ms 600000",
+            "overflow refuse dedup_window_ms 300000 backoff_ms 1000 backoff_max_ms 600000 expired "
+            "dead_letter",
             '    3 "3" (delivered once, nacked at 0 ms in entry 4 by me "no")',
             '    4 "4"',
             '    leased 5:1 "5" (priority 6, delivered once, expires 500 ms) until 20 ms, taken '
@@ -113,6 +114,12 @@ class DescribeTest(MachineCase):
         self.assertEqual(lines[2:4], ["2 queues with 0 messages", "queue c: 0 messages, 0 bytes"])
         self.assertEqual(lines[5:7], ["queue d: 0 messages, 0 bytes",
                                       '    dedup "id" is message 1 until 300000 ms'])
+
+    def test_closed_sessions_are_counted(self):
+        for session in (A, B):
+            self.ask(session, 1, commands.encode_enqueue(b"q", [b"m"]), commands.encode_close())
+        self.assertEqual(self.lines()[-1],
+                         "0 sessions, 2 closed ones, kept replies count 0 bytes")
 
     def test_all_and_bounded(self):
         for number in range(30):

@@ -3,9 +3,11 @@
 import gc
 import unittest
 
-from raftnet.machine.dismantle import dismantle
+from raftnet.machine.dedup import Dedup
+from raftnet.machine.dismantle import dismantle, give_back
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.wire import commands, kvcommands, queuecommands
+from raftnet.wire.commands import Status
 from tests.machine.driver import A, B, C, MachineCase
 
 
@@ -66,6 +68,33 @@ class DismantleTest(MachineCase):
 
     def test_nothing_at_all(self):
         self.assertEqual(list(dismantle(self.machine, 10)), [])
+
+
+class DroppedTest(MachineCase):
+    """The ids of a queue that is deleted are given back by whoever takes them."""
+
+    def setUp(self) -> None:
+        self.start()
+        self.taken: list[Dedup] = []
+        self.machine.executor.give_back = self.taken.extend
+        ids = [b"%d" % number for number in range(3_000)]
+        self.do(queuecommands.encode_enqueue_with(b"q", [b"m"] * len(ids), dedup_ids=ids))
+        self.do(queuecommands.encode_purge(b"q", len(ids)))
+        self.delete = queuecommands.encode_delete_queue(b"q")
+
+    def test_after_the_command(self) -> None:
+        self.assert_results(self.do(self.delete), Status.OK)
+        self.assertEqual([len(dedup) for dedup in self.taken], [3_000])
+        give_back(self.taken)
+        (dedup,) = self.taken
+        self.assertEqual((len(dedup), len(dedup._deadlines)), (0, 0))
+
+    def test_after_a_list_and_not_of_one_that_is_undone(self) -> None:
+        self.do(commands.encode_execute([self.delete, queuecommands.encode_ack([(1, 1)])]))
+        self.assertEqual((self.taken, self.machine.executor.dropped), ([], []))
+        self.assertEqual(self.machine.executor.dedup_count, 3_000)
+        self.do(commands.encode_execute([self.delete]))
+        self.assertEqual([len(dedup) for dedup in self.taken], [3_000])
 
 
 if __name__ == "__main__":

@@ -23,7 +23,7 @@ from tools.simulation.referencequeues import Message
 def fields_of(message: Message) -> tuple:
     """As driver.fields_of tells of a machine's."""
     return (message.place, message.id, message.body, message.priority, message.deliveries,
-            message.expires_ms, message.origin, message.history)
+            message.expires_ms, message.origin, message.history, message.sent_ms)
 
 
 def contents_of_model(model: Reference) -> tuple:

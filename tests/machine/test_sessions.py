@@ -170,13 +170,35 @@ class LifeOfSessionsTest(MachineCase):
         self.assertEqual(left, [3, 1, 0])
 
     def test_limits_refuse_new_sessions_and_evict_none(self):
-        self.start(sessions_max=2)
-        self.ask(A, 1, PUT)
-        self.ask(B, 1, PUT)
-        self.assert_refused(self.ask(C, 1, PUT), ErrorCode.SESSION_LIMIT)
-        self.assertIsNone(self.machine.last_sequence(C))
-        self.ask(A, 2, PUT)
-        self.assertEqual(len(self.contents()), 3)
+        for version in (2, 3):
+            self.start(sessions_max=2, waiters_max=0)
+            self.machine.state_version = version
+            self.ask(A, 1, PUT, at=1_000)
+            self.ask(B, 1, PUT, at=2_000)
+            reply = self.ask(C, 1, PUT, at=5_001)
+            self.assert_refused(reply, ErrorCode.SESSION_LIMIT)
+            self.assertEqual(reply.refusal[1], "no room for a session" if version == 2 else
+                             "sessions_max: 2 sessions are open, the most allowed: close those "
+                             "that are done, or try again in 596 s, when the longest unused "
+                             "session ends")
+            self.assertIsNone(self.machine.last_sequence(C))
+            self.ask(A, 2, PUT)
+            self.assertEqual(len(self.contents()), 3)
+            self.assert_refused(self.ask(C, 1, PUT, at=601_999), ErrorCode.SESSION_LIMIT)
+            self.assertIsNotNone(self.ask(C, 1, PUT, at=602_000).first_message_id)
+
+    def test_those_who_wait_leave_room_for_others(self):
+        wait = commands.encode_dequeue(b"w", 1, 1000)
+        for version, served in ((2, 0), (3, 3)):
+            self.start(sessions_max=3, waiters_max=3)
+            self.machine.state_version = version
+            for number in range(3):
+                self.assertIsNone(self.ask(b"%016d" % number, 1, wait))
+            replies = [self.ask(b"other %010d" % number, 1, PUT) for number in range(4)]
+            self.assertEqual([reply.refusal is None for reply in replies],
+                             [number < served for number in range(4)])
+            if served:
+                self.assert_results(self.ask(b"other %010d" % 0, 2, wait).results, Status.LIMIT)
 
     def test_kept_replies_count(self):
         self.start(kept_reply_bytes_max=1000)
@@ -185,3 +207,67 @@ class LifeOfSessionsTest(MachineCase):
         self.assert_refused(self.ask(B, 1, PUT), ErrorCode.SESSION_LIMIT)
         self.ask(A, 2, PUT, acknowledged=1)
         self.assertIsNotNone(self.ask(B, 1, PUT).first_message_id)
+
+
+class ClosedTest(MachineCase):
+    """Since version 3 of the replicated state."""
+
+    def short(self, session: bytes, at: int | None = None) -> requests.Reply:
+        """A client of one request."""
+        reply = self.ask(session, 1, PUT, at=at)
+        self.ask(session, 2, commands.encode_close(), acknowledged=1)
+        return reply
+
+    def test_short_clients_lock_nobody_out(self):
+        self.start(sessions_max=1, waiters_max=1)
+        for number in range(500):
+            self.assertEqual(self.short(b"%016d" % number, at=number).first_message_id, number + 1)
+        self.assertEqual((len(self.machine.sessions.by_id), len(self.machine.sessions.closed)),
+                         (0, 500))
+        for number in range(500):       # late copies
+            for first in (1, 2):
+                self.assert_refused(self.ask(b"%016d" % number, first, PUT),
+                                    ErrorCode.ALREADY_ACKNOWLEDGED)
+            self.assert_refused(self.ask(b"%016d" % number, 4, PUT), ErrorCode.OUT_OF_ORDER)
+        self.assertEqual(len(self.contents()), 500)
+
+    def test_it_may_go_on(self):
+        self.short(A)
+        self.assertEqual(self.ask(A, 3, PUT).first_message_id, 2)
+        self.assertEqual(self.machine.last_sequence(A), 3)
+        self.assert_refused(self.ask(A, 2, PUT), ErrorCode.ALREADY_ACKNOWLEDGED)
+        self.ask(A, 4, commands.encode_close())
+        self.assertEqual((self.machine.last_sequence(A), len(self.machine.sessions.closed)), (4, 2))
+
+    def test_it_is_known_until_it_expires(self):
+        self.start(session_expiry_ms=1000, expiries_per_entry_max=2)
+        for number in range(5):
+            self.short(b"%016d" % number, at=number)
+        self.assertIsNone(self.machine.next_deadline_ms(), "no entry is written for that alone")
+        left = []
+        for at in (999, 1000, 5000, 5000):
+            self.apply(at=at)
+            left.append(len(self.machine.sessions.closed))
+        self.assertEqual(left, [5, 4, 2, 0])
+        self.assert_refused(self.ask(b"%016d" % 0, 2, PUT), ErrorCode.SESSION_EXPIRED)
+
+    def test_those_beyond_the_limit_count_as_open(self):
+        """Nobody is forgotten early: a late copy would be executed again."""
+        self.start(sessions_max=1, waiters_max=1, closed_sessions_max=3)
+        for number in range(5):
+            self.assertIsNotNone(self.short(b"%016d" % number, at=number).first_message_id)
+        self.assert_refused(self.ask(A, 1, PUT), ErrorCode.SESSION_LIMIT)
+        for number in range(5):
+            self.assert_refused(self.ask(b"%016d" % number, 1, PUT), ErrorCode.ALREADY_ACKNOWLEDGED)
+        self.assert_refused(self.ask(b"%016d" % 0, 3, PUT), ErrorCode.SESSION_LIMIT)
+        self.assertEqual(self.machine.last_sequence(b"%016d" % 0), 2)
+
+    def test_before_version_3_it_stays_a_session(self):
+        self.machine.state_version = 2
+        self.short(A)
+        self.assertEqual(list(self.machine.sessions.by_id), [A])
+        self.machine.state_version = 3
+        self.assert_refused(self.ask(A, 1, PUT), ErrorCode.ALREADY_ACKNOWLEDGED)
+        self.ask(A, 3, commands.encode_close())
+        self.assertEqual((list(self.machine.sessions.by_id), self.machine.last_sequence(A)),
+                         ([], 3))

@@ -125,6 +125,24 @@ class SortedSetTest(unittest.TestCase):
         self.check(names, left)
         self.assertLessEqual(len(names._chunks), 3)
 
+    def test_many_are_taken_out_at_once(self):
+        """Whole chunks, parts of them, single ones."""
+        chance = random.Random(9)
+        for share in (1.0, 0.9, 0.3, 0.02):
+            numbers = SortedSet()
+            numbers.add_rising(list(range(1, 10_001)))
+            left = set(range(1, 10_001))
+            while left:
+                gone = sorted(number for number in left if chance.random() < share) or sorted(left)
+                numbers.discard_rising(gone)
+                left.difference_update(gone)
+                self.assertEqual((list(numbers), len(numbers)), (sorted(left), len(left)))
+                self.assertEqual(numbers._firsts, [chunk[0] for chunk in numbers._chunks])
+                self.assertLessEqual(len(numbers._chunks), 2 + len(left) // 100)
+                if share == 0.02 and len(left) < 5_000:
+                    share = 0.5
+            self.assertIsNone(numbers.first())
+
     def test_an_iteration_looks_no_further_than_asked(self):
         names = SortedSet()
         for number in range(10 * CHUNK_ITEMS_MAX):

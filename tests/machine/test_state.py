@@ -18,7 +18,7 @@ from raftnet.wire.commands import Status
 from tests.machine.driver import A, B, C, MachineCase, state_of
 from tests.machine.test_machine import SESSIONS, Workload, apply, small_machine
 
-HEAD, QUEUES, WAITS, SESSION_SECTION, COUNTERS, END = 1, 2, 3, 4, 5, 255
+HEAD, QUEUES, WAITS, SESSION_SECTION, COUNTERS, SENT, END = 1, 2, 3, 4, 5, 13, 255
 
 
 def load(pieces, like: Machine) -> Machine:
@@ -183,7 +183,9 @@ class StrictTest(MachineCase):
         """The pieces, with these items as the only ones of a section, and an end that fits."""
         pieces = [piece for piece in self.pieces if piece[0] < number]
         pieces.append(struct.pack(">BI", number, len(items)) + b"".join(items))
-        pieces += [piece for piece in self.pieces if number < piece[0] < END]
+        # what is said of the messages of before goes with them
+        pieces += [piece for piece in self.pieces if number < piece[0] < END
+                   and (number, piece[0]) != (QUEUES, SENT)]
         totals = {section.number: 0 for section in SECTIONS}
         for piece in pieces[1:]:
             totals[piece[0]] += int.from_bytes(piece[1:5], "big")
@@ -197,7 +199,7 @@ class StrictTest(MachineCase):
 
     def test_order_and_completeness_of_pieces(self):
         self.assertEqual(self.numbers, [HEAD, QUEUES, QUEUES, QUEUES, WAITS, SESSION_SECTION,
-                                        COUNTERS, END])
+                                        COUNTERS, SENT, END])
         for place in range(len(self.pieces)):
             self.refuse(self.pieces[:place] + self.pieces[place + 1:])
             self.refuse(self.pieces[:place] + self.pieces[place:place + 1] + self.pieces[place:])
@@ -209,8 +211,8 @@ class StrictTest(MachineCase):
         self.refuse([*self.pieces, b""])
         nothing = list(encode_state(Machine(MachineConfig(), WireConfig())))
         self.refuse([*nothing, nothing[-1]], "behind the end")
-        self.refuse([*self.pieces[:1], struct.pack(">BI", 12, 1) + b"new", *self.pieces[1:]],
-                    "section 12")
+        self.refuse([*self.pieces[:1], struct.pack(">BI", 99, 1) + b"new", *self.pieces[1:]],
+                    "section 99")
 
     def test_lengths(self):
         for place, piece in enumerate(self.pieces):
@@ -248,18 +250,19 @@ class StrictTest(MachineCase):
 
         class Newer(Machine):
             pass
-        newer = (*SECTIONS, sections.Section(99, 3, items, Loader))
+        following = commands.STATE_VERSION + 1
+        newer = (*SECTIONS, sections.Section(99, following, items, Loader))
         with (mock.patch.object(sections, "SECTIONS", newer),
-              mock.patch.object(state, "STATE_VERSION", 3),
+              mock.patch.object(state, "STATE_VERSION", following),
               mock.patch.object(state, "Machine", Newer)):
             self.assertEqual(list(encode_state(self.machine)), self.pieces)
             load(self.pieces, self.machine)
-            self.machine.state_version = 3
+            self.machine.state_version = following
             pieces = list(encode_state(self.machine))
             loaded = load(pieces, self.machine)
-            self.assertEqual((loaded.state_version, loaded.seen), (3, [b"new"]))
+            self.assertEqual((loaded.state_version, loaded.seen), (following, [b"new"]))
         self.assertEqual(pieces[-2], struct.pack(">BI", 99, 1) + b"new")
-        self.refuse(pieces, "version 3.*newer")
+        self.refuse(pieces, f"version {following}.*newer")
 
     def test_queues(self):
         def queue(name: bytes, *pairs: tuple[int, bytes]) -> bytes:

@@ -8,13 +8,15 @@ from unittest import mock
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
-from raftnet.machine.snapshot import messagesection
+from raftnet.machine.snapshot import messagesection, sentsection
 from raftnet.machine.snapshot.sectionitems import column
-from raftnet.machine.snapshot.sections import SECTIONS
 from raftnet.machine.snapshot.sections import SectionNumber as S
+from raftnet.machine.snapshot.sections import sections_of
+from raftnet.machine.snapshot.sessionsections import SessionLoader
 from raftnet.machine.snapshot.state import StateLoader, encode_state
-from raftnet.wire import queuecommands
+from raftnet.wire import commands, queuecommands
 from raftnet.wire.queueresults import Event, encode_history
+from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, decode_reply
 from tests.machine.driver import A, B, MachineCase
 
 TIME_MS, INDEX, NEXT_ID, NEXT_DELIVERY, VERSION = 1_000, 20, 100, 50, 30
@@ -72,26 +74,36 @@ def wait_lease(session=A, sequence=1, lease=30, consumer=b"") -> bytes:
     return struct.pack(">16sQQ", session, sequence, lease) + name(consumer)
 
 
-def session(session_id=A) -> bytes:
-    return column(struct.pack(">16sQQ", session_id, 1, 900), [1], [b""])
+def session(session_id=A, reply=b"") -> bytes:
+    return column(struct.pack(">16sQQ", session_id, 1, 900), [1], [reply])
+
+
+def closed(session_id=A, last=1, closed_ms=900) -> bytes:
+    return struct.pack(">16sQQ", session_id, last, closed_ms)
 
 
 COUNTERS = struct.pack(">QQ", NEXT_DELIVERY, VERSION)
 
 
+def sent(*runs: tuple[int, int], queue=b"q", priority=0) -> bytes:
+    return name(queue) + struct.pack(f">BI{len(runs)}I{len(runs)}Q", priority, len(runs),
+                                     *[count for count, _ in runs], *[ms for _, ms in runs])
+
+
 class StrictTest(unittest.TestCase):
+    version = 2
 
     def load(self, items: dict[int, list[bytes]], **limits) -> Machine:
         """A machine of these items, each section in pieces of at most two."""
         machine = Machine(MachineConfig(**limits), WireConfig())
-        machine.applied_index, machine.time_ms, machine.state_version = INDEX, TIME_MS, 2
+        machine.applied_index, machine.time_ms, machine.state_version = INDEX, TIME_MS, self.version
         machine.executor.next_message_id = NEXT_ID
         machine.executor.waits.next_number = 10
         head = next(encode_state(machine))
         loader = StateLoader(machine._config, WireConfig())
         loader.feed(head)
         items = {S.COUNTERS: [COUNTERS]} | items
-        totals = {section.number: 0 for section in SECTIONS}
+        totals = {section.number: 0 for section in sections_of(machine)}
         for number in sorted(items):
             for at in range(0, len(items[number]), 2):
                 some = items[number][at:at + 2]
@@ -101,7 +113,7 @@ class StrictTest(unittest.TestCase):
             struct.pack(">BQ", *total) for total in totals.items()))
         loaded = loader.finish()
         written = {}
-        for section in SECTIONS:
+        for section in sections_of(machine):
             written[section.number] = list(section.items(loaded))
         self.assertEqual({n: found for n, found in written.items() if found},
                          {n: found for n, found in items.items() if found})
@@ -278,6 +290,86 @@ class StrictTest(unittest.TestCase):
         self.assertEqual([piece[0] for piece in encode_state(machine)], [1, 5, 255])
 
 
+class SentTest(StrictTest):
+    """What came with version 3, beside all the rest."""
+    version = 3
+
+    def test_closed_sessions(self):
+        fine = [closed(A, 3, 500), closed(B, 0, 500), closed(B, 7, TIME_MS)]
+        loaded = self.load({S.CLOSED_SESSIONS: fine})
+        self.assertEqual([loaded.last_sequence(session) for session in (A, B)], [3, 7])
+        self.load({S.CLOSED_SESSIONS: fine}, closed_sessions_max=3)
+        self.refuse(S.CLOSED_SESSIONS, fine, closed_sessions_max=2)
+        self.refuse(S.CLOSED_SESSIONS, [fine[2], fine[0]], [fine[0], fine[0]],
+                    [closed(A, 1, TIME_MS + 1)], [closed(NO_SESSION)], [closed(INTERNAL_SESSION)],
+                    [closed()[:-1]], [closed(), closed(A, 0)])
+        open_too = {S.SESSIONS: [session(A, b"reply")]}
+        self.load(open_too | {S.CLOSED_SESSIONS: [closed(A, 0), closed(B)]})
+        self.refuse(S.CLOSED_SESSIONS, [closed(A)], beside=open_too)
+
+    def test_replies_to_leases(self):
+        def reply(status, payload, count=1, more=b""):
+            result = struct.pack(">IB", 1 + len(payload), status) + payload
+            return struct.pack(">QIB", 1, count, 255) + count * result + more
+
+        def leased(delivery, count):
+            return reply(255, struct.pack(">QI", delivery, count))
+
+        def listed(inner):
+            return reply(254, struct.pack(">I", 1) + inner[13:])
+
+        fine = leased(1, 1)
+        for each in (fine, leased(NEXT_DELIVERY - 2, 2), listed(fine)):
+            loaded = self.load({S.SESSIONS: [session(A, each)]})
+            self.assertEqual(decode_reply(loaded.kept_reply(A, 1)).count, 1)
+        self.refuse(S.SESSIONS, *[[session(A, each)] for each in (
+            leased(0, 1), leased(1, 0), leased(1, 10_001), leased(NEXT_DELIVERY - 1, 2),
+            listed(listed(fine)), listed(reply(0, b"")), reply(0, b""), reply(255, b"short"),
+            reply(255, struct.pack(">QI", 1, 1), more=b"x"), fine[:-1])])
+        machine = Machine(MachineConfig(), WireConfig())
+        machine.state_version = 2
+        with self.assertRaisesRegex(MalformedError, "newer version"):
+            SessionLoader(machine).item(session(A, fine), 0, True)
+
+    def load(self, items: dict[int, list[bytes]], **limits) -> Machine:
+        """Of version 2, with what version 3 adds at the end of some items."""
+        more = {S.MESSAGES: struct.pack(">Q", 500), S.WAIT_LEASES: b"\1",
+                S.SETTINGS: struct.pack(">Q", 1)}
+        return super().load({number: [item + more.get(number, b"") for item in found]
+                             for number, found in items.items()}, **limits)
+
+    def test_times_of_plain_messages(self):
+        beside = {S.QUEUES: [plain(b"p", 1), plain(b"q", 2, 4, 9)],
+                  S.LEVELS: [level(b"q", 2, (3, b"x"), (5, b"y"))]}
+        queue = self.load(beside | {S.SENT: [sent((1, 0), (2, 7)), sent((2, 8), priority=2)]}
+                          ).executor.queues.by_name[b"q"]
+        self.assertEqual([queue.sent_ms(*where) for where in (
+            (2, 0), (4, 0), (9, 0), (3, 2), (5, 2))], [0, 7, 7, 8, 8])
+        self.refuse(
+            S.SENT, [sent((3, 0))], [sent((2, 7))], [sent((4, 7))], [sent((1, 7), (3, 8))],
+            [sent((1, 7), (2, 7))], [sent((1, 8), (2, 7))], [sent((0, 7), (3, 8))], [sent()],
+            [sent((3, TIME_MS + 1))], [sent((3, 7)), sent((1, 7), queue=b"p")],
+            [sent((1, 7)), sent((2, 8))], [sent((3, 7)), sent((3, 7))], [sent((2, 7), priority=1)],
+            [sent((1, 7), queue=b"r")], [sent((3, 7))[:-1]], beside=beside)
+
+    def test_times_go_on_in_the_next_item_where_one_is_full(self):
+        times = [(1, ms) for ms in range(1, 4)]
+        beside = {S.QUEUES: [plain(b"q", 2, 4, 9)]}
+        with mock.patch.object(sentsection, "RUNS_MAX", 2):
+            self.load(beside | {S.SENT: [sent(*times[:2]), sent(times[2])]})
+            self.refuse(S.SENT, [sent(*times)], [sent(times[0]), sent(*times[1:])], beside=beside)
+
+    def test_times_of_other_messages(self):
+        for ms, is_fine in ((TIME_MS, True), (TIME_MS + 1, False)):
+            items = {S.MESSAGES: [message() + struct.pack(">Q", ms)]}
+            if is_fine:
+                loaded = StrictTest.load(self, items)
+                _, found = loaded.executor.queues.by_name[b"q"].special.first()
+                self.assertEqual(found.sent_ms, ms)
+            else:
+                self.assertRaises(MalformedError, StrictTest.load, self, items)
+
+
 class FlippedTest(MachineCase):
 
     def test_every_byte(self):
@@ -287,6 +379,8 @@ class FlippedTest(MachineCase):
                 queuecommands.encode_enqueue_with(b"q", [b"4", b"5"], 2, 0, 30, [b"x", b"y"]),
                 queuecommands.encode_enqueue_with(b"q", [b"6"], 3, 9),
                 queuecommands.encode_enqueue_with(b"r", [b"7"], 3))
+        self.apply(at=5)
+        self.enqueue(b"q", b"8")
         self.do(queuecommands.encode_lease(b"q", 20, 2, consumer=b"me"))
         self.do(queuecommands.encode_nack([(4, 1)], 0, b"no"))
         self.ask(A, 1, queuecommands.encode_lease(b"w", 10, 1, 500, b"me"))
@@ -313,7 +407,7 @@ class FlippedTest(MachineCase):
             loader.feed(piece)
         machine, self.machine = self.machine, loader.finish()
         self.check_invariants()
-        if self.machine.state_version == 2 and self.machine.time_ms < 1 << 60:
+        if self.machine.state_version == commands.STATE_VERSION and self.machine.time_ms < 1 << 60:
             for delay in (10, 30, 60, 5_000, 1 << 42):
                 self.apply(at=self.machine.time_ms + delay)
         machine, self.machine = self.machine, machine

@@ -1,4 +1,4 @@
-"""Versions of the replicated state: a program that knows version 3 beside one that does not."""
+"""Versions of the replicated state: a program that knows the next one beside one that does not."""
 
 import random
 import unittest
@@ -18,13 +18,15 @@ from raftnet.wire.transactions import KeyCondition, LeasedCondition, encode_tran
 from tests.machine.driver import A, state_of
 from tests.machine.test_machine import Workload
 
-NEWER = 40              # an operation that came with version 3: appends a message
+THIS = commands.STATE_VERSION
+NEXT = THIS + 1
+NEWER = 40              # an operation that came with NEXT: appends a message
 NEWER_COMMAND = b"\0\0\0\3" + bytes((NEWER,)) + b"ab"
 MEMBERSHIP = Membership(b"c" * 16, (Member(1, "a:1", True),))
 
 
 class NewerExecutor(Executor):
-    """Of a program that knows version 3."""
+    """Of a program that knows NEXT."""
 
     def __init__(self, *configs):
         super().__init__(*configs)
@@ -32,10 +34,10 @@ class NewerExecutor(Executor):
 
 
 def newer_machine() -> Machine:
-    with mock.patch.object(commands, "STATE_VERSION", 3):
+    with mock.patch.object(commands, "STATE_VERSION", NEXT):
         machine = Machine(MachineConfig(), WireConfig())
     machine.executor = NewerExecutor(MachineConfig(), WireConfig())
-    machine.state_version = 2
+    machine.state_version = THIS
     return machine
 
 
@@ -49,11 +51,11 @@ class NewerWorkload(Workload):
 class VersionsCase(unittest.TestCase):
 
     def setUp(self):
-        known = mock.patch.dict(commands.OPERATION_SINCE, {NEWER: 3})
+        known = mock.patch.dict(commands.OPERATION_SINCE, {NEWER: NEXT})
         known.start()
         self.addCleanup(known.stop)
         self.old, self.new = Machine(MachineConfig(), WireConfig()), newer_machine()
-        self.old.state_version = 2
+        self.old.state_version = THIS
 
     def apply(self, machine: Machine, kind: int, payload: bytes):
         return machine.apply(encode_entry(machine.applied_index + 1, 1, kind, payload))
@@ -72,9 +74,9 @@ class VersionsCase(unittest.TestCase):
     def batch(self, *pieces: bytes, session: bytes = requests.NO_SESSION) -> bytes:
         return commands.encode_batch(0, [requests.encode_request(session, 1, 0, list(pieces))])
 
-    def begin_version_3(self, machine: Machine):
+    def begin_next_version(self, machine: Machine):
         return self.apply(machine, EntryKind.MEMBERSHIP,
-                          encode_membership(MEMBERSHIP.with_state_version(3)))
+                          encode_membership(MEMBERSHIP.with_state_version(NEXT)))
 
 
 class VersionsTest(VersionsCase):
@@ -107,8 +109,8 @@ class VersionsTest(VersionsCase):
             newer += payload.count(NEWER_COMMAND)
             self.both(EntryKind.BATCH, payload)
         self.assertGreater(newer, 100)
-        self.begin_version_3(self.new)
-        self.assertEqual(self.new.state_version, 3)
+        self.begin_next_version(self.new)
+        self.assertEqual(self.new.state_version, NEXT)
         executed = encode_transact([KeyCondition(b"k", Condition(ConditionKind.ABSENT))],
                                    [NEWER_COMMAND])
         payload = commands.encode_batch(2_000, [requests.encode_request(
@@ -128,29 +130,30 @@ class VersionsTest(VersionsCase):
     def test_a_read(self):
         with mock.patch.object(machine_module, "_READS", frozenset((NEWER,))):
             self.assertEqual(self.new.read(NEWER_COMMAND), (UNKNOWN, b""))
-            self.begin_version_3(self.new)
+            self.begin_next_version(self.new)
             self.assertEqual(self.new.read(NEWER_COMMAND)[0], OK)
 
     def test_a_version_that_is_not_known_stops_the_program_and_changes_nothing(self):
         before = state_of(self.old)
-        with self.assertRaisesRegex(RaftnetError, "entry 1 begins version 3 .* knows 2 at most"):
-            self.begin_version_3(self.old)
+        text = f"entry 1 begins version {NEXT} .* knows {THIS} at most"
+        with self.assertRaisesRegex(RaftnetError, text):
+            self.begin_next_version(self.old)
         self.assertEqual(state_of(self.old), before)
         with self.assertRaises(RaftnetError):
             self.apply(self.new, EntryKind.MEMBERSHIP,
-                       encode_membership(MEMBERSHIP.with_state_version(4)))
+                       encode_membership(MEMBERSHIP.with_state_version(NEXT + 1)))
 
     def test_a_version_never_goes_back(self):
-        self.begin_version_3(self.new)
+        self.begin_next_version(self.new)
         self.apply(self.new, EntryKind.MEMBERSHIP, encode_membership(MEMBERSHIP))
-        self.assertEqual(self.new.state_version, 3)
+        self.assertEqual(self.new.state_version, NEXT)
 
     def test_what_is_no_membership_moves_on(self):
         self.both(EntryKind.MEMBERSHIP, b"none")
-        self.assertEqual((self.new.applied_index, self.new.state_version), (1, 2))
+        self.assertEqual((self.new.applied_index, self.new.state_version), (1, THIS))
 
     def test_costs_nothing_where_the_state_is_as_new_as_the_program(self):
-        self.begin_version_3(self.new)
+        self.begin_next_version(self.new)
         with mock.patch.object(machine_module, "hide_newer", side_effect=AssertionError):
             for machine in (self.old, self.new):
                 self.apply(machine, EntryKind.BATCH, self.batch(NEWER_COMMAND))

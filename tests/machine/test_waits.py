@@ -2,6 +2,7 @@
 
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
+from tests.machine.test_work import count_bytecodes
 from tests.machine.driver import A, B, C, MachineCase
 
 CLOCK = commands.encode_time()
@@ -143,3 +144,9 @@ class WaitsTest(MachineCase):
             self.give(put(b"m"))
         self.assertLess(len(self.machine.executor.waits._deadlines), 100)
         self.assertEqual(self.machine.next_deadline_ms(), 500_000)
+
+    def test_the_next_deadline_costs_the_same_however_many_have_ended(self):
+        for number in range(1, 1_000):
+            self.ask(b"%016d" % number, 1, wait(wait_ms=1_000 + number), at=0)
+        self.give(*[put(b"m")] * 600)
+        self.assertLess(count_bytecodes(self.machine.next_deadline_ms), 500)

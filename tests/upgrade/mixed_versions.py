@@ -15,16 +15,16 @@ import sys
 import tempfile
 import threading
 import unittest
-from unittest import mock
 
 from raftnet.client import Client
+from raftnet.localcluster.rollingrestart import Rolling
 from tests import forks
-from tests.client import test_readme
 from tests.crash.history import History
 from tests.crash.run import CLIENTS, Worker, check
+from tests.documents import blocks
+from tests.documents.terminal import Terminal
 from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, free_ports, wait_until
-from tools.rollingrestart import Rolling
 
 WAIT_S = 30.0
 OLD, TODAYS = "old", "todays"       # folders in FOLDER, with a program each
@@ -47,32 +47,34 @@ def folder_of(program: str) -> str:
     return os.path.join(FOLDER, program)
 
 
-class _Mixture:
-    """Which programs the README.md is tried with."""
+class ReadmeTest(unittest.TestCase):
+    """Its first use and its Python, with each mixture of programs."""
 
-    client = nodes = TODAYS
+    def read(self, client: str, nodes: str) -> None:
+        """Type it in; today's library runs the Python."""
+        found = blocks.read("README.md", folder_of(OLD))
+        self.assertGreater(len(found), 5)
+        with programs.nodes_of(folder_of(nodes)):
+            with Terminal(folder_of(client)) as terminal:
+                for block in found:
+                    if block.heading == "First use":
+                        terminal.read(block._replace(language=blocks.CONSOLE))
+            with Terminal() as terminal:
+                terminal.run_python("client.queue('a').enqueue_many(map(str, range(25)))")
+                for block in found:
+                    if block.language == blocks.PYTHON:
+                        terminal.read(block)
+                self.assertEqual(terminal.run_python("print(client.kv_get('sum').value)"),
+                                 "b'300'\n")
 
-    def setUp(self):
-        self.enterContext(mock.patch.object(test_readme, "ROOT", folder_of(self.client)))
-        self.enterContext(programs.nodes_of(folder_of(self.nodes)))
-        super().setUp()
+    def test_an_old_client(self):
+        self.read(OLD, TODAYS)
 
+    def test_old_nodes(self):
+        self.read(TODAYS, OLD)
 
-class OldClientTest(_Mixture, test_readme.Readme):
-    """Today's library would run the Python blocks, so they are left to the others."""
-
-    client = OLD
-    test_python = None
-
-
-class OldNodesTest(_Mixture, test_readme.Readme):
-    """Today's client."""
-
-    nodes = OLD
-
-
-class OldReadmeTest(_Mixture, test_readme.Readme):
-    """Nothing but that is old."""
+    def test_nothing_but_the_readme_is_old(self):
+        self.read(TODAYS, TODAYS)
 
 
 class OldProgramTest(unittest.TestCase):
@@ -89,22 +91,29 @@ class SnapshotsTest(unittest.TestCase):
     """A leader whose log is cut, and a newcomer of the other version."""
 
     def join(self, leader: str, newcomer: str) -> None:
-        """`leader`, `newcomer`: their programs."""
-        with LocalCluster(1, arguments=("--keep-log", "4K")) as cluster:
+        """`leader`, `newcomer`: their programs. An old member beside them keeps the replicated
+        state at the version that both know."""
+        with LocalCluster(2, arguments=("--keep-log", "4K")) as cluster:
+            first, second = cluster.nodes
+            with programs.nodes_of(folder_of(OLD)):
+                second.start()
             with programs.nodes_of(folder_of(leader)):
                 cluster.start()
             with Client(cluster.addresses) as client:
+                if cluster.leader() is second:
+                    client.transfer(first.address)
                 client.queue("long").enqueue_many("text " * 100 for _ in range(50))
                 client.kv_put("key", "value")
                 index = client.snapshot().index
                 address = f"{HOST}:{free_ports(1)[0]}"
-                node = cluster.add(address, [address, "--join", *cluster.addresses])
+                node = cluster.add(address, [address, "--join", first.address])
                 with programs.nodes_of(folder_of(newcomer)):
                     node.start()
-                wait_until(lambda: [m.voter for m in client.members()] == [True, True], WAIT_S,
+                wait_until(lambda: [m.voter for m in client.members()] == [True] * 3, WAIT_S,
                            "the newcomer is a voter")
-            for status in cluster.wait_settled().values():
-                self.assertEqual(status.snapshot_index, index)
+            statuses = cluster.wait_settled()
+            self.assertEqual([statuses[node.address].snapshot_index for node in (first, node)],
+                             [index, index])
 
     def test_from_an_old_leader(self):
         self.join(OLD, TODAYS)

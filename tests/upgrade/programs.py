@@ -9,7 +9,7 @@ import zipfile
 from contextlib import AbstractContextManager
 from unittest import mock
 
-from tools import processes
+from raftnet.localcluster import processes
 from tools.processes import ROOT
 
 COMMIT = "ea093b1"

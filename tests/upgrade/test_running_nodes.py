@@ -11,16 +11,19 @@ import subprocess
 import sys
 import unittest
 
-from raftnet.client import Client
+from raftnet.client import Client, LeasedMessage
+from raftnet.localcluster.rollingrestart import is_caught_up
+from raftnet.wire.commands import STATE_VERSION
 from tests import forks
 from tests.crash.history import History, violations
+from tests.thorough import only_thorough
 from tests.upgrade import programs
 from tools.processes import ROOT, LocalCluster, NodeProcess, wait_until
-from tools.rollingrestart import is_caught_up
 
 setUpModule = forks.instead_of_starts
 
 WAIT_S = 30.0
+BEFORE, AFTER = b"leased before...", b"... and after it"       # sessions
 # Commands as JSON on stdin, a line each; behind what each prints comes a line with its exit status.
 OLD_MQCLIENT = """
 import json, sys
@@ -106,6 +109,20 @@ class RunningNodesTest(unittest.TestCase):
             for address in self.cluster.addresses:
                 self.assertIn(address, text)
 
+    # --- leases whose replies are asked for again and again
+
+    def lease(self, session: bytes) -> list[LeasedMessage]:
+        """What the first request of that session leases, or has leased."""
+        with Client(self.cluster.addresses, resume=(session, 1)) as client:
+            leased = client.queue("held").lease(3_600, 2, consumer="me")
+            client.keep_replies()
+            return leased
+
+    def make_snapshots(self) -> None:
+        """On all nodes, by a process of what lies in the folder now. A node ends if that comes to
+        another state than its own."""
+        self.ask_new("snapshot", *self.cluster.addresses)
+
     # --- the test
 
     def restart(self, node: NodeProcess) -> None:
@@ -122,11 +139,14 @@ class RunningNodesTest(unittest.TestCase):
             return None not in (status, led) and is_caught_up(status, led, index)
         self.await_working(caught_up, f"{node.address} has caught up")
 
+    @only_thorough
     def test_they_go_on_and_are_restarted_one_by_one(self):
         self.use(self.ask_new)
+        self.client.queue("held").enqueue_batch(["1", "2", "3", "4"])
+        before = self.lease(BEFORE)
         programs.put_todays(self.folder)
         self.work()
-        self.ask_new("snapshot", *self.cluster.addresses)
+        self.make_snapshots()
         leader = self.cluster.leader()
         first, second = (node for node in self.cluster.nodes if node is not leader)
         self.restart(first)
@@ -135,6 +155,15 @@ class RunningNodesTest(unittest.TestCase):
         self.restart(second)
         self.ask_old("transfer", leader.address)
         self.restart(leader)            # it leads, and hands over to a new one
+        wait_until(lambda: self.client.leader_status().state_version == STATE_VERSION, WAIT_S,
+                   "the state gets today's version")
+        after = self.lease(AFTER)
+        programs.put_todays(self.folder)
+        self.make_snapshots()
+        self.restart(first)             # out of that snapshot
+        self.ask_new("transfer", first.address)
+        self.assertEqual([self.lease(BEFORE), self.lease(AFTER)], [before, after])
+        self.assertEqual([message.text for message in before + after], ["1", "2", "3", "4"])
         messages = self.client.queue("work").dequeue_many(10_000)
         self.history.deliver("drain", [(m.id, m.text) for m in messages])
         self.assertEqual(violations(self.history), [])

@@ -2,7 +2,8 @@
 
 Rules: as in sections.py. In order of the queues' names; of each the leased ones by delivery, the
 delayed ones as they are due, the ready ones by priority and place. These are compared with the
-plain ones of their priority, which were loaded before, in one pass along both.
+plain ones of their priority, which were loaded before, in one pass along both. Since version 3 of
+the replicated state each says at its end when it was sent.
 """
 
 import struct
@@ -24,6 +25,8 @@ from raftnet.wire.queueresults import Event, Reason, encode_history, take_histor
 # consumer, origin, history and the bytes.
 _MESSAGE = struct.Struct(">BQQBIQQQQ")
 _U32 = struct.Struct(">I")
+_SENT = struct.Struct(">Q")
+SENT_SINCE = 3          # the version of the replicated state
 _LEASED, _DELAYED, _READY = 1, 2, 3         # where a message is, in this order
 _REASONS = frozenset(map(int, Reason))
 _TEXTS_MAX = 1_000      # different ones of histories that are remembered while loading
@@ -32,6 +35,13 @@ _RUN_PLACES = 4_096     # of plain messages that are passed at a time
 
 def message_items(machine: Machine) -> Iterator[bytes]:
     """All messages that are not ready and plain."""
+    tells_sent = machine.state_version >= SENT_SINCE
+    for item, message in _messages(machine):
+        yield item + _SENT.pack(message.sent_ms) if tells_sent else item
+
+
+def _messages(machine: Machine) -> Iterator[tuple[bytes, Message]]:
+    """Each of them, as version 2 has it in bytes and as it is."""
     executor = machine.executor
     by_name = executor.queues.by_name
     for name in sorted(by_name):
@@ -39,12 +49,12 @@ def message_items(machine: Machine) -> Iterator[bytes]:
         head = name_item(name)
         for lease in queue.leases(executor.leases):
             yield _message(head, _LEASED, lease.message, lease.deadline_ms, lease.delivery,
-                           lease.taken_ms, lease.consumer)
+                           lease.taken_ms, lease.consumer), lease.message
         for due_ms, _, message in queue.delayed or ():
-            yield _message(head, _DELAYED, message, due_ms)
+            yield _message(head, _DELAYED, message, due_ms), message
         for _, level in ((0, queue), *sorted((queue.levels or {}).items())):
             for _, message in level.special or ():
-                yield _message(head, _READY, message)
+                yield _message(head, _READY, message), message
 
 
 def _message(head: bytes, where: int, message: Message, until_ms: int = 0, delivery: int = 0,
@@ -65,6 +75,8 @@ class MessageLoader:
         self._config = executor.config
         self._deadline_ms_max = later(machine.time_ms, executor.config.lease_ms_max)
         self._due_ms_max = later(machine.time_ms, executor.config.delay_ms_max)
+        self._tells_sent = machine.state_version >= SENT_SINCE
+        self._sent_ms = 0               # of the last message: mostly the same object serves
         self._name = b""                # of the queue of the last item
         self._queue: Queue | None = None
         self._order = (0, 0, 0)         # of the last item in its queue
@@ -92,6 +104,13 @@ class MessageLoader:
             self._check_history(history)
             history = self._shared(history)
         body, offset = take_counted(piece, offset)
+        if self._tells_sent:
+            (sent_ms,) = take(_SENT, piece, offset)
+            offset += _SENT.size
+            if sent_ms != self._sent_ms:
+                self._sent_ms = sent_ms
+            if sent_ms > self._machine.time_ms:
+                raise MalformedError("state: a message that is still to be sent")
         if name != self._name:
             self._begin(name)
         if not (1 <= message_id <= place < self._executor.next_message_id
@@ -103,7 +122,7 @@ class MessageLoader:
                 and (delivery or taken_ms or consumer or where == _READY and until_ms)):
             raise MalformedError("state: messages are not in order, or more than they can be")
         message = Message(place, message_id, body, priority, deliveries, expires_ms, origin,
-                          history)
+                          history, self._sent_ms)
         if where == _LEASED:
             self._lend(message, until_ms, delivery, taken_ms, consumer)
         elif where == _DELAYED:

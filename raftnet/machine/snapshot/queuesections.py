@@ -15,10 +15,15 @@ from raftnet.machine.queue import Level, Queue
 from raftnet.machine.settings import Settings
 from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item, take, take_column,
                                           take_name, take_text)
-from raftnet.wire.queuecommands import Overflow
+from raftnet.wire.queuecommands import Expired, Overflow
 
-_SETTINGS = struct.Struct(">8Q")            # delivery limit to longest back-off; dead-letter queue
-_WAIT_LEASE = struct.Struct(">16sQQ")       # session, sequence, lease; consumer
+# Delivery limit to longest back-off; dead-letter queue; since version 3 what expired messages do.
+_SETTINGS = struct.Struct(">8Q")
+_EXPIRED = struct.Struct(">Q")
+_EXPIRED_SINCE = 3
+# Session, sequence, lease; consumer; since version 3 whether the result tells when each was sent.
+_WAIT_LEASE = struct.Struct(">16sQQ")
+_TELLS_SENT_SINCE = 3
 _DEDUP = struct.Struct(">QQ")               # expiry, message id; dedup id
 
 
@@ -33,11 +38,13 @@ def plain_of(level: Level) -> tuple[Iterator[int], Iterator[bytes]] | None:
 def settings_items(machine: Machine) -> Iterator[bytes]:
     """The settings of each queue that was told any."""
     by_name = machine.executor.queues.by_name
+    has_expired = machine.state_version >= _EXPIRED_SINCE
     for name in sorted(by_name):
         settings = by_name[name].settings
         if settings is not None:
-            yield b"".join((name_item(name), _SETTINGS.pack(*settings[1:]),
-                            name_item(settings.dead_letter)))
+            yield b"".join((name_item(name), _SETTINGS.pack(*settings[1:9]),
+                            name_item(settings.dead_letter),
+                            _EXPIRED.pack(settings.expired) if has_expired else b""))
 
 
 class SettingsLoader:
@@ -45,6 +52,7 @@ class SettingsLoader:
 
     def __init__(self, machine: Machine):
         self._executor = machine.executor
+        self._has_expired = machine.state_version >= _EXPIRED_SINCE
         self._name = b""            # of the last queue
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
@@ -54,12 +62,17 @@ class SettingsLoader:
         name, offset = take_name(piece, offset)
         numbers = take(_SETTINGS, piece, offset)
         dead_letter, offset = take_text(piece, offset + _SETTINGS.size)
-        settings = Settings(dead_letter, *numbers)
+        expired = 0
+        if self._has_expired:
+            (expired,) = take(_EXPIRED, piece, offset)
+            offset += _EXPIRED.size
+        settings = Settings(dead_letter, *numbers, expired)
         if name <= self._name or executor.configured >= config.settings_max:
             raise MalformedError("state: settings are not in order, or too many")
         if (max(settings.ttl_ms, settings.dedup_window_ms) > config.ttl_ms_max
                 or max(settings.backoff_ms, settings.backoff_max_ms) > config.delay_ms_max
-                or settings.overflow > max(Overflow) or dead_letter == name):
+                or settings.overflow > max(Overflow) or expired > max(Expired)
+                or dead_letter == name):
             raise MalformedError("state: settings beyond what a queue can be told")
         self._name = name
         queue = executor.queues.make(name)
@@ -136,10 +149,12 @@ class LevelLoader:
 
 def wait_lease_items(machine: Machine) -> Iterator[bytes]:
     """What a lease that waits asked for beside its wait."""
+    has_form = machine.state_version >= _TELLS_SENT_SINCE
     for wait in machine.executor.waits.pending.values():
         if wait.lease_ms:
-            yield _WAIT_LEASE.pack(wait.session, wait.first_sequence, wait.lease_ms) + name_item(
-                wait.consumer)
+            yield b"".join((
+                _WAIT_LEASE.pack(wait.session, wait.first_sequence, wait.lease_ms),
+                name_item(wait.consumer), bytes((wait.tells_sent,)) if has_form else b""))
 
 
 class WaitLeaseLoader:
@@ -148,6 +163,7 @@ class WaitLeaseLoader:
     def __init__(self, machine: Machine):
         self._waits = machine.executor.waits
         self._lease_ms_max = machine.executor.config.lease_ms_max
+        self._has_form = machine.state_version >= _TELLS_SENT_SINCE
         self._number = 0            # of the last wait
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
@@ -159,6 +175,12 @@ class WaitLeaseLoader:
             raise MalformedError("state: a lease that waits nowhere, or not in order")
         self._number = wait.number
         wait.lease_ms, wait.consumer = lease_ms, consumer
+        if self._has_form:
+            form = piece[offset:offset + 1]
+            if form not in (b"\0", b"\1"):
+                raise MalformedError("state: a lease that waits for a result of no form")
+            wait.tells_sent = form == b"\1"
+            offset += 1
         return offset
 
     def end(self) -> None:

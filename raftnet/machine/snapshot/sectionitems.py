@@ -1,5 +1,5 @@
 """What the items of a snapshot's sections are put together from: names, numbers, and columns of
-numbers with values (protocol.md, State in a snapshot).
+numbers with values (files.md, State in a snapshot).
 
 Rules: what is taken from bytes is compared with the bytes that are there; else it is a
 MalformedError. Each `take_` gives what it found, and the offset behind it.

@@ -11,7 +11,6 @@ new number and the version of the replicated state that it came with. Below that
 written, so that older programs of a mixed cluster can load what this one wrote.
 """
 
-import struct
 from collections.abc import Callable, Iterator
 from enum import IntEnum
 from typing import NamedTuple, Protocol
@@ -19,13 +18,11 @@ from typing import NamedTuple, Protocol
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
 from raftnet.machine.queue import Queue
-from raftnet.machine.sessions import Session
-from raftnet.machine.snapshot import keysections, messagesection, queuesections
+from raftnet.machine.snapshot import (keysections, messagesection, queuesections, sentsection,
+                                      sessionsections)
 from raftnet.machine.snapshot.queuesections import plain_of
-from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item, take, take_column,
+from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item, take_column,
                                                    take_name)
-from raftnet.machine.waits import Wait
-from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
 
 
 class SectionNumber(IntEnum):
@@ -42,11 +39,9 @@ class SectionNumber(IntEnum):
     WAIT_LEASES = 9
     DEDUP = 10
     KEYS = 11
+    CLOSED_SESSIONS = 12
+    SENT = 13
     END = 255           # how many items there were (state.py)
-
-
-_WAIT = struct.Struct(">16sQQQI")           # session, sequence, deadline, number, count; name
-_SESSION = struct.Struct(">16sQQ")          # id, last, used_ms; column of replies
 
 
 # --- queues: in order of their names, those that hold plain messages of priority 0
@@ -88,118 +83,6 @@ class _QueueLoader:
         """Nothing is left over."""
 
 
-# --- waits: in order of asking
-
-
-def _wait_items(machine: Machine) -> Iterator[bytes]:
-    for wait in machine.executor.waits.pending.values():
-        yield _WAIT.pack(wait.session, wait.first_sequence, wait.deadline_ms, wait.number,
-                         wait.count) + name_item(wait.queue)
-
-
-class _WaitLoader:
-
-    def __init__(self, machine: Machine):
-        self._queues = machine.executor.queues
-        self._waits = machine.executor.waits
-        self._number = 0            # of the last wait
-
-    def item(self, piece: bytes, offset: int, _: bool) -> int:
-        """One wait; the offset behind it."""
-        session, first, deadline_ms, number, count = take(_WAIT, piece, offset)
-        name, offset = take_name(piece, offset + _WAIT.size)
-        if not self._number < number < self._waits.next_number or not count:
-            raise MalformedError("state: waits are not in order")
-        if (session, first) in self._waits.pending:
-            raise MalformedError("state: a request waits twice")
-        queue = self._queues.make(name)
-        if queue.messages:
-            raise MalformedError("state: somebody waits at a queue with messages")
-        self._number = number
-        wait = Wait(session, first, deadline_ms, number, name, count)
-        self._waits.restore(wait)
-        queue.add_waiter(wait)
-        return offset
-
-    def end(self) -> None:
-        """Nothing is left over; whose they are is seen with the sessions."""
-
-
-# --- sessions: as Sessions.in_order; the reply of a request that waits is empty
-
-
-def _session_items(machine: Machine) -> Iterator[bytes]:
-    for session_id, session in machine.sessions.in_order():
-        replies = [reply or b"" for reply in session.replies]
-        yield from columns(_SESSION.pack(session_id, session.last, session.used_ms),
-                            session.firsts, replies)
-
-
-class _SessionLoader:
-
-    def __init__(self, machine: Machine):
-        self._sessions = machine.sessions
-        self._pending = machine.executor.waits.pending
-        self._time_ms = machine.time_ms
-        self._head: tuple[bytes, int, int] | None = None        # of the last item
-        self._session: Session | None = None        # begun, not yet among the others
-        self._reply_bytes = 0                       # of its replies
-        self._before = (False, 0, b"")              # place of the one before it
-        self._waiting = 0                           # requests that wait, of all sessions
-
-    def item(self, piece: bytes, offset: int, first: bool) -> int:
-        """Some replies, those of the session before it where a piece begins; the offset behind."""
-        head = take(_SESSION, piece, offset)
-        firsts, replies, offset = take_column(piece, offset + _SESSION.size)
-        if head != self._head:
-            self._add()
-            self._head = head
-            self._session = Session(head[2])
-            self._session.last = head[1]
-            self._reply_bytes = 0
-        elif not (first and firsts):
-            raise MalformedError("state: a session comes twice")
-        session = self._session
-        if firsts and not (ascending(firsts) and firsts[-1] <= session.last and
-                           firsts[0] > (session.firsts[-1] if session.firsts else 0)):
-            raise MalformedError("state: kept replies are not in order")
-        self._reply_bytes += sum(map(len, replies))
-        if not all(replies):
-            self._mark_waiting(head[0], session, firsts, replies)
-        session.firsts += firsts
-        session.replies += replies
-        return offset
-
-    def _mark_waiting(self, session_id: bytes, session: Session, firsts: tuple[int, ...],
-                      replies: list[bytes | None]) -> None:
-        for place, reply in enumerate(replies):
-            if not reply:
-                if (session_id, firsts[place]) not in self._pending:
-                    raise MalformedError("state: a request waits at no queue")
-                replies[place] = None
-                session.waiting += 1
-
-    def end(self) -> None:
-        """The last session is whole; and every wait was one of theirs."""
-        self._add()
-        if self._waiting != len(self._pending):
-            raise MalformedError("state: a wait of no session")
-
-    def _add(self) -> None:
-        """The session that was begun is whole."""
-        if self._session is None:
-            return
-        (session_id, last, used_ms), session = self._head, self._session
-        # Those that wait have no order by time: see Sessions.in_order.
-        place = (True, 0, session_id) if session.waiting else (False, used_ms, b"")
-        if (session_id in self._sessions.by_id or place < self._before or not last
-                or used_ms > self._time_ms or session_id in (NO_SESSION, INTERNAL_SESSION)):
-            raise MalformedError("state: sessions are not in order")
-        self._before = place
-        self._waiting += session.waiting
-        self._sessions.restore(session_id, session, self._reply_bytes)
-
-
 class Loader(Protocol):
     """Loads the items of a section."""
 
@@ -222,8 +105,9 @@ class Section(NamedTuple):
 # In the order in which they are written: ascending numbers.
 SECTIONS = (
     Section(SectionNumber.QUEUES, 1, _queue_items, _QueueLoader),
-    Section(SectionNumber.WAITS, 1, _wait_items, _WaitLoader),
-    Section(SectionNumber.SESSIONS, 1, _session_items, _SessionLoader),
+    Section(SectionNumber.WAITS, 1, sessionsections.wait_items, sessionsections.WaitLoader),
+    Section(SectionNumber.SESSIONS, 1, sessionsections.session_items,
+            sessionsections.SessionLoader),
     Section(SectionNumber.COUNTERS, 2, keysections.counter_items, keysections.CounterLoader),
     Section(SectionNumber.SETTINGS, 2, queuesections.settings_items, queuesections.SettingsLoader),
     Section(SectionNumber.LEVELS, 2, queuesections.level_items, queuesections.LevelLoader),
@@ -232,6 +116,9 @@ SECTIONS = (
             queuesections.WaitLeaseLoader),
     Section(SectionNumber.DEDUP, 2, queuesections.dedup_items, queuesections.DedupLoader),
     Section(SectionNumber.KEYS, 2, keysections.key_items, keysections.KeyLoader),
+    Section(SectionNumber.CLOSED_SESSIONS, 3, sessionsections.closed_items,
+            sessionsections.ClosedLoader),
+    Section(SectionNumber.SENT, 3, sentsection.sent_items, sentsection.SentLoader),
 )
 
 

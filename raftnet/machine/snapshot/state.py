@@ -1,4 +1,4 @@
-"""The machine's state in pieces: what a snapshot holds (protocol.md, State in a snapshot).
+"""The machine's state in pieces: what a snapshot holds (files.md, State in a snapshot).
 
 Rules: complete, so that a loaded machine answers and digests every later entry exactly as the
 original; and canonical, so that equal machines give equal pieces, whether they came by applying or

@@ -1,0 +1,217 @@
+"""Work: how much a request asks for, counted before it is done.
+
+A few bytes may ask for much: to lease ten thousand messages, or to end as many leases. So a leader
+cuts its batches by work (node/serving/gateway.py), and a node applies beside its loop what takes
+long (node/applier.py).
+
+Rules: work is counted in bytes, namely in those of plain enqueues that take as long; by measurement
+25 of them take a microsecond. A guess suffices, as no node has to agree with another, but nothing
+may take many times as long as it counts. Counting changes nothing, and ends where enough is found.
+What is malformed counts little, and is refused elsewhere.
+"""
+
+from collections.abc import Callable
+from struct import Struct, error
+
+from raftnet.machine.executor import Executor
+from raftnet.machine.queue import Queue
+from raftnet.wire.commands import Operation
+from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
+
+OF_A_MS = 25_000            # as much as a millisecond takes
+# Of any command; of a run of plain ENQUEUEs to one queue, and of each of their messages.
+_COMMAND, _RUN, _PLAIN = 250, 60, 5
+_TAKING = 80                # in the place of _COMMAND: a DEQUEUE of an ordinary queue
+_SPECIAL = 75               # a message that has anything special, or whose queue has
+_KNOWN = 125                # one with a deduplication id
+SERVED = 250                # who waits for it
+_ACKNOWLEDGED, _GIVEN_BACK = 100, 250       # a receipt
+_MOVED = 120                # a message that goes elsewhere
+_LISTED = 35                # a key or a queue
+_CONDITION = 50
+_RECEIPT_BYTES = 16
+_PASSED_PER_MOVED = 10      # dead letters that are looked at for each that may go
+_GUESSED_MAX = 1 << 20      # more than that is as much as any batch takes
+_LENGTH_BYTES = 4           # before each command
+_REPEATED_BYTES_MIN = 200   # fewer are quickly counted
+_WITH_BYTES = 17            # of an ENQUEUE_WITH, between the name and the count
+_PASSED = 10                # one that REDRIVE_WITH looks at
+_PLAIN_PASSED = 10          # so many plain ones count one there
+_ENQUEUE, _ENQUEUE_WITH, _REDRIVE, _REDRIVE_WITH = map(int, (
+    Operation.ENQUEUE, Operation.ENQUEUE_WITH, Operation.REDRIVE, Operation.REDRIVE_WITH))
+_DEQUEUE = int(Operation.DEQUEUE)
+_QUEUES, _KV_LIST, _EXECUTE, _TRANSACT = map(int, (
+    Operation.QUEUES, Operation.KV_LIST, Operation.EXECUTE, Operation.TRANSACT))
+# What has a queue's name and then how many: how many there may be; each of them, where the queue is
+# ordinary and where it is not.
+_COUNTED: dict[int, tuple[Callable[[Queue], int], int, int]] = {
+    int(Operation.DEQUEUE): (Queue.ready, 25, 100), int(Operation.PEEK): (Queue.ready, 25, 50),
+    int(Operation.LEASE): (Queue.ready, 120, 150), int(Operation.INSPECT): (Queue.ready, 100, 400),
+    int(Operation.LEASE_WITH): (Queue.ready, 130, 160),
+    int(Operation.INSPECT_WITH): (Queue.ready, 110, 410),
+    int(Operation.PURGE): (Queue.held, 50, 60), int(Operation.LEASES): (Queue.held, 50, 50),
+    int(Operation.PURGE_WITH): (Queue.held, 100, 110)}
+# What never has more work than its bytes tell.
+SIMPLE = frozenset(map(int, (Operation.KV_GET, Operation.KV_PUT, Operation.KV_DELETE,
+                             Operation.SIZE, Operation.DESCRIBE, Operation.DESCRIBE_WITH)))
+_RECEIPTS = {int(Operation.ACK): _ACKNOWLEDGED, int(Operation.EXTEND): _ACKNOWLEDGED,
+             int(Operation.NACK): _GIVEN_BACK}
+_u32 = Struct(">I").unpack_from
+
+Runs = list[tuple[bytes, list[bytes]]]      # as commands.decode_enqueues gives them
+
+
+def guess(body: bytes, executor: Executor) -> int:
+    """As how many bytes of a batch a REQUEST counts. Of several commands the first speaks for all,
+    because clients send many only of what is alike."""
+    size = len(body)
+    first = REQUEST_HEAD_BYTES
+    if size <= first + _LENGTH_BYTES:
+        return size
+    count = min(REQUEST.unpack_from(body)[3], size // _LENGTH_BYTES)
+    stop = min(size, first + _LENGTH_BYTES + _u32(body, first)[0])
+    counted = _Counter(executor, _GUESSED_MAX)
+    counted.add(body, first, stop)
+    return size if counted.is_plain else size + count * counted.work
+
+
+def of_request(body: bytes, executor: Executor, enough: int) -> int:
+    """The work of all of its commands; more than `enough` is not counted to the end."""
+    counted = _Counter(executor, enough)
+    size = len(body) - REQUEST_HEAD_BYTES
+    times = _repeats(body) if size >= _REPEATED_BYTES_MIN else 1
+    counted.add(body, REQUEST_HEAD_BYTES, REQUEST_HEAD_BYTES + size // times)
+    return counted.work * times
+
+
+def _repeats(body: bytes) -> int:
+    """How many commands a request has where all count as its first one does; else 1. To count
+    each would take as long as to dequeue it."""
+    first, size = REQUEST_HEAD_BYTES, len(body) - REQUEST_HEAD_BYTES
+    each = _LENGTH_BYTES + _u32(body, first)[0]
+    if size % each or each == _LENGTH_BYTES:
+        return 1
+    times, operation = size // each, body[first + _LENGTH_BYTES]
+    if operation in _COUNTED:
+        alike = body.endswith(body[first:first + each] * times)
+    else:       # by length and operation alone
+        alike = (operation in SIMPLE or operation in _RECEIPTS) and all(
+            body[at::each].count(body[at]) == times
+            for at in range(first, first + _LENGTH_BYTES + 1))
+    return times if alike else 1
+
+
+def of_read(command: bytes, executor: Executor) -> int:
+    """That of a READ's only command."""
+    counted = _Counter(executor, _GUESSED_MAX)
+    counted.add(command, 0, len(command))
+    return counted.work
+
+
+def of_runs(runs: Runs, executor: Executor) -> int | None:
+    """That of a request which has only these enqueues; None: not all of their queues are ordinary,
+    so that more must be known."""
+    by_name = executor.queues.by_name
+    work = _RUN * len(runs)
+    for name, messages in runs:
+        queue = by_name.get(name)
+        if queue is not None and not queue.ordinary:
+            return None
+        work += _PLAIN * len(messages)
+    return work
+
+
+class _Counter:
+    """Counts the commands of one request, in order."""
+
+    __slots__ = ("_added", "_enough", "_executor", "is_plain", "work")
+
+    def __init__(self, executor: Executor, enough: int):
+        self.work = 0
+        self.is_plain = True        # all so far were ENQUEUEs into ordinary queues
+        self._executor = executor
+        self._enough = enough
+        self._added = 0             # messages that these commands bring: others may take them
+
+    def add(self, data: bytes, offset: int, end: int, is_list: bool = False) -> None:
+        """The commands from there on, each with its length before it."""
+        while offset + _LENGTH_BYTES < end and self.work <= self._enough:
+            start = offset + _LENGTH_BYTES
+            offset = start + _u32(data, offset)[0]
+            if offset > end:
+                return
+            operation = data[start]
+            self.work += _RUN
+            if operation != _ENQUEUE:
+                self.is_plain = False
+                self.work += _COMMAND - _RUN
+            if not is_list and operation in (_EXECUTE, _TRANSACT):
+                self._add_list(data, start, offset)
+                continue
+            try:
+                self._add_command(operation, data, start, offset)
+            except (IndexError, error):
+                continue            # it is cut short
+
+    def _add_list(self, data: bytes, start: int, end: int) -> None:
+        offset = start + 1
+        if data[start] == _TRANSACT:
+            left = _u32(data, offset)[0] if offset + _LENGTH_BYTES <= end else 0
+            offset += _LENGTH_BYTES
+            while left and offset + _LENGTH_BYTES <= end and self.work <= self._enough:
+                offset += _LENGTH_BYTES + _u32(data, offset)[0]
+                self.work += _CONDITION
+                left -= 1
+        self.add(data, offset + _LENGTH_BYTES, end, is_list=True)
+
+    def _add_command(self, operation: int, data: bytes, start: int, end: int) -> None:
+        executor = self._executor
+        if operation in _RECEIPTS:
+            self.work += _RECEIPTS[operation] * ((end - start) // _RECEIPT_BYTES)
+        elif operation == _ENQUEUE or operation == _ENQUEUE_WITH:
+            self._add_enqueue(operation, data, start, end)
+        elif operation in _COUNTED:
+            there, plain, special = _COUNTED[operation]
+            behind = start + 2 + data[start + 1]
+            queue = executor.queues.by_name.get(data[start + 2:behind])
+            most = self._added + (0 if queue is None else there(queue))
+            each = plain if queue is None or queue.ordinary else special
+            self.work += each * min(_u32(data, behind)[0], most)
+            if operation == _DEQUEUE and each == plain:
+                self.work -= _COMMAND - _TAKING
+        elif operation == _REDRIVE:
+            queue = executor.queues.by_name.get(data[start + 2:start + 2 + data[start + 1]])
+            most = self._added + (0 if queue is None else queue.ready())
+            self.work += _MOVED * min(_PASSED_PER_MOVED * _u32(data, end - 4)[0], most)
+        elif operation == _REDRIVE_WITH:
+            behind = start + 2 + data[start + 1]
+            queue = executor.queues.by_name.get(data[start + 2:behind])
+            most = self._added + (0 if queue is None else queue.ready())
+            limit = _u32(data, behind + 1 + data[behind])[0]
+            self.work += (_MOVED * min(limit, most) + most // _PLAIN_PASSED
+                          + _PASSED * min(executor.config.purge_count_max, most))
+        elif operation == _QUEUES or operation == _KV_LIST:
+            there_are = len(executor.kv.by_key) + len(executor.queues.by_name)
+            self.work += _LISTED * min(_u32(data, end - 4)[0], there_are)
+
+    def _add_enqueue(self, operation: int, data: bytes, start: int, end: int) -> None:
+        behind = start + 2 + data[start + 1]
+        queue = self._executor.queues.by_name.get(data[start + 2:behind])
+        if operation == _ENQUEUE_WITH:
+            behind += _WITH_BYTES
+        count = min(_u32(data, behind)[0], (end - behind) // _LENGTH_BYTES)
+        self._added += count
+        if operation == _ENQUEUE and (queue is None or queue.ordinary):
+            self.work += _PLAIN * count
+            return
+        self.is_plain = False
+        self.work += _COMMAND - _RUN + (_KNOWN if operation == _ENQUEUE_WITH else _SPECIAL) * count
+        if queue is None:
+            return
+        if queue.waiters:
+            self.work += SERVED * min(count, len(queue.waiters))
+        settings = queue.settings
+        if settings is not None and settings.overflow:
+            # Old ones make room, about as many as the command has bytes for.
+            moved = count + (end - start) // self._executor.config.overflow_extra_bytes
+            self.work += _MOVED * min(moved, queue.ready())
