@@ -34,7 +34,10 @@ class Lines:
 
     def say(self, kind, text, *values, level=0):
         """One action."""
-        self.lines.append(text % values if values else text)
+        if callable(text):
+            text, values = text(*values), ()
+        if text:
+            self.lines.append(text % values if values else text)
 
 
 class Ports:
@@ -94,6 +97,7 @@ class Node:
         self.config = config
         self.randint = randint
         self.disk = disk or SimulatedDisk(start.address)
+        self.memory_bytes = 1               # in use; counts where the config has a limit
         self.start()
 
     def start(self) -> None:
@@ -107,7 +111,7 @@ class Node:
         store = Store.open(self.disk, lambda: self.randint(1, 2**64 - 1), self.lines.lines.append,
                            self.config.raft.log_memory_bytes_max)
         self.replica = Replica(self.config, store, self.begin, self.randint, self.lines,
-                               self.ports, self.ports)
+                               self.ports, self.ports, measure=lambda near: self.memory_bytes)
         self.targets: list[str] = []        # where it holds connections, as of its last change
 
     @property

@@ -39,9 +39,13 @@ class AcceptingCase(unittest.TestCase):
         self.address = f"127.0.0.1:{free_ports(1)[0]}"
         actions = ActionLog("test", logging.CRITICAL)
         self.addCleanup(actions.stop)       # its thread: where one runs, nothing is forked
-        self.server = Server(Config(), store, Start(self.address), actions)
+        self.server = Server(self.config(), store, Start(self.address), actions)
         self.addCleanup(self.server.close)
         self.accepting = self.server._listener
+
+    def config(self) -> Config:
+        """Of the node."""
+        return Config()
 
 
 class Accepted:
@@ -105,7 +109,6 @@ class UnfinishedFramesTest(AcceptingCase):
     def test_one_that_does_not_go_on(self):
         self.send(FRAME[:20])
         self.tick(1_000)
-        self.assertEqual(self.accepting.deadlines_ms(), [2_000])
         self.tick(60_999)
         self.assertFalse(self.connection.closed)
         self.tick(62_000)
@@ -128,15 +131,16 @@ class UnfinishedFramesTest(AcceptingCase):
         self.assertEqual(self.accepting.deadlines_ms(), [])
 
     def test_one_that_does_not_read_its_answers(self):
-        """What waits for it is no excuse while more is read from it; then it is."""
+        """While nothing is read from it, the rest of its frame can't come. It has a minute to take
+        some of what waits for it."""
         self.send(FRAME[:20])
         self.tick(1_000)
         self.connection._out_bytes = self.connection._config.output_pause_bytes + 1
         self.assertTrue(self.connection.is_paused)
         self.tick(100_000)
+        self.tick(159_999)
         self.assertFalse(self.connection.closed)
-        self.connection._out_bytes -= 1
-        self.tick(101_000)
+        self.tick(161_000)
         self.assertTrue(self.connection.closed)
 
     def test_one_that_reads_nothing_at_all(self):

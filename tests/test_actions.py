@@ -121,6 +121,15 @@ class TestActionLog(unittest.TestCase):
                 log.say("append", "%d", number)     # more than may wait
             self.assertFalse(log.stop())
         go_on.set()
+        self.assertTrue(log._listener.end(30))
+
+    def test_the_last_lines_need_no_new_thread(self):
+        """A process that ends for want of memory gets none."""
+        log = self.log()
+        log.say("x", "text")
+        with mock.patch.object(threading.Thread, "start", side_effect=RuntimeError("no memory")):
+            self.assertTrue(log.stop())
+        self.assertIn("text", self.stream.getvalue())
 
     def test_a_stream_that_is_gone(self):
         class Gone(io.StringIO):

@@ -103,7 +103,7 @@ class TestApplying(ReplicaCase):
                          [1] + [last + 1 for _, last in ranges[:-1]])
         self.assertTrue(1 < len(ranges) < 10, ranges)
         single = [int(found[1]) for line in self.node.lines.lines if (
-            found := re.match(r"commit and apply entry (\d+)", line))]
+            found := re.match(r"entry (\d+): ", line))]
         self.assertTrue(all(index > ranges[-1][1] for index in single), "no line for each of them")
 
     def test_what_is_left_goes_with_the_machine_that_it_was_for(self):

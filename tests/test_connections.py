@@ -7,6 +7,7 @@ import unittest
 from raftnet.client import Client
 from tests import forks
 from tests.proxies import ProxiedCluster
+from tests.thorough import only_thorough
 from tools.processes import LocalCluster, free_ports, wait_until
 
 setUpModule = forks.instead_of_starts
@@ -43,6 +44,7 @@ class ProxiedCase(unittest.TestCase):
 class TestSlowLink(ProxiedCase):
     """A follower behind a link that needs seconds for one append."""
 
+    @only_thorough
     def test_large_appends_through_a_slow_link(self):
         proxy = self.cluster.proxy(self.follower)
         opened = proxy.opened

@@ -10,6 +10,7 @@ from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
+from tests.machine.test_work import count_bytecodes
 
 SESSION = b"s" * 16
 OTHER = b"t" * 16
@@ -125,6 +126,33 @@ class TestSessions(GatewayCase):
         self.send(1, client="b", request_id=9)
         self.assertEqual(self.answers(), [("b", 9, Kind.REPLY, first)])
 
+    def test_a_retry_of_a_lease_is_answered_once_a_quorum_was_heard(self):
+        """At another leader the lease may have ended."""
+        self.machine.state_version = commands.STATE_VERSION
+        self.send(1, session=OTHER)
+        lease = queuecommands.encode_lease(b"q", 100)
+        self.send(1, command=lease)
+        self.commit()
+        first = self.answers()[1][3]
+        self.assertFalse(self.send(1, command=lease, client="b", request_id=9))
+        self.assertEqual(self.answers(), [])
+        self.assertTrue(self.send(1, command=lease, client="b", request_id=9, confirmed=True))
+        self.assertEqual(self.answers(), [("b", 9, Kind.REPLY, first)])
+
+    def test_a_closed_session_is_known(self):
+        self.machine.state_version = commands.STATE_VERSION
+        self.send(1)
+        self.send(2, 1, commands.encode_close())
+        self.commit()
+        self.answers()
+        self.send(1)
+        self.assert_refused(ErrorCode.ALREADY_ACKNOWLEDGED)
+        self.send(4)
+        self.assert_refused(ErrorCode.OUT_OF_ORDER)
+        self.send(3)
+        self.commit()
+        self.assert_replied()
+
     def test_acknowledged_reply_is_gone(self):
         self.send(1)
         self.commit()
@@ -191,6 +219,7 @@ class TestBatches(GatewayCase):
 
     def test_so_is_the_work_that_a_batch_asks_for(self):
         """What leases ten thousand messages in a few bytes does not share its entry with others."""
+        self.config.gateway.costly_work = 1 << 40
         self.send(1, command=commands.encode_enqueue(b"q", [b"m"] * 10_000))
         self.commit()
         for first, queue in enumerate((b"empty", b"empty", b"q", b"q", b"q"), 2):
@@ -216,6 +245,96 @@ class TestBatches(GatewayCase):
         bodies, _ = self.gateway.take_batch()
         heads = [requests.decode_request_head(body)[:2] for body in bodies]
         self.assertEqual(heads, [(SESSION, 1), (OTHER, 1), (SESSION, 2)])
+
+
+class TestCostly(GatewayCase):
+    """Requests with much work let those of others go first."""
+
+    MUCH = queuecommands.encode_enqueue_with(b"q", [b"m"] * 4_000, 3)
+    SOME = queuecommands.encode_enqueue_with(b"q", [b"m"] * 800, 3)     # two fit into a turn
+
+    def setUp(self):
+        super().setUp()
+        self.config.gateway.costly_ahead_ms = 0
+
+    def batch(self, now_ms: int = 0) -> list[tuple[bytes, int]]:
+        """(session, first sequence) of the next batch; none: it is not time for one."""
+        if not self.gateway.wants_batch(True) and not (
+                self.gateway.costly and self.gateway.release(now_ms)):
+            return []
+        bodies, _ = self.gateway.take_batch()
+        return [requests.decode_request_head(body)[:2] for body in bodies]
+
+    def test_others_go_first_and_a_session_keeps_its_order(self):
+        self.send(1, command=self.MUCH)
+        self.send(2)
+        self.send(1, session=OTHER, client="b")
+        self.assertFalse(self.gateway.is_idle)
+        self.assertEqual(self.batch(), [(OTHER, 1)])
+        self.assertEqual(self.batch(), [(SESSION, 1)])
+        self.assertEqual(self.gateway.waiting_bytes, self.gateway._costly_bytes)
+        self.assertEqual(self.batch(), [])
+        self.assertEqual(self.batch(1_000), [(SESSION, 2)])
+        self.assertEqual((self.gateway.waiting_bytes, self.gateway._waiting_cost), (0, 0))
+
+    def test_no_more_than_can_be_applied_meanwhile(self):
+        for first in (1, 2, 3):
+            self.send(first, command=self.MUCH)
+        self.assertEqual(self.batch(), [(SESSION, 1)])
+        due_ms = self.gateway.costly_ms(0)
+        self.assertGreater(due_ms, 10)
+        self.assertEqual(self.batch(due_ms - 1), [])
+        self.assertEqual(self.batch(due_ms), [(SESSION, 2)])
+        self.machine.is_lent = True
+        self.assertEqual(self.batch(1_000), [])
+        self.assertIsNone(self.gateway.costly_ms(1_000))
+
+    def entries(self, now_ms: int) -> list[int]:
+        """Propose all that may go; how many requests each entry has."""
+        counts = []
+        while self.gateway.wants_batch(True) or self.gateway.release(now_ms):
+            _, waiters = self.gateway.take_batch()
+            self.gateway.proposed(len(self.gateway._proposed) + 1, 1, waiters, now_ms)
+            counts.append(len(waiters))
+        return counts
+
+    def test_alone_they_run_ahead_and_beside_others_they_go_one_by_one(self):
+        self.config.gateway.costly_ahead_ms = 20
+        for first in range(1, 30):
+            self.send(first, command=self.SOME)
+        self.assertEqual(self.entries(0), [2, 2, 2])
+        self.send(1, session=OTHER, client="b")
+        self.assertEqual(self.entries(10), [1])         # that of the other
+        self.assertEqual(self.entries(100), [1])
+        self.assertEqual(self.entries(10 + self.config.gateway.costly_shared_ms), [2, 2, 2])
+
+    def test_who_waits_for_each_answer_waits_for_nothing_else(self):
+        for first in (1, 2, 3):
+            self.send(first, command=self.MUCH)
+            self.assertTrue(self.gateway.release(0))
+            self.commit()
+
+    def test_one_always_goes(self):
+        self.config.gateway.apply_work_max = 0
+        self.send(1, command=self.MUCH)
+        self.assertEqual(self.batch(), [(SESSION, 1)])
+        self.assertFalse(self.gateway.release(1_000))
+
+    def test_without_a_session_they_stay_as_they_came(self):
+        free = requests.NO_SESSION
+        self.send(1, command=self.MUCH, session=free)
+        self.send(2, session=free)
+        self.assertEqual(self.batch(), [(free, 1)])
+        self.assertEqual(self.batch(1_000), [(free, 2)])
+        self.send(3, session=free)
+        self.assertEqual(self.batch(), [(free, 3)])
+
+    def test_the_end_of_leadership(self):
+        self.send(1, command=self.MUCH)
+        self.gateway.close("")
+        self.assert_refused(ErrorCode.NOT_LEADER)
+        self.assertTrue(self.gateway.is_idle)
+        self.assertEqual(self.gateway.waiting_bytes, 0)
 
 
 class TestWaits(GatewayCase):
@@ -291,6 +410,83 @@ class TestWaits(GatewayCase):
         self.assertEqual(self.gateway.cancel_orphans(), 1)
         self.commit()
         self.assertEqual([wait[0] for wait in self.machine.waits()], [OTHER])
+
+
+class TestVeryManyWaits(GatewayCase):
+    """What concerns many is done some steps a turn, and nobody pays for the others."""
+
+    MANY = 500
+
+    def setUp(self):
+        super().setUp()
+        self.config.gateway.steps_turn_max = 100
+        self.config.gateway.costly_work = 1 << 40
+        for number in range(self.MANY):
+            self.send(1, command=TestWaits.WAIT, client="a", session=b"%016d" % number)
+        self.commit()
+        self.assertEqual(len(self.machine.waits()), self.MANY)
+
+    def steps(self) -> list[int]:
+        """How many answers or requests each turn brings, until nothing is left."""
+        found = []
+        while self.gateway.later:
+            before = len(self.gateway.answers) + len(self.gateway.costly)
+            self.gateway.go_on()
+            found.append(len(self.gateway.answers) + len(self.gateway.costly) - before)
+        return found
+
+    def commit_all(self):
+        """What others go before, too."""
+        self.commit()
+        while self.gateway.release(1 << 40):
+            self.commit()
+
+    def test_who_leaves_pays_for_its_own_waits_alone(self):
+        few = count_bytecodes(lambda: self.gateway.client_gone("b"))
+        self.assertLess(few, 100)
+
+    def test_one_that_leaves_with_many(self):
+        self.gateway.client_gone("a")
+        self.assertEqual(len(self.gateway._bodies), 10)
+        self.assertEqual(self.steps(), [100, 100, 100, 100, 90])
+        self.commit_all()
+        self.assertEqual(self.machine.waits(), [])
+
+    def test_who_comes_back_in_time_is_not_cancelled(self):
+        self.gateway.client_gone("a")
+        last = b"%016d" % (self.MANY - 1)
+        self.send(1, command=TestWaits.WAIT, client="b", session=last)
+        self.steps()
+        self.commit_all()
+        self.assertEqual([session for session, _, _ in self.machine.waits()], [last])
+
+    def test_all_are_answered_at_once(self):
+        self.send(1, command=commands.encode_enqueue(b"q", [b"m"] * self.MANY), client="b")
+        self.commit()
+        self.assertEqual(len(self.answers()), 11)
+        self.assertEqual(self.steps(), [100, 100, 100, 100, 90])
+        self.assertFalse(self.gateway._waits or self.gateway._waits_of)
+
+    def test_orphans(self):
+        self.gateway.close("")
+        self.answers()
+        self.assertEqual(self.gateway.cancel_orphans(), self.MANY)
+        self.assertEqual(self.steps(), [100, 100, 100, 100, 90])
+
+    def test_many_that_leave_with_some_each(self):
+        for client in ("b", "c", "d"):
+            self.gateway.client_opened(client)
+            for number in range(60):
+                self.send(1, command=TestWaits.WAIT, client=client, session=b"%016d" % number)
+        for client in ("a", "b", "c", "d"):
+            self.gateway.client_gone(client)
+        self.assertEqual((len(self.gateway._bodies), len(self.gateway.costly)), (10, 10))
+        self.assertEqual(self.steps(), [100, 100, 100, 100, 80])
+
+    def test_after_the_end_of_leadership_nothing_is_left_to_do(self):
+        self.gateway.client_gone("a")
+        self.gateway.close("")
+        self.assertFalse(self.gateway.later)
 
 
 class TestEndOfLeadership(GatewayCase):

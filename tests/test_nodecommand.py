@@ -16,6 +16,7 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client
+from raftnet.config import RaftConfig
 from raftnet.server import command as nodecommand
 from tests import forks
 from tools.processes import NODE_PROGRAM, ROOT, NodeProcess, free_ports, wait_until
@@ -64,6 +65,10 @@ class NodeCase(unittest.TestCase):
         node.start().wait_ready()
         return node
 
+    def wait_founded(self, node: NodeProcess) -> None:
+        """Wait until the directory has a history."""
+        wait_until(lambda: node.status().role == "leader", LIMIT_S, "a cluster of its own")
+
     def run_here(self, *arguments: str) -> tuple[int, str]:
         """The same within this process: for arguments that are refused before anything begins."""
         before = [signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)]
@@ -110,6 +115,7 @@ class TestArguments(NodeCase):
                 ("names no machine", ["0.0.0.0:5001", "--insecure"]),
                 ("names no machine", ["[::]:5001", "--bind", "127.0.0.1:5001"]),
                 ("names no machine", ["127.0.0.1:1", "--cluster", "127.0.0.1:1,0.0.0.0:2"]),
+                ("at least 64M", ["127.0.0.1:5001", "--memory", "63M"]),
                 ("unrecognized", ["127.0.0.1:5001", "--colour"])):
             with self.subTest(arguments=arguments):
                 self.assert_ends(2, words, *arguments, "--data", self.data)
@@ -127,8 +133,13 @@ class TestArguments(NodeCase):
                 ("unknown setting", '{"colour": 1}'),
                 ("unknown setting", '{"config": "x"}'),
                 ("not among the founders", json.dumps({"cluster": {"0": ["127.0.0.1", 5002]}})),
-                ("", json.dumps({"cluster": {"0": ["127.0.0.1"]}})),
-                ("", json.dumps({"cluster": ["127.0.0.1:5001"]})),
+                ("names the founders", json.dumps({"cluster": {"0": ["127.0.0.1"]}})),
+                ('"1" is there twice', '{"cluster": {"1": ["127.0.0.1", 5001], "1": ["a", 2]}}'),
+                ("is there twice", '{"log-level": "info", "log_level": "info"}'),
+                ("is 'memory' meant?", '{"memry": "2G"}'),
+                ("no comma stands before }", '{"memory": "2G",}'),
+                ("names the founders", json.dumps({"cluster": [5001]})),
+                ("names the founders", '{"cluster": {}}'),
                 ("port", json.dumps({"cluster": {"0": ["127.0.0.1", 70000]}})),
                 ("twice", json.dumps({"cluster": {"0": ["127.0.0.1", 5001],
                                                   "1": ["127.0.0.1", 5001]}})),
@@ -138,6 +149,7 @@ class TestArguments(NodeCase):
                 ("insecure", '{"insecure": "yes"}'),
                 ("quorum", '{"quorum": "all"}'),
                 ("quorum", '{"quorum": ["majority"]}'),
+                ("at least 64M", '{"memory": "1M"}'),
                 ("log_level", '{"log-level": 7}')):
             with self.subTest(settings=settings):
                 text = self.assert_ends(2, words, "127.0.0.1:5001", "--config",
@@ -149,6 +161,14 @@ class TestArguments(NodeCase):
 
 class TestCannotStart(NodeCase):
     """Exit status 1 and one clear line."""
+
+    def test_no_memory(self):
+        self.node(self.address, "--data", self.data).kill()
+        with mock.patch(f"{__name__}.NODE_PROGRAM", self.path(
+                "node.py", f"import sys; sys.path[0] = {ROOT!r}\n"
+                "from raftnet.server import command, server\n"
+                "server.Replica = lambda *_: bytes(1 << 62)\ncommand.main()")):
+            self.assert_ends(1, "no more memory", self.address, "--data", self.data)
 
     def test_address_in_use(self):
         self.node(self.address, "--data", self.data)
@@ -168,6 +188,7 @@ class TestCannotStart(NodeCase):
         port = self.address.rpartition(":")[2]
         words = [f"0.0.0.0:{port}", "--bind", self.address, "--insecure", "--data", self.data]
         node = self.node(self.address, "--data", self.data)
+        self.wait_founded(node)
         node.interrupt()
         self.assert_ends(1, "names no machine", *words)
         with mock.patch.object(NodeProcess, "command", property(
@@ -205,8 +226,10 @@ class TestCannotStart(NodeCase):
 
     def test_files_of_two_directories(self):
         for address, name in ((self.address, "one"), (self.other, "two")):
-            self.node(address, "--data", self.path(name), address=address, name=name + ".log"
-                      ).kill()
+            node = self.node(address, "--data", self.path(name), address=address,
+                             name=name + ".log")
+            self.wait_founded(node)
+            node.kill()
         os.replace(os.path.join(self.path("two"), "identity"),
                    os.path.join(self.path("one"), "identity"))
         self.assert_ends(1, "two directories", self.address, "--data", self.path("one"))
@@ -242,6 +265,24 @@ class TestOtherCluster(NodeCase):
             wait_until(lambda: "belongs to cluster" in node.log_text(), LIMIT_S, "a clear line")
             self.assertTrue(node.running)
         wait_until(lambda: stranger.status().role == "leader", LIMIT_S, "it leads its own")
+
+
+class TestHeartbeat(NodeCase):
+    """--heartbeat: slower for people who watch."""
+
+    def test_the_timeouts_follow(self):
+        raft = nodecommand._raft_config(nodecommand._heartbeat("2"))
+        self.assertEqual((raft.heartbeat_ms, raft.election_timeout_ms), (2_000, 10_000))
+        self.assertGreaterEqual(raft.heartbeat_ms_max, raft.heartbeat_ms)
+        self.assertGreater(raft.election_timeout_ms_max, raft.election_timeout_ms)
+        self.assertEqual(nodecommand._raft_config(nodecommand._heartbeat("0.1")), RaftConfig())
+
+    def test_no_time(self):
+        for text, words in (("0", "from 100ms to 10s"), ("11s", "from 100ms to 10s"),
+                            ("soon", "is not a time"), ("nan", "is not a time")):
+            self.assert_ends(2, words, self.address, "--heartbeat", text)
+        config = self.path("config.json", '{"heartbeat": 99}')
+        self.assert_ends(2, "from 100ms to 10s", self.address, "--config", config)
 
 
 class TestForms(NodeCase):

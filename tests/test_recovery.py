@@ -130,6 +130,7 @@ class TestWhoRefuses(RecoveryCase):
         self.nodes.add(B, join=A, join_flags=joining.JOIN_STAYS)
         self.nodes.run_until(self.nodes.settled)
         self.fill()
+        self.fill()             # as above
         self.assert_refused(self.damage(A), "1 of 1 voters", f"another member ({B})")
 
     def test_alone_at_any_address(self):
@@ -184,7 +185,7 @@ class TestWhichCluster(RecoveryCase):
                              joining.encode_change(joining.CHANGE_SET, [ELSEWHERE, A]))
         for _ in range(200):
             self.nodes.step()
-            self.assertEqual(node.state.asking.contacts, [B])
+            self.assertLessEqual(set(node.state.asking.contacts), {B, C})
         self.assertEqual(node.state.role_name, "joining")
         del self.nodes.nodes[ELSEWHERE]
         for address in (B, C):

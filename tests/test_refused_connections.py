@@ -13,8 +13,8 @@ from tests.test_accepting import LIMIT_S, AcceptingCase
 from tests.test_gateway import GatewayCase
 
 
-class RefusedPeerTest(AcceptingCase):
-    """Peers of a node that founded a cluster alone, played by sockets."""
+class LoneLeaderCase(AcceptingCase):
+    """A node that founded a cluster alone; the others are played by sockets."""
 
     def setUp(self):
         super().setUp()
@@ -28,6 +28,14 @@ class RefusedPeerTest(AcceptingCase):
             self.server._loop.wait(0.001)
             self.server._turn()
         self.fail("it does not come to that")
+
+    def pass_time(self, seconds):
+        """So long; everybody is looked at before and after it."""
+        upkeep = self.accepting._upkeep
+        for passed in (0, seconds):
+            self.server._began -= passed
+            upkeep._look_ms = 0
+            self.turn_until(lambda: upkeep._look_ms)
 
     def greet(self, sock, node_id=7, cluster_id=None, process=1):
         """Greeted, and answered; `process`: how often its directory was started."""
@@ -55,6 +63,10 @@ class RefusedPeerTest(AcceptingCase):
         self.addCleanup(sock.close)
         self.assertEqual(self.greet(sock, **how)[0], Kind.HELLO_REPLY)
         return sock
+
+
+class RefusedPeerTest(LoneLeaderCase):
+    """Peers."""
 
     def assert_nobody_is_left(self):
         """All have ended; then timeouts change."""

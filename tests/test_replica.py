@@ -208,10 +208,35 @@ class TestFounding(ReplicaCase):
     def test_a_stranger_is_refused(self):
         nodes = Nodes()
         a, b = nodes.add(A), nodes.add(B)
+        nodes.run_until(lambda: a.state.raft and b.state.raft)
         code, text = a.replica.handshake.greeted(b.replica.handshake.hello(), B)
         self.assertEqual(code, ErrorCode.WRONG_CLUSTER)
         code, _ = a.replica.handshake.greeted(a.replica.handshake.hello())
         self.assertEqual(code, ErrorCode.WRONG_CLUSTER)
+
+
+class TestLoneFounder(ReplicaCase):
+    """A node that is started alone, on an empty directory."""
+
+    def test_it_founds_once_a_cluster_would_have_dialled_it(self):
+        nodes = Nodes()
+        a = nodes.add(A)
+        nodes.run_until(lambda: a.clock_ms >= a.config.raft.lone_founder_ms - STEP_MS)
+        self.assertIsNone(a.state.raft)
+        self.assertEqual(a.state.why_not_serving()[0], ErrorCode.NOT_LEADER)
+        nodes.run_until(lambda: a.state.leads)
+        self.assertLess(a.clock_ms, a.config.raft.lone_founder_ms + 500)
+
+    def test_emptied_it_founds_nothing_but_comes_back(self):
+        nodes = Nodes()
+        _, b, _ = nodes.founders(A, B, C)
+        nodes.run_until(nodes.settled)
+        nodes.kill(A)
+        nodes.down.clear()
+        new = nodes.add(A)
+        nodes.run_until(nodes.settled)
+        self.assertEqual(new.state.cluster_id, b.state.cluster_id)
+        self.assertFalse([line for line in new.lines.lines if "is founded here" in line])
 
 
 class TestJoining(ReplicaCase):

@@ -15,7 +15,7 @@ from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import encode_membership
 from raftnet.raft.types import HardState
-from raftnet.server import snapshotprocess
+from raftnet.server import childprocess, snapshotprocess
 from raftnet.server.loop import Loop
 from raftnet.server.snapshotprocess import SnapshotProcess
 from raftnet.storage.disk import Disk
@@ -66,7 +66,7 @@ class SnapshotProcessTest(unittest.TestCase):
 
     def start(self, program: str = "", **options) -> subprocess.Popen:
         """The child, of another program where one is given."""
-        root = snapshotprocess._ROOT
+        root = childprocess._ROOT
         if program:
             root = os.path.join(self.folder, "root")
             os.makedirs(os.path.join(root, "raftnet", "server"), exist_ok=True)
@@ -74,7 +74,7 @@ class SnapshotProcessTest(unittest.TestCase):
                                ("server/snapshotchild", program)):
                 with open(os.path.join(root, "raftnet", f"{name}.py"), "w") as file:
                     file.write(text)
-        with (mock.patch.object(snapshotprocess, "_ROOT", root),
+        with (mock.patch.object(childprocess, "_ROOT", root),
               mock.patch("subprocess.Popen", functools.partial(subprocess.Popen, **options))):
             self.process.start(self.order)
         self.children.append(self.process._child)

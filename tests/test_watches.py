@@ -364,6 +364,27 @@ class Bounds(WatchesCase):
             for request_id in range(1, 11):
                 self.assertEqual([index for *_, index, _ in self.changes(client, request_id)], [1])
 
+    def test_very_many_are_told_so_many_a_turn(self):
+        self.config.gateway.watch_turn_told_max = 10
+        self.config.gateway.watch_turn_scan_max = 200
+        names = {request_id: (KEY, b"x") if request_id % 2 else (PREFIX, b"")
+                 for request_id in range(1, 61)}
+        for request_id, watched in names.items():
+            self.watch(*watched, request_id=request_id)
+        told = []
+        for value in (b"1", b"2", b"3"):
+            self.entry(x=value)
+            told.append(self.turn())
+        self.watches.unwatch("a", 60)
+        self.watch(KEY, b"x", request_id=61)
+        while self.watches.cut_short:
+            told.append(self.turn())
+        self.assertLess(max(told), 25)
+        for request_id in range(1, 60):
+            self.assertEqual([(index, value) for _, _, index, value in self.changes(
+                request_id=request_id)], [(1, b"1"), (2, b"2"), (3, b"3")])
+        self.assertEqual(self.changes(request_id=61), [(PUT, b"x", 3, b"3")])
+
     def test_nothing_is_kept_for_a_slow_one(self):
         self.watch(PREFIX, b"")
         self.backlogs["a"] = 10 * MIB
@@ -472,7 +493,12 @@ class TenThousand(WatchesCase):
             pass
         self.assertEqual({frames[-1][0] for frames in self.told.values()}, {601})
         self.watches.leadership_lost("")
-        self.assertEqual(self.turn(), 10_000)
+        told = [self.turn()]
+        while self.watches.cut_short:
+            told.append(self.turn())
+        self.assertEqual(sum(told), 10_000)
+        self.assertLessEqual(max(told), 2 * self.config.gateway.steps_turn_max)
+        self.assertEqual(self.watches.count, 0)
 
 
 if __name__ == "__main__":

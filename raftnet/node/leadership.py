@@ -32,6 +32,7 @@ class Leadership:
         self._watches = watches
         self._requests = requests
         self._seen: tuple = ()      # role, term and leader as last told
+        self._led_term = 0          # the newest term with a known leader
         self._orphans_deadline_ms: int | None = None
         self._relief_ms = 0         # with a full disk: when another one is asked to lead (again)
 
@@ -42,7 +43,12 @@ class Leadership:
         seen = (raft.role, raft.current_term, raft.leader_id, raft.pre_voting)
         if seen == self._seen:
             return
+        was_leader = self._seen[:1] == (Role.LEADER,)
         self._seen = seen
+        if raft.leader_id and raft.current_term != self._led_term:
+            self._led_term = raft.current_term
+            state.leader_changes += 1
+            state.leader_known_ms = state.now_ms
         if raft.leader_id and raft.membership.member(raft.leader_id) is None:
             state.peers_changed = True      # no entry says where it is, only its greeting
         if state.serving_term and (raft.role is not Role.LEADER
@@ -51,7 +57,7 @@ class Leadership:
         if raft.role is Role.LEADER and not state.serving_term:
             self._begin(raft.current_term)
         self._requests.leader_changed()
-        log_role(state)
+        log_role(state, was_leader)
 
     def reset(self) -> None:
         """The node leaves its cluster."""
@@ -70,6 +76,7 @@ class Leadership:
         """It leads no more: whoever waits is told so."""
         state = self._state
         state.serving_term = 0
+        state.led_until_ms = state.now_ms
         self._orphans_deadline_ms = None
         state.peers_changed = True
         self._gateway.close(state.leader_address)
@@ -80,8 +87,10 @@ class Leadership:
 
     def next_deadline_ms(self) -> int | None:
         """When `tick` wants to be called, if it does."""
-        found = [at for at in (self._machine_deadline_ms(), self._orphans_deadline_ms)
-                 if at is not None]
+        if self._state.machine.is_lent:
+            return None         # nobody may ask it for anything now
+        found = [at for at in (self._machine_deadline_ms(), self._orphans_deadline_ms,
+                               self._gateway.costly_ms(self._state.now_ms)) if at is not None]
         return min(found) if found else None
 
     def _machine_deadline_ms(self) -> int | None:
@@ -105,6 +114,8 @@ class Leadership:
                 and state.now_ms >= self._relief_ms):
             self._relief_ms = state.now_ms + _RELIEF_TIMEOUTS * state.raft.election_timeout_ms
             self.hand_over("the disk is full")
+        if state.machine.is_lent:
+            return
         deadline = self._machine_deadline_ms()
         if deadline is not None and deadline <= state.now_ms:
             self._gateway.time_passes()
@@ -127,28 +138,41 @@ class Leadership:
         time, log, config = state.time, raft.log, state.config.raft
         if not time.has_seen(log):
             time.follow(state.now_ms, state.machine.time_ms)
-        while (gateway.wants_batch(raft.disk_idle)
+        while ((gateway.wants_batch(raft.disk_idle)
+                or gateway.costly and state.machine.applied_index >= log.commit_index
+                and gateway.release(state.now_ms))
                and raft.uncommitted_bytes <= config.uncommitted_bytes_max):
             bodies, waiters = gateway.take_batch()
             stamp_ms = time.at(state.now_ms)
             index, term = raft.propose(encode_batch(stamp_ms, bodies))
             time.stamped(index, stamp_ms, state.now_ms)
-            gateway.proposed(index, term, waiters)
+            gateway.proposed(index, term, waiters, state.now_ms)
             state.actions.say("request", "%d requests of clients become entry %d", len(bodies),
                               index)
+        costly_ms = gateway.costly_ms(state.now_ms) if gateway.costly else None
+        if costly_ms is not None:
+            state.due_ms = min(state.due_ms, costly_ms)
 
     def raise_state_version(self) -> None:
-        """Once every member knows a newer version of the replicated state, it begins (protocol.md,
-        Compatibility rules)."""
+        """Once every member knows a newer version of the replicated state, it begins (peers.md,
+        Programs of several versions)."""
         state = self._state
-        raft, known = state.raft, state.known
-        version = raft.membership.state_version + 1
-        if (not state.serving_term or version > state.state_version_max or not raft.leads_ready
-                or raft.transferring or raft.log.membership_index > raft.log.commit_index
-                or any(known.state_version(m.node_id) < version
-                   for m in raft.membership.members if m.node_id != state.node_id)):
+        raft = state.raft
+        version = raft.membership.state_version
+        if (not state.serving_term or version >= state.state_version_max or not raft.leads_ready
+                or raft.transferring or raft.log.membership_index > raft.log.commit_index):
             return
-        raft.propose_membership(raft.membership.with_state_version(version))
+        newest = self.common_version()
+        if newest > version:
+            raft.propose_membership(raft.membership.with_state_version(newest))
+
+    def common_version(self) -> int:
+        """The newest version of the replicated state that every member knows; 0 while one of them
+        has not greeted this node."""
+        state = self._state
+        return min([state.state_version_max, *[
+            state.known.state_version(member.node_id) for member in state.raft.membership.members
+            if member.node_id != state.node_id]])
 
     # --- before a stop, and with a full disk
 

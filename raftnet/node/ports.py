@@ -1,13 +1,16 @@
-"""The two ports of a node: through these it calls the world, in the order that safety asks for.
+"""The ports of a node: through these it calls the world, in the order that safety asks for.
 
-server/ gives it sockets and files, tools/simulation others. A call may end connections, of which
-the node hears at once; of anything else it hears once the call has returned.
+server/ gives it sockets, files and a thread, tools/simulation others. A call may end connections,
+of which the node hears at once; of anything else it hears once the call has returned.
 """
 
-from typing import Protocol
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import NamedTuple, Protocol
 
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.raft.types import Job, Message
+from raftnet.wire.durations import Durations
 
 
 class Links(Protocol):
@@ -49,3 +52,41 @@ class Disk(Protocol):
 
     def hurry(self) -> None:
         """The snapshot that is being made is late."""
+
+
+class ServerNumbers(NamedTuple):
+    """What the server around a node has in use."""
+
+    clients: int                    # connections of clients that have a place
+    clients_max: int
+    peers: int                      # connections that other nodes have opened
+    buffer_bytes: int               # held for all clients together
+    buffer_bytes_max: int
+    disk_free_bytes: int | None     # None: not known
+    syncs: Durations                # of the disk, from the order until all of it was durable
+
+
+AskServer = Callable[[], ServerNumbers]
+
+
+@dataclass(slots=True)
+class Task:
+    """Work that was given to the background."""
+
+    done: bool = False                      # set last
+    error: BaseException | None = None      # what ended it
+
+
+class Background(Protocol):
+    """Where work is done beside the loop: one task after the other."""
+
+    def run(self, work: Callable[[], object]) -> Task:
+        """Do this after all that was given before. Once it is done, a turn follows."""
+
+
+class Foreground:
+    """Does everything at once, before `run` returns."""
+
+    def run(self, work: Callable[[], object]) -> Task:
+        work()
+        return Task(done=True)

@@ -1,10 +1,12 @@
 """What a node's Raft does, as lines of the action log.
 
-Messages get one line per kind and turn. Role, members and times get a line when they change.
+Messages get one line per kind and turn. Role, members and times get a line when they change. What
+is executed, and how the heartbeats go, is in watching.py.
 """
 
-from raftnet.node.actionlog import DEBUG
+from raftnet.node.actionlog import DEBUG, WARNING
 from raftnet.node.state import NodeState
+from raftnet.node.watching import count_answering
 from raftnet.raft.types import (
     Append, AppendReply, Heartbeat, HeartbeatReply, Message, Outgoing, PreVote, PreVoteReply, Role,
     TimeoutNow, Vote, VoteReply)
@@ -38,14 +40,20 @@ def log_times(state: NodeState, told: tuple[int, int]) -> tuple[int, int]:
     raft = state.raft
     times = raft.heartbeat_ms, raft.election_timeout_ms
     if times != told:
-        state.actions.say("times", "a heartbeat every %d ms, an election timeout of %d to %d ms: "
-                          "%s", times[0], times[1], 2 * times[1], timing_text(state))
+        kind = "announced times" if raft.timing.announced_ms else "times"
+        state.actions.say(kind, "a heartbeat every %d ms, an election timeout of %d to %d ms: %s",
+                          times[0], times[1], 2 * times[1], timing_text(state))
     return times
 
 
-def log_role(state: NodeState) -> None:
+def log_role(state: NodeState, was_leader: bool) -> None:
     """The role that this node has now."""
     raft = state.raft
+    if was_leader and raft.role is not Role.LEADER:
+        answering, needed = count_answering(state), raft.membership.quorum
+        if answering < needed:
+            state.actions.say("role lost", "only %d of %d answer, %d are needed: no longer leader",
+                              answering, len(raft.membership.voters), needed, level=WARNING)
     if raft.role is Role.LEADER:
         text = "elected leader"
     elif raft.role is Role.CANDIDATE:
@@ -87,13 +95,14 @@ def log_received(state: NodeState, sender: int, message: Message) -> None:
     elif kind is HeartbeatReply:
         say("heartbeat answer", "heartbeat answered by %s", _name(state, sender), level=DEBUG)
     elif kind is PreVote:
-        say("pre-vote received", "%s asks whether it would be elected in term %d",
+        say("pre-vote", "%s asks whether it would be elected in term %d",
             _name(state, sender), message.term)
     elif kind is Vote:
         say("vote request received", "%s asks for a vote in term %d", _name(state, sender),
             message.term)
     elif kind in (PreVoteReply, VoteReply):
-        say("vote received", "%s %s its %s (term %d)", _name(state, sender),
+        say("vote received" if kind is VoteReply else "pre-vote", "%s %s its %s (term %d)",
+            _name(state, sender),
             "grants" if message.granted else "refuses",
             "vote" if kind is VoteReply else "pre-vote", message.term)
     elif kind is TimeoutNow:
@@ -108,11 +117,7 @@ def log_sent(state: NodeState, outgoing: list[Outgoing]) -> None:
     say = state.actions.say
     counts: dict[type, list[Outgoing]] = {}
     for item in outgoing:
-        kind = type(item[1])
-        if kind in counts:
-            counts[kind].append(item)
-        else:
-            counts[kind] = [item]
+        counts.setdefault(type(item[1]), []).append(item)
     for kind, items in counts.items():
         first = items[0].message
         if kind is Heartbeat:
@@ -121,13 +126,13 @@ def log_sent(state: NodeState, outgoing: list[Outgoing]) -> None:
             say("append sent", "append sent to %d nodes: after %d, commit %d", len(items),
                 first.prev_log_index, first.leader_commit)
         elif kind is PreVote:
-            say("pre-vote sent", "pre-vote for term %d asked of %d nodes", first.term, len(items))
+            say("pre-vote", "pre-vote for term %d asked of %d nodes", first.term, len(items))
         elif kind is Vote:
             say("vote request sent", "vote for term %d asked of %d nodes", first.term, len(items))
         elif kind in (PreVoteReply, VoteReply):
-            say("vote sent", "%s %s to %s (term %d)", "pre-vote" if kind is PreVoteReply
-                else "vote", "granted" if first.granted else "refused",
-                _name(state, items[0].to), first.term)
+            word = "vote" if kind is VoteReply else "pre-vote"
+            say("vote sent" if kind is VoteReply else word, "%s %s to %s (term %d)", word,
+                "granted" if first.granted else "refused", _name(state, items[0].to), first.term)
         elif kind is AppendReply:
             say("acknowledgement sent", "acknowledged up to entry %d", first.match_index,
                 level=DEBUG)

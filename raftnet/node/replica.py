@@ -2,8 +2,8 @@
 
 The server and the simulator drive this class in the same way: frames and greetings in, the clock as
 `elapse`, what the disk has done as `durable`; then `turn`, which does what follows from all that,
-through the ports `links` and `disk` (ports.py). Only four seams are ever replaced: these two, time
-(elapse) and chance (randint).
+through the ports `links`, `disk` and `background` (ports.py). Only five seams are ever replaced:
+these three, time (elapse) and chance (randint).
 
 What the parts share is in state.py. Each part is called here, in the order of a turn.
 """
@@ -19,13 +19,17 @@ from raftnet.node.leadership import Leadership
 from raftnet.node.membership.handshake import Handshake
 from raftnet.node.membership.lifecycle import JOIN_RETRY_MS, Lifecycle
 from raftnet.node.membership.memberrequests import MembershipRequests
-from raftnet.node.ports import Disk, Links
+from raftnet.node.memory import Measure, Memory
+from raftnet.node.ports import AskServer, Background, Disk, Foreground, Links
 from raftnet.node.raftevents import log_received, log_sent, log_times
+from raftnet.node.serving.figures import Figures
 from raftnet.node.serving.gateway import Gateway
+from raftnet.node.serving.questions import Questions
 from raftnet.node.serving.reads import Reads
 from raftnet.node.serving.watches import Watches
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState, Start
+from raftnet.node.watching import log_silence
 from raftnet.raft.types import Append, Job, Snapshot
 from raftnet.storage.store import Store
 from raftnet.storage.worker import LOST
@@ -39,23 +43,30 @@ _PROMISES = frozenset((Kind.APPEND_REPLY, Kind.VOTE_REPLY))
 _USUAL = frozenset((Kind.APPEND, Kind.APPEND_REPLY, Kind.HEARTBEAT, Kind.HEARTBEAT_REPLY))
 _FILLED = (Append, Snapshot)        # with what only the files have
 _FAR_MS = 1 << 62
-# Deadlines are looked at so soon after anything happened: it may have set others.
+# Deadlines are looked at so soon after entries came or took effect: they may have set others.
 _TICK_MS = 20
 
 
 class Replica:
     """One node. `randint(low, high)` gives a whole number, both ends included. `clock` gives
     seconds of any origin, for how long a turn applies; where it stands still, nothing is left for
-    the next one."""
+    the next one. `measure` tells what memory is in use (memory.py), `ask_server` what the server
+    has. Without a `background` nothing is done there."""
 
     def __init__(self, config: Config, store: Store, start: Start,
                  randint: Callable[[int, int], int], actions: ActionLog, links: Links, disk: Disk,
-                 clock: Callable[[], float] = lambda: 0.0):
-        self.state = state = NodeState(config, store, start, randint, actions, links, disk)
+                 clock: Callable[[], float] = lambda: 0.0, measure: Measure | None = None,
+                 background: Background | None = None, ask_server: AskServer | None = None):
+        self.state = state = NodeState(config, store, start, randint, actions, links, disk,
+                                       background or Foreground())
         self.gateway = Gateway(config.gateway, config.wire, state.machine, state.answers)
         self.watches = Watches(config.gateway, state.machine, self.gateway, links.backlog)
         self.snapshots = Snapshots(state, self.gateway)
-        self.reads = Reads(state, self.gateway, self.watches, self.snapshots)
+        self.reads = Reads(state, self.gateway, self.watches, self.snapshots, clock)
+        self.memory = Memory(state, self.gateway, self.snapshots, measure)
+        self.figures = Figures(state, self.gateway, self.watches, self.reads, self.memory,
+                               ask_server)
+        self.questions = Questions(state, self.gateway, self.figures, clock)
         self.member_requests = MembershipRequests(state)
         self.applier = Applier(state, self.gateway, self.watches, self.snapshots,
                                self.member_requests, clock)
@@ -64,6 +75,10 @@ class Replica:
         self.handshake = Handshake(state, self.lifecycle)
         # Heartbeat interval and election timeout, as last told.
         self._times = (config.raft.heartbeat_ms, config.raft.election_timeout_ms)
+        self._silent: frozenset[int] = frozenset()      # members (node ids), as last told
+        self._look_ms = 0
+        self._answers_max = config.gateway.answers_turn_max
+        self._owes_answers = False      # a turn had more than that
         self.lifecycle.begin()
 
     # --- nodes: connections, and frames on them
@@ -72,8 +87,10 @@ class Replica:
         """A connection that this node dialled is greeted and accepted."""
         raft = self.state.raft
         self.state.due_ms = 0
+        self.state.gone.discard(address)
         self.state.actions.say("connect", "connected to %s, round trip %d ms", address, rtt_ms)
         self.lifecycle.connected(address)
+        self.memory.connected(address)
         if raft is not None:
             raft.observe_rtt(hello.node_id, rtt_ms)
             raft.peer_connected(hello.node_id)
@@ -95,6 +112,7 @@ class Replica:
         """The connections with the peer at that address ended, and a redial was refused."""
         state = self.state
         state.due_ms = 0
+        state.gone.add(address)
         if state.raft is None:
             return
         if state.raft.leader_id and address == state.leader_address:
@@ -121,33 +139,48 @@ class Replica:
     def answered(self, address: str, kind: int, body: bytes) -> None:
         """A frame that came back on a connection that this node dialled, after the greeting.
         Raises MalformedError."""
+        if kind == Kind.MEMORY_REPLY:
+            self.memory.told(address, body)
+            return
         self.state.due_ms = 0
         if kind == Kind.ERROR:
             code, _, text = requests.decode_error(body)
+            if code == ErrorCode.UNKNOWN_KIND:      # older programs know all other questions
+                self.memory.not_known(address)
+                return
             self.handshake.heed_refusal(address, code, text)
         self.lifecycle.answered(address, kind, body)
 
     # --- clients
 
     def client_gone(self, client: object) -> None:
-        """A client's connection ended."""
+        """A client's connection ended, or it sends no more."""
         self.watches.client_gone(client)
         self.gateway.client_gone(client)
 
-    def client_frame(self, client: object, request_id: int, kind: int, body: bytes) -> None:
-        """A frame of a client."""
+    def client_frame(self, client: object, request_id: int, kind: int, body: bytes,
+                     was_held: bool = False) -> None:
+        """A frame of a client; a REQUEST is held while nobody may look into the machine."""
         state = self.state
         if kind == Kind.REQUEST:
+            if (state.machine.is_lent or self.gateway.held) and not was_held:
+                self.gateway.hold(client, request_id, body)
+                return
             refusal = state.why_not_serving()
-            if refusal is None and state.disk_full:
-                refusal = (ErrorCode.DISK_FULL, "the leader's disk is full: free space there")
             if refusal is not None:
                 state.refuse(client, request_id, *refusal)
+            elif state.disk_full:
+                state.refuse(client, request_id, ErrorCode.DISK_FULL,
+                             "the leader's disk is full: free space there")
             elif not self.gateway.request(client, request_id, body):
                 self.reads.confirm_request(client, request_id, body)
-        elif kind in (Kind.INVITE, Kind.JOIN, Kind.CHANGE):
+        elif kind in (Kind.INVITE, Kind.JOIN, Kind.CHANGE, Kind.MEMORY, Kind.STATISTICS):
             state.due_ms = 0
-            if kind == Kind.INVITE:
+            if kind == Kind.MEMORY:
+                self.memory.asked(client, request_id, body)
+            elif kind == Kind.STATISTICS:
+                self.questions.asked(client, request_id, body)
+            elif kind == Kind.INVITE:
                 self.lifecycle.invited(client, request_id, body)
             else:
                 self.member_requests.frame(client, request_id, kind, body)
@@ -190,16 +223,23 @@ class Replica:
             self.member_requests.tick()
             self.snapshots.tick()
             self._times = log_times(state, self._times)
+            if state.now_ms >= self._look_ms:
+                self._look_ms = state.now_ms + self.memory.look()
+                self.figures.look()
+                self._silent = log_silence(state, self._silent)
 
     def next_deadline_ms(self) -> int:
         """When a deadline is reached, or now where something was left for the next turn."""
         state = self.state
         raft, now_ms = state.raft, state.now_ms
-        if self.reads.cut_short or self.watches.cut_short:
+        is_free = not state.machine.is_lent      # else the background ends the wait
+        if self._owes_answers or self.gateway.later or self.questions.can_go_on or is_free and (
+                self.reads.cut_short or self.watches.cut_short or self.gateway.held):
             return now_ms
         if raft is None:
             return self.lifecycle.next_deadline_ms() or now_ms + JOIN_RETRY_MS
-        if state.machine.applied_index < raft.log.commit_index or self.snapshots.is_busy:
+        if (is_free and state.machine.applied_index < raft.log.commit_index
+                or self.snapshots.is_busy):
             return now_ms       # a turn applies, and builds, so much and no more
         # The core's clock began when it did.
         deadline = raft.next_deadline_ms() - raft.now_ms + now_ms
@@ -225,12 +265,17 @@ class Replica:
         state = self.state
         raft = state.raft
         ticks = state.now_ms >= state.due_ms or raft is not None and raft.news
+        changed = False
         if ticks:
             self._tick()
             raft = state.raft
+        if self.gateway.has_more:
+            self._go_on()
         if raft is not None:
             if self.gateway.waiting_bytes:
                 self.leadership.propose()
+            if raft.steps_needed:
+                raft.common_version = self.leadership.common_version()
             raft.act()
             if state.peers_changed:
                 self._dial()
@@ -239,17 +284,37 @@ class Replica:
             jobs = raft.take_jobs()
             if raft.messages:
                 self._say()
-            if jobs and not self._write(jobs):
-                return False
+            if jobs:
+                changed = True
+                if not self._write(jobs):
+                    return False
             if state.machine.applied_index != raft.log.commit_index:
+                changed = True
                 self.applier.apply()
             if raft.news:
                 self._heed_news()
         self._answer()
-        due_ms = self.next_deadline_ms() if ticks else state.now_ms + _TICK_MS
-        if due_ms < state.due_ms:
-            state.due_ms = due_ms
+        if ticks or changed:
+            due_ms = self.next_deadline_ms() if ticks else state.now_ms + _TICK_MS
+            if due_ms < state.due_ms:
+                state.due_ms = due_ms
         return True
+
+    def _go_on(self) -> None:
+        """Do more of what was too much for one turn, and hear requests that were held."""
+        gateway, state = self.gateway, self.state
+        if gateway.later:
+            state.due_ms = 0
+            gateway.go_on()
+        if gateway.held and not state.machine.is_lent:
+            state.due_ms = 0
+            gateway.hear_held(lambda client, request_id, body: self.client_frame(
+                client, request_id, Kind.REQUEST, body, was_held=True))
+        if self.questions.is_waited_for:
+            self.questions.go_on()
+            if self.questions.can_go_on:
+                state.due_ms = 0
+        gateway.has_more = bool(gateway.later or gateway.held or self.questions.is_waited_for)
 
     def _write(self, jobs: list[Job]) -> bool:
         """Give these to the disk, and go on with what they say; False: as `turn`."""
@@ -288,15 +353,24 @@ class Replica:
         """Tell watchers, answer reads, and let all answers leave."""
         state, reads, watches = self.state, self.reads, self.watches
         if reads.to_answer or reads.cut_short or watches.count or watches.events:
-            for event in watches.tell(state.now_ms):
-                state.links.tell(*event)
-            reads.answer()
-            if watches.cut_short:
-                state.due_ms = 0
-        if state.answers:
-            for answer in state.answers:
+            if reads.beside is not None:
+                reads.end_beside()
+            # A watch is told nothing before the answer with which it begins.
+            if not self._owes_answers and not state.machine.is_lent:
+                for event in watches.tell(state.now_ms):
+                    state.links.tell(*event)
+                reads.answer()
+                if watches.cut_short:
+                    state.due_ms = 0
+        answers = state.answers
+        if answers:
+            self._owes_answers = len(answers) > self._answers_max
+            leaving = answers[:self._answers_max] if self._owes_answers else answers
+            for answer in leaving:
                 state.links.answer(*answer)
-            state.answers.clear()
+            del answers[:len(leaving)]
+            if self._owes_answers:
+                state.due_ms = 0
         if state.peers_changed:
             self._dial()
 

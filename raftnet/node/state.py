@@ -4,6 +4,7 @@ Each part is given this object, and the other parts whose work it calls. No part
 which holds them together, and no two parts know each other.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -15,7 +16,7 @@ from raftnet.node.membership.bootstrap import Founders
 from raftnet.node.membership.joining import Asking
 from raftnet.node.membership.knownpeers import Held, KnownPeers
 from raftnet.node.membership.phases import Phase
-from raftnet.node.ports import Disk, Links
+from raftnet.node.ports import Background, Disk, Links
 from raftnet.node.replicatedtime import ReplicatedTime
 from raftnet.node.serving.gateway import Answer, refusal
 from raftnet.node.snapshots.rebuild import load_machine
@@ -31,7 +32,7 @@ _STRANGER_MS = 10_000           # so long a node that is no member, but was hear
 
 @dataclass(slots=True)
 class Start:
-    """What the command line says; counts only on an empty directory.
+    """What the command line says; counts only on an empty directory, or where nobody is found.
 
     `join` names a contact; else `founders` are the addresses of all founders, the own included.
     """
@@ -42,15 +43,22 @@ class Start:
     quorum_rule: int = QuorumRule.MAJORITY
     join_flags: int = 0     # of wire.joining
 
+    @property
+    def others(self) -> list[str]:
+        """All addresses of other nodes that it names."""
+        return [a for a in (self.join, *self.founders) if a not in ("", self.address)]
+
 
 class NodeState:
     """`randint(low, high)` gives a whole number, both ends included."""
 
     def __init__(self, config: Config, store: Store, start: Start,
-                 randint: Callable[[int, int], int], actions: ActionLog, links: Links, disk: Disk):
+                 randint: Callable[[int, int], int], actions: ActionLog, links: Links, disk: Disk,
+                 background: Background):
         self.config = config
         self.links = links
         self.disk = disk
+        self.background = background
         self.store = store
         self.start = start
         self.randint = randint
@@ -62,6 +70,8 @@ class NodeState:
         self.now_ms = 0                 # the node's monotonic clock, from its own start
         self.due_ms = 0                 # when all deadlines are looked at; see Replica.turn
         self.disk_full = False
+        self.memory_note = ""           # a warning for people, where little is left; see memory.py
+        self.limits_note = ""           # the same of other limits; see serving/figures.py
         self.stop_reason = ""           # why this process must end at once, with this line
         self.state_version_max = STATE_VERSION  # the highest replicated version known here
 
@@ -76,14 +86,20 @@ class NodeState:
                         else load_machine(store.snapshot, config))
         self.founded = False            # a membership that says so is committed
         self.removed = False            # a member said that this node was removed
+        self.led_until_ms = 0           # this node's clock, when it ceased to lead
         self.serving_term = 0           # in which this node leads and serves clients, or 0
         self.jobs_before = 0            # disk jobs for clusters that were dropped
+        self.leader_changes = 0         # terms in which this process came to know a leader
+        self.leader_known_ms = 0        # when it last did
+        self.counted_after = 0          # queues here count what came behind this entry
 
         self.known = KnownPeers()
+        self.gone: set[str] = set()     # addresses where a process was and nobody listens now
         self.looked_at: tuple[str, ...] = ()    # dialled to learn what answers there
         self.peers_changed = True       # dial_targets may differ from before
 
         self.answers: list[Answer] = []                 # for clients
+        self.refusals: Counter[int] = Counter()         # of these, by ErrorCode
 
     # --- who this node is
 
@@ -96,6 +112,12 @@ class NodeState:
     def leads(self) -> bool:
         """Whether this node leads now."""
         return self.raft is not None and self.raft.role is Role.LEADER
+
+    @property
+    def replicated_ms(self) -> int:
+        """Replicated time now: that of the last entry is long ago where nobody writes."""
+        time_ms = self.machine.time_ms
+        return time_ms if self.time is None else max(time_ms, self.time.at(self.now_ms))
 
     @property
     def is_removed(self) -> bool:
@@ -114,6 +136,15 @@ class NodeState:
         if self.raft.role is Role.FOLLOWER and not self.raft.membership.is_voter(self.node_id):
             return "learner"
         return self.raft.role.value
+
+    @property
+    def leaderless_ms(self) -> int:
+        """For how long no leader has been known, of a node that does not lead."""
+        raft = self.raft
+        if self.serving_term:
+            return 0            # it led until just now
+        contact_ms = raft.leader_contact_ms + self.now_ms - raft.now_ms     # by this clock
+        return self.now_ms - max(contact_ms, self.led_until_ms)
 
     def in_words(self) -> str:
         """For the action log: role and term."""
@@ -171,13 +202,17 @@ class NodeState:
             # No entry says yet where it is; and a contact is one more place to look.
             addresses |= dict.fromkeys([self.leader_address,
                                         self.moving.target if self.moving else ""])
-        if not membership.members or self.silent_everywhere():
-            addresses[self.start.join] = None
+        if self.misses_members():
+            addresses |= dict.fromkeys(self.start.others)
         return [a for a in addresses if a and a != self.address]
 
-    def silent_everywhere(self) -> bool:
-        """Whether no other member was ever heard by this process."""
-        return not any(self.known.address_of(m.node_id) for m in self.raft.membership.members)
+    def misses_members(self) -> bool:
+        """Whether there is no leader, and some member was never heard by this process: they may all
+        have moved, and the command line is one more place to look."""
+        raft = self.raft
+        return not raft.leader_id and (not raft.membership.members or any(
+            m.node_id != self.node_id and not self.known.address_of(m.node_id)
+            for m in raft.membership.members))
 
     def removed_for_good(self) -> tuple[int, ...]:
         """Node ids whose removal is committed as far as this node knows. Who is removed by an entry
@@ -191,10 +226,12 @@ class NodeState:
         """Send that frame to a client."""
         self.answers.append((client, request_id, kind, body))
 
-    def refuse(self, client: object, request_id: int, code: ErrorCode, text: str) -> None:
-        """Answer with an ERROR that names the leader."""
+    def refuse(self, client: object, request_id: int, code: ErrorCode, text: str,
+               what: str = "a client's request") -> None:
+        """Answer with an ERROR that names the leader. `what` was asked, for the log."""
         self.actions.say("redirect" if code == ErrorCode.NOT_LEADER else "refusal",
-                         "a client's request is refused: %s: %s", code.name, text)
+                         "%s is refused: %s: %s", what, code.name, text)
+        self.refusals[code] += 1
         leader = "" if self.leads else self.leader_address or self._who_may_know()
         self.answers.append(refusal(client, request_id, code, text, leader))
 
@@ -213,8 +250,8 @@ class NodeState:
         if raft is None:
             # Not NOT_READY: another node may be serving, and this one may wait for ever.
             if self.phase is Phase.FOUNDING:
-                return (ErrorCode.NOT_LEADER,
-                        f"founding waits for {', '.join(self.founders.missing)}")
+                return ErrorCode.NOT_LEADER, "founding waits for " + (
+                    ", ".join(self.founders.missing) or "a cluster that may know this address")
             return ErrorCode.NOT_LEADER, f"this node is joining through {self.asking.target}"
         if raft.role is not Role.LEADER:
             leader = self.leader_address

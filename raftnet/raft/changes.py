@@ -86,9 +86,11 @@ def maintain(raft) -> None:
             or raft.transfer_to):
         return
     others = [node_id for node_id in membership.voters if node_id != raft.node_id]
-    if not membership.founded and all(
+    if not membership.founded and raft.common_version and all(
             raft.progress[node_id].match_index >= 1 for node_id in others):
-        propose(raft, membership.as_founded())
+        # no client comes before the newest version
+        version = max(membership.state_version, raft.common_version)
+        propose(raft, membership.as_founded().with_state_version(version))
     elif not membership.is_voter(raft.node_id):
         _hand_over(raft)
     elif raft.now_ms >= raft.step_retry_ms:

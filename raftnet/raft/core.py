@@ -73,6 +73,8 @@ class Raft:
         self.steps_needed = False                   # the membership asks for steps of changes.py
         self.step_retry_ms = 0                      # a refused step is tried again then
         self.step_refused = ""                      # why the last step was; "": it was not
+        # Of the state, set by the caller: what all members know; 0: not known of one of them.
+        self.common_version = 1
         self.transfer_to = 0                        # handing over to that voter; 0: to nobody
         self.transfer_deadline_ms = 0               # when this leader goes on instead
         self.transfer_asked = False                 # TimeoutNow was sent since the last heartbeat

@@ -1,4 +1,4 @@
-"""A log entry and its bytes: the same in memory, on the wire and on disk (protocol.md, Entry).
+"""A log entry and its bytes: the same in memory, on the wire and on disk (peers.md, Entry).
 
 Rules: the leader encodes an entry once; everybody else keeps the bytes that arrived. Nothing here
 knows what a payload means. The node-local prefix of a record on disk is storage's.
@@ -24,8 +24,8 @@ class EntryKind(IntEnum):
     """What the payload is."""
 
     EMPTY = 0           # a leader's first entry of its term (Raft 8)
-    BATCH = 1           # stamp and client requests (protocol.md, Batch)
-    MEMBERSHIP = 2      # the whole membership from this index on (protocol.md, Membership)
+    BATCH = 1           # stamp and client requests (peers.md, Batch)
+    MEMBERSHIP = 2      # the whole membership from this index on (peers.md, Membership)
 
 
 @dataclass(slots=True)

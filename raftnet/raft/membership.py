@@ -142,7 +142,7 @@ def voters_changed(old: Membership, new: Membership) -> int:
 
 
 def encode_membership(membership: Membership) -> bytes:
-    """The payload of a MEMBERSHIP entry (protocol.md, Membership)."""
+    """The payload of a MEMBERSHIP entry (peers.md, Membership)."""
     flags = _FOUNDED if membership.founded else 0
     parts = [_HEAD.pack(membership.cluster_id, membership.quorum_rule, flags,
                         membership.state_version, len(membership.members),

@@ -6,27 +6,39 @@ Exit status: 0 stopped; 1 cannot start or go on, with one clear line; 2 wrong ar
 import argparse
 import contextlib
 import ipaddress
-import json
 import os
 import random
 import sys
+from collections.abc import Callable, Iterable
 from typing import NoReturn
 
-from raftnet import VERSION
-from raftnet.config import Config, SnapshotConfig
+from raftnet import IS_CHECKOUT, NODE_COMMAND, VERSION
+from raftnet.config import Config, NetConfig, RaftConfig, SnapshotConfig
 from raftnet.errors import MalformedError, RaftnetError, StorageError
+from raftnet.input.addresses import is_loopback, read_address, read_addresses
+from raftnet.input.paths import read_path
+from raftnet.input.quantities import SIZE_FORMS, read_size, read_time
+from raftnet.input.words import Names, meant_words, names_of
 from raftnet.node.actionlog import FORMATS, LEVELS, WARNING, ActionLog
 from raftnet.node.snapshots.restore import restore
 from raftnet.node.state import Start
 from raftnet.raft.membership import QUORUM_RULE_NAMES
+from raftnet.server.configfile import read_settings
+from raftnet.server.handover import Foreign
+from raftnet.server.memory import limit_memory
+from raftnet.server.original import runs_at
 from raftnet.server.server import Server
 from raftnet.storage.disk import Disk
 from raftnet.storage.healing import open_store
 from raftnet.storage.metafile import IDENTITY_NAME
+from raftnet.storage.places import PARENT_NAME, directory_name, installed_parent
 from raftnet.storage.store import Store
-from raftnet.wire.address import format_address, parse_address
+from raftnet.wire.address import parse_address
 
+_PROGRAM = NODE_COMMAND.removeprefix("python3 ")
 _SIZE_MIN = 4096
+_MEMORY_MIN = 64 << 20          # an empty node has about half of it
+_HEARTBEAT_S_MIN, _HEARTBEAT_S_MAX = 0.1, 10
 _NO_MACHINE = ("{0} names no machine, and the others would be sent there: give the address at "
                "which they reach this node, and --bind {0}")
 _FLAGS = ("insecure", "log_all", "no_healing")
@@ -42,59 +54,119 @@ The first two in separate words: node.py IP PORT [CONTACT_IP CONTACT_PORT]
 """
 
 
-def _address(text: str) -> str:
+def _read(reader: Callable[[str], object], text: str):
+    """What the reader makes of a text, with its reason as argparse shows it."""
     try:
-        return format_address(*parse_address(text))
+        return reader(text)
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
 
 
+def _address(text: str) -> str:
+    return _read(read_address, text)
+
+
+def _path(text: str) -> str:
+    return _read(read_path, text)
+
+
 def _addresses(text: str) -> list[str]:
-    addresses = [_address(part.strip()) for part in text.split(",")]
+    addresses = _read(read_addresses, text)
     if len(set(addresses)) != len(addresses):
         raise argparse.ArgumentTypeError("an address is given twice")
     return addresses
 
 
 def _size(text: str) -> int:
-    """Bytes, from a number with K, M or G behind it or nothing."""
-    factor = {"K": 1 << 10, "M": 1 << 20, "G": 1 << 30}.get(text[-1:].upper())
-    number = text[:-1] if factor else text
-    if not number.isascii() or not number.isdigit() or int(number) * (factor or 1) < _SIZE_MIN:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a size: give at least 4K, like 64M or "
-                                         "1G")
-    return int(number) * (factor or 1)
+    size = _read(read_size, text)
+    if size < _SIZE_MIN:
+        raise argparse.ArgumentTypeError(f"{text!r} is too little: give at least 4K, like "
+                                         f"{SIZE_FORMS}")
+    return size
+
+
+def _memory(text: str) -> int:
+    size = _size(text)
+    if size < _MEMORY_MIN:
+        raise argparse.ArgumentTypeError(f"{text!r} is too little: a node needs at least "
+                                         f"{_MEMORY_MIN >> 20}M")
+    return size
+
+
+def _heartbeat(text: str) -> int:
+    """Milliseconds."""
+    seconds = _read(lambda text: read_time(text, lambda _: None), text)     # 1.000 can only be 1 s
+    if not _HEARTBEAT_S_MIN <= seconds <= _HEARTBEAT_S_MAX:
+        raise argparse.ArgumentTypeError(f"{text!r} is {seconds:g} s: a time from 100ms to "
+                                         f"{_HEARTBEAT_S_MAX}s is needed")
+    return round(seconds * 1000)
+
+
+def _choice(name: str, words: Iterable[str]) -> Callable[[str], str]:
+    def read(text: str) -> str:
+        text = text.strip().lower()
+        if text not in words:
+            raise MalformedError(f"{name} {text!r} is unknown: it is one of {', '.join(words)}")
+        return text
+    return read
+
+
+# What reads a setting of --config: the functions of the options.
+_KINDS = {"data": _path, "restore": _path, "bind": _address, "join": _address, "memory": _memory,
+          "snapshot_after": _size, "keep_log": _size, "heartbeat": _heartbeat,
+          "quorum": _choice("quorum", QUORUM_RULE_NAMES.values()),
+          "log_level": _choice("log_level", LEVELS), "log_format": _choice("log_format", FORMATS)}
+
+
+def _raft_config(heartbeat_ms: int) -> RaftConfig:
+    """The election timeout follows the heartbeat."""
+    usual = RaftConfig()
+    timeout_ms = heartbeat_ms * usual.election_timeout_ms // usual.heartbeat_ms
+    return RaftConfig(heartbeat_ms=heartbeat_ms, election_timeout_ms=timeout_ms,
+                      heartbeat_ms_max=max(heartbeat_ms, usual.heartbeat_ms_max),
+                      election_timeout_ms_max=max(2 * timeout_ms, usual.election_timeout_ms_max))
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="node.py", description="Run one node of a raftnet cluster until Ctrl-C.",
-        epilog=_EPILOG, formatter_class=argparse.RawDescriptionHelpFormatter)
+        prog=_PROGRAM, description="Run one node of a raftnet cluster until Ctrl-C.",
+        epilog=_EPILOG.replace("node.py", _PROGRAM),
+        formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("address", metavar="ADDRESS", nargs="+",
                         help="host:port of this node, [::1]:5001 for IPv6; or IP PORT "
                         "[CONTACT_IP CONTACT_PORT]")
     start = parser.add_mutually_exclusive_group()
     start.add_argument("--join", metavar="ADDRESS", type=_address,
                        help="any node of the cluster to join")
-    start.add_argument("--cluster", metavar="ADDRESS,ADDRESS,...", type=_addresses,
+    start.add_argument("--cluster", metavar="ADDRESS,...", type=_addresses,
                        help="all founders of a new cluster, this node included")
-    start.add_argument("--config", metavar="FILE",
-                       help='JSON: {"cluster": {"0": ["127.0.0.1", 5001], ...}} and any long '
-                       "option by name")
-    parser.add_argument("--data", metavar="DIR", help="data directory; default "
-                        "raftnet-data/HOST-PORT beside node.py")
-    parser.add_argument("--quorum", choices=list(QUORUM_RULE_NAMES.values()), default="majority",
-                        help="how many must agree; used at founding only (default: %(default)s)")
+    start.add_argument("--config", metavar="FILE", type=_path,
+                       help='JSON: {"cluster": "127.0.0.1:5001,...", "memory": "2G"} and any other '
+                       'long option by name; founders also as {"0": ["127.0.0.1", 5001], ...}')
+    parser.add_argument("--data", metavar="DIR", type=_path, help="data directory; default "
+                        + ("raftnet-data/HOST-PORT beside node.py" if IS_CHECKOUT else
+                           "~/.local/share/raftnet/HOST-PORT, or raftnet-data/HOST-PORT in the "
+                           "current folder where that has a history"))
+    parser.add_argument("--quorum", type=str.lower, choices=list(QUORUM_RULE_NAMES.values()),
+                        default="majority", help="how many must agree; used at founding only "
+                        "(default: %(default)s)")
     parser.add_argument("--bind", metavar="ADDRESS", type=_address,
                         help="where to listen, if not at ADDRESS; 0.0.0.0:PORT: at all of this "
                         "machine's")
+    parser.add_argument("--heartbeat", metavar="TIME", type=_heartbeat, default=100,
+                        help="how often a leader speaks: 1s or 2s for people who watch, the same "
+                        "on all nodes; elections take as much longer (default: 100ms)")
     parser.add_argument("--snapshot-after", metavar="SIZE", type=_size, default=64 << 20,
                         help="make a snapshot when the log has grown by this much, and by twice "
-                        "the last snapshot (K, M or G; default: 64M)")
+                        "the last snapshot (64M, 1.5G; default: 64M)")
     parser.add_argument("--keep-log", metavar="SIZE", type=_size, default=16 << 20,
                         help="how much of the log to keep below a snapshot, for slow followers "
                         "(default: 16M)")
-    parser.add_argument("--restore", metavar="PATH",
+    parser.add_argument("--memory", metavar="SIZE", type=_memory,
+                        help="how much memory this node may use: near it, enqueues and puts are "
+                        "refused (default: half of what the machine, its container or ulimit "
+                        "gives; a snapshot in the making needs as much again)")
+    parser.add_argument("--restore", metavar="PATH", type=_path,
                         help="begin a new cluster of this node alone with a backup, or with the "
                         "data directory of a node that is stopped; needs an empty --data")
     parser.add_argument("--no-healing", action="store_true",
@@ -103,9 +175,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--insecure", action="store_true",
                         help="allow an address other than loopback: everybody who can reach it is "
                         "trusted")
-    parser.add_argument("--log-level", choices=list(LEVELS), default="info",
+    parser.add_argument("--log-level", type=str.lower, choices=list(LEVELS), default="info",
                         help="(default: %(default)s)")
-    parser.add_argument("--log-format", choices=FORMATS, default=None,
+    parser.add_argument("--log-format", type=str.lower, choices=FORMATS, default=None,
                         help="terminal: heartbeats, entries and reads too; file: dates, and none "
                         "of these; json: as file, an object a line (default: by where it goes)")
     parser.add_argument("--log-all", action="store_true",
@@ -114,39 +186,26 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
+def option_names() -> Names:
+    """All that node.py has, for whoever starts a node with them."""
+    return names_of(_parser())
+
+
 def _read_config(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
-    """Take what the JSON file says, where the command line says nothing."""
+    """Take what the file says, where the command line says nothing."""
+    def say(text: str) -> None:
+        print(f"{_PROGRAM}: {arguments.config}: {text}", file=sys.stderr)
+
     try:
-        with open(arguments.config, encoding="utf-8") as file:
-            settings = json.load(file)
-        if not isinstance(settings, dict):
-            raise ValueError("an object is needed")
+        settings = read_settings(arguments.config, _KINDS, _FLAGS, say)
         for name, value in settings.items():
-            name = name.replace("-", "_")
-            if name == "cluster":
-                value = _addresses(",".join(format_address(str(host), int(port))
-                                            for host, port in value.values()))
-            elif name in ("config", "address") or name not in vars(arguments):
-                raise ValueError(f"unknown setting {name!r}")
-            elif name in ("bind", "join"):
-                value = _address(str(value))
-            elif name in ("snapshot_after", "keep_log"):
-                value = _size(str(value))
-            elif type(value) is not (bool if name in _FLAGS else str):
-                raise ValueError(f"{name!r} cannot be {value!r}")
-            elif name == "quorum" and value not in QUORUM_RULE_NAMES.values():
-                raise ValueError(f"quorum {value!r} is unknown")
-            elif name == "log_level" and value not in LEVELS:
-                raise ValueError(f"log_level {value!r} is unknown")
-            elif name == "log_format" and value not in FORMATS:
-                raise ValueError(f"log_format {value!r} is unknown")
             if getattr(arguments, name) == parser.get_default(name):
                 setattr(arguments, name, value)
         if arguments.join and arguments.cluster:
-            raise ValueError("either join or cluster")
+            raise MalformedError("either join or cluster")
     except OSError as error:
         parser.error(f"{arguments.config}: {error.strerror}")
-    except (ValueError, TypeError, AttributeError, argparse.ArgumentTypeError) as error:
+    except (MalformedError, argparse.ArgumentTypeError) as error:
         parser.error(f"{arguments.config}: {error}")
 
 
@@ -172,13 +231,7 @@ def _of_words(host: str, port: str) -> str:
 
 
 def _is_loopback(address: str) -> bool:
-    host, _ = parse_address(address)
-    if host == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False        # a name: where it leads is not known
+    return is_loopback(parse_address(address)[0])
 
 
 def _is_everywhere(address: str) -> bool:
@@ -189,21 +242,23 @@ def _is_everywhere(address: str) -> bool:
         return False
 
 
-def _data_directory(address: str, given: str | None) -> str:
-    if given:
-        return os.path.abspath(given)
-    host, port = parse_address(address)
-    beside = os.path.dirname(os.path.abspath(sys.argv[0]))
-    return os.path.join(beside, "raftnet-data", f"{host.replace(':', '_')}-{port}")
+def _data_directory(address: str, installed: bool) -> str:
+    """Where nobody names one."""
+    parent = installed_parent([address]) if installed else os.path.join(
+        os.path.dirname(os.path.abspath(sys.argv[0])), PARENT_NAME)
+    return os.path.join(parent, directory_name(address))
 
 
-def main(argv: list[str] | None = None) -> None:
-    """Run a node; exits the process."""
+def main(argv: list[str] | None = None, installed: bool = False,
+         foreign: Foreign | None = None) -> NoReturn:
+    """Run a node; exits the process. `installed`: it was started as `raftnet node`; `foreign`:
+    another protocol that its port serves."""
     if not __debug__:
-        sys.exit("node.py: assertions keep the data safe: start without -O")
+        sys.exit(f"{_PROGRAM}: assertions keep the data safe: start without -O")
     _open_standard_descriptors()
     parser = _parser()
-    arguments = parser.parse_args(argv)
+    words = meant_words(sys.argv[1:] if argv is None else argv, lambda: names_of(parser))
+    arguments = parser.parse_args(words)
     address = _positional(parser, arguments)
     if arguments.config:
         _read_config(parser, arguments)
@@ -213,8 +268,8 @@ def main(argv: list[str] | None = None) -> None:
         parser.error("--restore begins a new cluster of this node alone: the others --join it")
     if arguments.join == address:
         parser.error("a node cannot join itself: name another node, or none to found a cluster")
-    is_new = not os.path.exists(os.path.join(_data_directory(address, arguments.data),
-                                             IDENTITY_NAME))
+    arguments.data = os.path.abspath(arguments.data or _data_directory(address, installed))
+    is_new = not os.path.exists(os.path.join(arguments.data, IDENTITY_NAME))
     for each in (address, *(arguments.cluster or [])):
         if is_new and _is_everywhere(each):
             parser.error(_NO_MACHINE.format(each))
@@ -222,7 +277,7 @@ def main(argv: list[str] | None = None) -> None:
         if not _is_loopback(each) and not arguments.insecure:
             parser.error(f"{each} is not a loopback address, and nodes do not check who connects: "
                          "add --insecure if you trust everybody who can reach it")
-    _run(address, arguments)
+    _run(address, arguments, foreign)
 
 
 def _open_standard_descriptors() -> None:
@@ -233,19 +288,22 @@ def _open_standard_descriptors() -> None:
     os.close(descriptor)
 
 
-def _run(address: str, arguments: argparse.Namespace) -> NoReturn:
-    directory = _data_directory(address, arguments.data)
-    config = Config(snapshot=SnapshotConfig(log_bytes_min=arguments.snapshot_after,
+def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None) -> NoReturn:
+    config = Config(raft=_raft_config(arguments.heartbeat),
+                    snapshot=SnapshotConfig(log_bytes_min=arguments.snapshot_after,
                                             tail_bytes=arguments.keep_log))
+    limit_memory(config, arguments.memory)
     actions = ActionLog(address, LEVELS[arguments.log_level], config.log_lines_per_second,
                         arguments.log_all, form=arguments.log_format)
-    actions.say("start", "raftnet %s, data directory %s", VERSION, directory)
+    actions.say("start", "raftnet %s, data directory %s", VERSION,
+                arguments.data)
     rule = next(r for r, name in QUORUM_RULE_NAMES.items() if name == arguments.quorum)
     start = Start(address, arguments.cluster or [], arguments.join or "", rule)
     server = None
     try:
-        store = _open(Disk(directory), address, arguments, config, actions)
-        server = Server(config, store, start, actions, arguments.bind or "")
+        store = _open(Disk(arguments.data), address, arguments, config, actions)
+        _check_original(store, start, config.net)
+        server = Server(config, store, start, actions, arguments.bind or "", foreign)
         if _is_everywhere(address) and not server.is_known_at(address):
             raise RaftnetError(_NO_MACHINE.format(address))
         listening = server.listening()
@@ -260,6 +318,9 @@ def _run(address: str, arguments: argparse.Namespace) -> NoReturn:
     except StorageError as error:
         # Nothing more is synced or promised: the process ends as it is.
         _end(actions, 1, str(error))
+    except MemoryError:
+        _end(actions, 1, "this process got no more memory; what was acknowledged is safe. Start it "
+             "with more: see --memory, ulimit and the limit of its container")
     except RaftnetError as error:
         if server is not None:
             with contextlib.suppress(StorageError):     # the first reason is told
@@ -284,12 +345,26 @@ def _open(disk: Disk, address: str, arguments: argparse.Namespace, config: Confi
                       config.raft.log_memory_bytes_max, arguments.no_healing)
 
 
+def _check_original(store: Store, start: Start, config: NetConfig) -> None:
+    """Refuse to run a copy of the directory of a node that runs where it always did."""
+    membership = store.membership
+    member = membership.member(store.node_id) if membership is not None else None
+    if member is None or member.address == start.address:
+        return
+    for place in dict.fromkeys(filter(None, (member.address, start.join))):
+        if runs_at(place, store.node_id, config.dial_timeout_ms / 1000):
+            raise RaftnetError(
+                f"{store.disk.directory} is a copy of the directory of the node at {place}, which "
+                "runs: to add another node, empty this directory and start with --join; to move "
+                "that node here, stop it first")
+
+
 def _end(actions: ActionLog, status: int, text: str = "") -> NoReturn:
     """End the process. A terminal that is gone or stuck must not change how: the interpreter's own
     end would wait for it, or end with another status."""
     if actions.stop() and sys.stderr is not None:
         with contextlib.suppress(OSError):      # nobody is left to be told
             if text:
-                print(f"node.py: {text}", file=sys.stderr)
+                print(f"{_PROGRAM}: {text}", file=sys.stderr)
             sys.stderr.flush()
     os._exit(status)

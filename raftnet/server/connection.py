@@ -2,21 +2,27 @@
 
 Rules: one recv a turn and connection, so that none starves the others; output is gathered during a
 turn and leaves with one system call; a client that does not read its replies is read from no more,
-and one over the bound is dropped. Output keeps its order, but for urgent frames, which wait behind
-no large ones that have not begun to leave. A damaged frame costs the connection and nothing else. A
-client that has closed its sending side (`nc -N`) still gets the answers that it is owed.
+and one over the bound is dropped. What all clients hold together has a bound too (buffers.py).
+Output keeps its order, but for urgent frames, which wait behind no large ones that have not begun
+to leave. A damaged frame costs the connection and nothing else. A client that has closed its
+sending side (`nc -N`) still gets the answers that it is owed.
 """
 
 import socket
 from collections.abc import Callable
 
 from raftnet.config import NetConfig
-from raftnet.server.loop import READ, WRITE, Loop
+from raftnet.server.buffers import Buffers
+from raftnet.server.loop import HEARD_END, READ, WRITE, Loop
 from raftnet.server.sockets import send_promptly
-from raftnet.wire.frames import FrameReader, encode_frame
+from raftnet.wire.frames import HEADER, FrameReader, Kind, encode_frame
 
 # It is no use to join more than a socket takes at once.
 _JOIN_BYTES_MAX = 256 * 1024
+# A recv takes no more but in the midst of a large frame, of which so much is there: it could be
+# full of small ones, each of which takes microseconds.
+_SMALL_READ_BYTES = 64 * 1024
+_LARGE_PART_BYTES = 16 * 1024
 
 
 class Connection:
@@ -27,18 +33,21 @@ class Connection:
     called once, also where this side closes. With `on_half_closed(connection)` every frame that
     comes is owed one answer: it is called where the other side ends and is still owed some; the
     connection then closes by itself once they are sent, and the callee bounds the time until then.
+    `buffers` counts what is held for it, unless it is identified.
     """
 
     __slots__ = ("sock", "name", "reader", "greeting", "identity", "closed", "sent_bytes",
-                 "heard_ms", "arrived_bytes", "_loop", "_config", "_output_max", "_on_frames",
-                 "_on_closed", "_out", "_out_bytes", "_urgent_end", "_events", "_closing", "_dirty",
-                 "_on_half_closed", "_half_closed", "_owed", "_read_buffer")
+                 "heard_ms", "arrived_bytes", "moved", "moved_ms", "_loop", "_config",
+                 "_output_max", "_on_frames", "_on_closed", "_out", "_out_bytes", "_urgent_end",
+                 "_events", "_closing", "_dirty", "_on_half_closed", "_half_closed", "_owed",
+                 "_read_buffer", "_read_bytes", "_much", "_buffers", "_coming_bytes")
 
     def __init__(self, sock: socket.socket, name: str, loop: Loop, config: NetConfig,
                  dirty: set["Connection"],
                  on_frames: Callable[["Connection", list], None],
                  on_closed: Callable[["Connection", str], None],
-                 on_half_closed: Callable[["Connection"], None] | None = None):
+                 on_half_closed: Callable[["Connection"], None] | None = None,
+                 buffers: "Buffers[Connection] | None" = None):
         self.sock = sock
         self.name = name                # the other end, for people
         self.reader = FrameReader()
@@ -48,10 +57,15 @@ class Connection:
         self.sent_bytes = 0             # in all; what the kernel has taken
         self.heard_ms = 0               # when a complete frame came; kept by the server
         self.arrived_bytes = 0          # of `sent_bytes`, known to have arrived; likewise
+        # upkeep.py: what had come and gone at its last look, and since when it is so much.
+        self.moved: tuple[str, int] | None = None
+        self.moved_ms = 0
         self._loop = loop
         self._config = config
         self._output_max = config.output_bytes_max
         self._read_buffer = loop.read_buffer
+        self._read_bytes = min(_SMALL_READ_BYTES, len(loop.read_buffer))    # of the next recv
+        self._much = _SMALL_READ_BYTES  # a recv of so many bytes may change that
         self._dirty = dirty             # connections with output, flushed at the turn's end
         self._on_frames = on_frames
         self._on_closed = on_closed
@@ -63,6 +77,10 @@ class Connection:
         self._urgent_end = 0            # where in _out the next urgent frame goes
         self._closing = ""              # close with this reason when the output is written
         self._events = READ
+        self._buffers = buffers
+        self._coming_bytes = 0          # of a frame that has begun to come, in all
+        if buffers is not None:
+            self.reader.may_hold = self._may_hold
         sock.setblocking(False)
         send_promptly(sock)
         loop.watch(sock, READ, self._on_events)
@@ -81,6 +99,20 @@ class Connection:
     def is_paused(self) -> bool:
         """Whether nothing is read for now, because too much waits to be sent."""
         return self._out_bytes > self._config.output_pause_bytes
+
+    @property
+    def is_free(self) -> bool:
+        """Whether nothing is under way: every frame was answered, and all answers have left."""
+        return self._owed <= 0 and not self._out and not self.reader.held
+
+    def watch_itself(self) -> None:
+        """Hear the socket, which somebody else has watched since the connection began."""
+        self._loop.forget(self.sock)
+        self._loop.watch(self.sock, self._events, self._on_events)
+
+    def tell_frames_to(self, on_frames: Callable[["Connection", list], None]) -> None:
+        """Another callee than the one that was given at first."""
+        self._on_frames = on_frames
 
     def send(self, kind: int, request_id: int, body: bytes) -> None:
         """Put a frame into the output; it leaves at the end of the turn."""
@@ -178,6 +210,7 @@ class Connection:
         if not self._out and (self._closing or self._half_closed and self._owed <= 0):
             self.close(self._closing or "closed by the other side")
             return
+        self.count_buffers()
         self._set_events()
 
     def _send_waiting(self) -> None:
@@ -240,7 +273,34 @@ class Connection:
         self._loop.forget(self.sock)
         self.sock.close()
         self._out, self._out_bytes = [], 0
+        self._coming_bytes = 0
+        self.count_buffers()
+        self.reader.may_hold = None         # or the two would keep each other in memory
         self._on_closed(self, reason)
+
+    def count_buffers(self) -> None:
+        """Say what is held for it now."""
+        buffers = self._buffers
+        if buffers is not None:
+            counts = not self.identity
+            # A frame stays whole in memory until its last byte has left.
+            left_bytes = len(self.leaving) - len(self._out[0]) if self.leaving else 0
+            buffers.answers.count(self, (self._out_bytes + left_bytes) * counts)
+            buffers.frames.count(self, self._coming_bytes * counts)
+            if buffers.is_over:
+                self._loop.stirred = True       # who holds too much is looked for in the next turn
+
+    def _may_hold(self, begin: bytes, size: int) -> bool:
+        """The reader's question about a frame that has begun to come."""
+        buffers = self._buffers
+        holds = bool(self.identity) or buffers.admit(size)
+        self._coming_bytes = size if holds else 0
+        self.count_buffers()
+        if not holds:
+            self._loop.stirred = True
+            self._owed += 1
+            self.answer(HEADER.unpack_from(begin)[-1], Kind.ERROR, buffers.busy)
+        return holds
 
     def _set_events(self) -> None:
         events = WRITE if self._out else 0
@@ -253,22 +313,40 @@ class Connection:
                 self._loop.change(self.sock, events)
             self._events = events
 
+    def hear(self, events: int, bytes_max: int) -> None:
+        """As ever, but read so many bytes at most, unless they are of a large frame."""
+        usual = self._read_bytes
+        if max(self._coming_bytes, self.reader.held) <= _LARGE_PART_BYTES:
+            self._read_bytes = min(usual, bytes_max)
+        limited = self._read_bytes
+        self._on_events(events)
+        if self._read_bytes == limited:     # else it has set another one itself
+            self._read_bytes = usual
+
     def _on_events(self, events: int) -> None:
-        if events & WRITE:
+        if events != READ:
             self.flush()
-        if not events & READ or self.closed:
+            if not events & READ:
+                return
+        if self.closed:
             return
         try:
-            size = self.sock.recv_into(self._read_buffer)
+            size = self.sock.recv_into(self._read_buffer, self._read_bytes)
         except BlockingIOError:
             return
         except OSError as error:
             self.close(_reason(error))
             return
         if not size:
+            self._loop.heard += HEARD_END
             self._ended()
             return
         frames = self.reader.feed(bytes(self._read_buffer[:size]))
+        self._loop.heard += size
+        if size >= self._much:
+            is_large = self.reader.held > _LARGE_PART_BYTES
+            self._read_bytes = len(self._read_buffer) if is_large else _SMALL_READ_BYTES
+            self._much = 1 if is_large else _SMALL_READ_BYTES
         self._owed += len(frames)
         if frames or self.identity or self.reader.error is not None:
             self._on_frames(self, frames)

@@ -1,6 +1,7 @@
 """Listener: the connections that others open: clients, peers, tools.
 
-- The number of connections is bounded, and so is the time for which a part of a frame is kept.
+- The number of connections is bounded, and members always find a place (places.py).
+- Whoever has vanished, or does not go on, is ended in time (upkeep.py).
 - A damaged or unwelcome frame is answered with the reason, and only that connection ends.
 - A peer counts once it has shown this cluster's id. Of a node one process counts at a time, and its
   newest connection.
@@ -9,36 +10,41 @@ The connections that this node opens are in peers.py.
 """
 
 import errno
-import resource
 import socket
+from collections.abc import Callable
 
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.node.actionlog import WARNING
+from raftnet.node.ports import ServerNumbers
 from raftnet.node.serving.gateway import ERROR_TEXT_MAX
+from raftnet.server.buffers import Buffers
 from raftnet.server.connection import Connection
+from raftnet.server.handover import Handover
 from raftnet.server.host import Host
 from raftnet.server.loop import READ, Loop
-from raftnet.server.sockets import bear_silence, keepalive_ms, unacknowledged_ms, unanswered_ms
+from raftnet.server.places import Places
+from raftnet.server.sockets import bear_silence, keepalive_ms
+from raftnet.server.upkeep import ENDS_A_TURN, Upkeep
 from raftnet.wire import requests
 from raftnet.wire.address import check_address, format_address
+from raftnet.wire.durations import Durations
 from raftnet.wire.frames import PEER_KINDS_FROM, VERSION, Kind
 
 _ACCEPTS_A_TURN = 64
-_DESCRIPTORS_MAX = 8_192        # as many as the system's default lets every program have
-_OWN_DESCRIPTORS = 64           # files, listener, connections to peers
-_LOOK_MS = 1_000                # between two looks for frames that do not go on, and for machines
-                                # that have vanished; a node's turns are no further apart than 2 s
 # The system has no room for one more connection. It stays at the listener, which goes on saying so.
 _NO_ROOM = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _NO_ROOM_MS = 250               # until it is tried again
+# What a guest may ask for at a leader, beside messages between nodes.
+_FOR_GUESTS = (Kind.HELLO, Kind.STATUS, Kind.CHANGE, Kind.JOIN, Kind.INVITE, Kind.MEMORY,
+               Kind.STATISTICS)
 
 
 class Listener:
     """`server`: whose connections they are; `listeners`: where they come in; `dirty`: connections
-    with output, which the server flushes."""
+    with output, which the server flushes; `handover`: for those that speak another protocol."""
 
     def __init__(self, server: Host, loop: Loop, listeners: list[socket.socket],
-                 dirty: set[Connection]):
+                 dirty: set[Connection], handover: Handover | None = None):
         self._server = server
         self._replica = server.replica
         self._actions = server.actions
@@ -46,19 +52,25 @@ class Listener:
         self._loop = loop
         self._listeners = listeners
         self._dirty = dirty
+        self._handover = handover
         self._open: set[Connection] = set()
         # Refused, or closed by the other side: when they are closed at the latest.
         self._ends_at: dict[Connection, int] = {}
-        # Those that hold a part of a frame: bytes received when it last grew, and when that was.
-        self._unfinished: dict[Connection, tuple[int, int]] = {}
-        self._look_ms = 0
+        self._places = Places(self._config)
+        self._buffers: Buffers[Connection] = Buffers(self._config.buffer_bytes_max)
+        self._upkeep = Upkeep(self._config, self._open, self._buffers, self._refuse_and_end)
         self._paused_until_ms = 0       # 0: the listeners are watched
         self._told_no_room = False      # since there was room for all who came
         # By node id: just those that are open and have that `identity`; see `_disown`.
         self._peer_of: dict[int, Connection] = {}
         self._election_timeout_ms = 0                   # that the connections' patience follows
-        self._max = min(self._config.connections_max, _descriptors() - _OWN_DESCRIPTORS)
+        loop.client_of = self._client_of
         self._watch()
+
+    def _client_of(self, callback: Callable[[int], None]) -> Connection | None:
+        """The connection whose callback it is, if that speaks for no node."""
+        connection = getattr(callback, "__self__", None)
+        return connection if connection in self._open and not connection.identity else None
 
     def peer(self, node_id: int) -> Connection | None:
         """The connection of that peer."""
@@ -68,9 +80,16 @@ class Listener:
         """Whether a peer with that address is connected."""
         return any(c.greeting.address == address for c in self._peer_of.values())
 
+    def numbers(self, disk_free_bytes: int | None, syncs: Durations) -> ServerNumbers:
+        """What is in use here, and of the disk what is given."""
+        return ServerNumbers(self._places.taken(self._others), self._places.clients_max,
+                             len(self._peer_of), self._buffers.fuller.total,
+                             self._buffers.fuller.bytes_max,
+                             disk_free_bytes, syncs)
+
     def set_patience(self, election_timeout_ms: int) -> None:
         """Connections bear silence as long as elections are long."""
-        self._election_timeout_ms = election_timeout_ms
+        self._election_timeout_ms = self._upkeep.election_timeout_ms = election_timeout_ms
         for connection in self._peer_of.values():
             bear_silence(connection.sock, keepalive_ms(election_timeout_ms))
 
@@ -78,6 +97,7 @@ class Listener:
         """The node stops: send what can be sent at once, and close everything."""
         for connection in list(self._open):
             connection.flush()
+            self._disown(connection)        # the node over there has not gone
             connection.close("this node stops")
         for listener in self._listeners:
             self._loop.forget(listener)
@@ -94,58 +114,19 @@ class Listener:
     # --- time
 
     def deadlines_ms(self) -> list[int]:
-        """When `tick` has something to do."""
-        return [*self._ends_at.values(), *([self._look_ms] if self._unfinished else []),
+        """When `tick` has something to do, beside what it does about once a second."""
+        return [*self._ends_at.values(), *([0] if self._upkeep.is_busy else []),
                 *([self._paused_until_ms] if self._paused_until_ms else [])]
 
     def tick(self, now_ms: int) -> None:
         """Close what is overdue."""
-        for connection, deadline in list(self._ends_at.items()):
-            if now_ms >= deadline:
-                connection.close(connection.closing
-                                 or "closed by the other side; no answer in time")
+        overdue = [each for each, end_ms in self._ends_at.items() if now_ms >= end_ms]
+        for connection in overdue[:ENDS_A_TURN]:
+            connection.close(connection.closing or "closed by the other side; no answer in time")
         if self._paused_until_ms and now_ms >= self._paused_until_ms:
             self._paused_until_ms = 0
             self._watch()
-        if now_ms >= self._look_ms:
-            self._look_ms = now_ms + _LOOK_MS
-            self._close_unfinished(now_ms)
-            self._close_vanished()
-
-    def _close_vanished(self) -> None:
-        """Whose machine does not acknowledge what was sent to it, and says nothing else: what waits
-        for it must go to others."""
-        for connection in list(self._open):
-            if connection.arrived_bytes == connection.sent_bytes:
-                continue        # the kernel asks by itself
-            silent_ms = unanswered_ms(connection.sock)
-            limit_ms = self._config.vanished_ms
-            if connection.identity:     # nodes bear silence as long as elections are long
-                limit_ms = max(limit_ms, unacknowledged_ms(self._election_timeout_ms))
-            if silent_ms is None:
-                connection.arrived_bytes = connection.sent_bytes
-            elif silent_ms >= limit_ms:
-                connection.close("its machine is silent: switched off, or cut off")
-
-    def _close_unfinished(self, now_ms: int) -> None:
-        """Who has begun a frame and sends no more of it has memory held for nothing."""
-        before, self._unfinished = self._unfinished, {}
-        for connection in list(self._open):
-            reader = connection.reader
-            if not reader.held or connection.identity:      # peers find out by themselves
-                continue
-            received = reader.offset + reader.held
-            if connection not in before or before[connection][0] != received:
-                self._unfinished[connection] = (received, now_ms)
-            elif (now_ms - before[connection][1] < self._config.unfinished_frame_ms
-                  or connection.is_paused):
-                self._unfinished[connection] = before[connection]
-            else:
-                text = ("the rest of a frame did not come within "
-                        f"{self._config.unfinished_frame_ms / 1000:g} s")
-                self._refuse(connection, 0, ErrorCode.BAD_FRAME, text)
-                connection.flush()
-                connection.close(text)      # who does not read would keep all that for ever
+        self._upkeep.tick(now_ms)
 
     # --- connections come and go
 
@@ -164,7 +145,8 @@ class Listener:
                 return True
             except OSError as error:
                 if error.errno in _NO_ROOM:
-                    self._pause(error)
+                    self._pause(self._server.now_ms() + _NO_ROOM_MS)
+                    self._tell_no_room(error)
                     return False
                 # The other side is gone already: that one is lost.
                 self._actions.say("accept", "a connection could not be accepted: %s", error,
@@ -173,25 +155,47 @@ class Listener:
             if not where:       # macOS: it was reset already
                 sock.close()
                 continue
-            if len(self._open) >= self._max:
-                sock.close()
-                self._actions.say("accept", "refused a connection: %d are open",
-                                 len(self._open), level=WARNING)
-                continue
-            name = format_address(where[0], where[1])
-            connection = Connection(sock, name, self._loop, self._config, self._dirty,
-                                    self.frames, self._closed, self._other_half_closed)
-            bear_silence(sock, self._config.vanished_ms)
-            self._open.add(connection)
-            self._replica.gateway.client_opened(connection)
-            self._actions.say("accept", "connection from %s", name)
+            self._take_in(sock, format_address(where[0], where[1]))
+            next_ms = self._next_place_ms()
+            if next_ms > self._server.now_ms():
+                self._pause(next_ms)
+                return False
         return True
 
-    def _pause(self, error: OSError) -> None:
+    def _take_in(self, sock: socket.socket, name: str) -> None:
+        connection = Connection(sock, name, self._loop, self._config, self._dirty,
+                                self.frames, self._closed, self._other_half_closed,
+                                self._buffers)
+        bear_silence(sock, self._config.vanished_ms)
+        if not self._places.has_place(self._others):
+            if self._next_place_ms():
+                self._places.longest_silent().close("a newer connection needs its place")
+            self._places.heard(connection, self._server.now_ms())
+            connection.tell_frames_to(self._guest_frames)
+        self._open.add(connection)
+        if self._handover is not None:
+            self._handover.watch(connection)
+        self._replica.gateway.client_opened(connection)
+        self._actions.say("accept", "connection from %s", name)
+
+    @property
+    def _others(self) -> int:
+        """How many connections are open that are no member's."""
+        return len(self._open) - len(self._peer_of)
+
+    def _next_place_ms(self) -> int:
+        """When the next connection can be taken in; 0: at once, and nobody must leave for it."""
+        if self._places.has_place(self._others):
+            return 0
+        return self._places.next_guest_ms(len(self._open))
+
+    def _pause(self, until_ms: int) -> None:
         """Whoever wants in waits for a moment, and this node does not spin."""
         for listener in self._listeners:
             self._loop.forget(listener)
-        self._paused_until_ms = self._server.now_ms() + _NO_ROOM_MS
+        self._paused_until_ms = until_ms
+
+    def _tell_no_room(self, error: OSError) -> None:
         if not self._told_no_room:
             self._told_no_room = True
             self._actions.say("no room", "no connection can be accepted for now: %s; those that "
@@ -199,9 +203,11 @@ class Listener:
 
     def _closed(self, connection: Connection, reason: str) -> None:
         self._open.discard(connection)
+        self._places.leave(connection)
         self._ends_at.pop(connection, None)
         self._replica.client_gone(connection)
         self._replica.reads.forget(connection)
+        self._replica.questions.forget(connection)
         if self._disown(connection):
             self._actions.say("peer gone", "%s has gone: %s", connection.greeting.address, reason)
         else:
@@ -251,6 +257,45 @@ class Listener:
         elif not frames and connection.identity:
             # A part of a large one: without this, an append over a slow link would look like death.
             replica.sign_of_life(connection.identity)
+
+    def _guest_frames(self, connection: Connection, frames: list) -> None:
+        """As `frames`, from one that came when no client could be taken in (places.py). A node that
+        does not lead answers nearly everything by naming the leader, so it answers guests too."""
+        places, now_ms = self._places, self._server.now_ms()
+        places.heard(connection, now_ms)
+        asks = [frame for frame in frames
+                if frame[0] not in _FOR_GUESTS and frame[0] < PEER_KINDS_FROM]
+        if places.has_place(self._others) or (
+                asks and self._replica.state.leads and self._upkeep.end_idle(now_ms)):
+            self._settle(connection)
+        elif asks and self._replica.state.leads:
+            self._turn_away(connection, [request_id for _, request_id, _ in asks])
+            frames = [frame for frame in frames if frame not in asks]
+        self.frames(connection, frames)
+
+    def _settle(self, connection: Connection) -> None:
+        """It is no guest any more."""
+        self._places.leave(connection)
+        connection.tell_frames_to(self.frames)
+
+    def _turn_away(self, connection: Connection, request_ids: list[int]) -> None:
+        """Tell a client that it must wait. It stays connected, and may ask again."""
+        count = self._places.clients_max
+        self._actions.say("full", "all places for clients are taken (%d): others must wait", count,
+                          level=WARNING)
+        body = requests.encode_error(
+            ErrorCode.BUSY, f"all {count} places for clients are taken at this node: try again, "
+            "and end connections that nobody needs; one that is idle gives way after "
+            f"{self._config.idle_ms / 1000:g} s; the number follows from connections_max, and from "
+            "how many files the node may open")
+        for request_id in request_ids:
+            connection.send(Kind.ERROR, request_id, body)
+
+    def _refuse_and_end(self, connection: Connection, code: ErrorCode, text: str) -> None:
+        """At once: who does not read would keep all that is held for it for ever."""
+        self._refuse(connection, 0, code, text)
+        connection.flush()
+        connection.close(text)
 
     def _refuse(self, connection: Connection, request_id: int, code: ErrorCode, text: str) -> None:
         """Say why, then close: what follows on this connection cannot be trusted."""
@@ -320,6 +365,8 @@ class Listener:
         """A peer of our cluster; a newer connection of it replaces an older one."""
         older = self._peer_of.get(hello.node_id)
         connection.identity = hello.node_id
+        self._settle(connection)
+        connection.count_buffers()      # no more: they are a node's
         bear_silence(connection.sock, keepalive_ms(self._election_timeout_ms))
         self._peer_of[hello.node_id] = connection
         if older is connection:
@@ -329,14 +376,3 @@ class Listener:
             older.close("replaced by a newer connection of the same node")
         else:
             self._actions.say("peer connected", "%s has connected", hello.address)
-
-
-def _descriptors() -> int:
-    """How many files this process may have open; raised as far as it may be."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft == resource.RLIM_INFINITY:
-        return _DESCRIPTORS_MAX
-    wanted = _DESCRIPTORS_MAX if hard == resource.RLIM_INFINITY else min(hard, _DESCRIPTORS_MAX)
-    if soft < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-    return max(soft, wanted)

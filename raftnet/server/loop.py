@@ -3,15 +3,32 @@
 Rules: nothing here blocks but `wait`, up to the time given; callbacks get the event mask and do not
 block either. A wake-up is one byte on a socket pair: any thread may call `wake`. One buffer for all
 that is received: the memory of a large `recv` would be mapped and unmapped by each.
+
+Thousands of clients may be ready at once, and some may have sent much. When a wait has heard
+HEARD_MAX, the other clients are left to the next ones. These hear no more of each than an equal
+share, and spend half of their time on clients that were not left before: who says little need not
+wait for those who say much, or for thousands that leave. Other nodes are always heard, and in full.
 """
 
 import selectors
 import socket
 from collections.abc import Callable
+from typing import Protocol
 
 from raftnet.config import NetConfig
 
 READ, WRITE = selectors.EVENT_READ, selectors.EVENT_WRITE
+HEARD_MAX = 64 * 1024       # bytes; as small frames they take some ten milliseconds
+HEARD_END = 1_000           # the end of a connection counts as so many
+_SHARE_MIN = 256            # of a client; less would cost more to fetch than to hear
+_FEW = 10                   # so few are heard in full: none of them waits for long
+
+
+class Client(Protocol):
+    """A connection that speaks for no node."""
+
+    def hear(self, events: int, bytes_max: int) -> None:
+        """What its callback does, but with about so many bytes at most."""
 
 
 class Loop:
@@ -26,6 +43,11 @@ class Loop:
         for end in (self._wake_out, self._wake_in):
             end.setblocking(False)
         self.before_callbacks: Callable[[], None] = lambda: None   # called once a wait, after it
+        self.heard = 0              # by this wait's callbacks, see HEARD_MAX; they count it
+        # Whose callback that is; None: no client's.
+        self.client_of: Callable[[Callable[[int], None]], Client | None] = lambda callback: None
+        self._left: dict[int, None] = {}    # sockets that the last wait left alone, longest first
+        self._is_crowded = False            # clients had more to say than one wait hears
         self.watch(self._wake_in, READ, self._drain_wakes)
 
     def watch(self, sock: socket.socket, events: int, callback: Callable[[int], None]) -> None:
@@ -57,10 +79,44 @@ class Loop:
         ready = self._selector.select(timeout_s)
         self.before_callbacks()
         self._changed = False
+        self.heard = 0
+        if self._is_crowded:
+            self._share_out(ready)
+            return len(ready)
         for key, events in ready:
-            if not self._changed or self._is_watched(key):
+            if self.heard > HEARD_MAX and self.client_of(key.data) is not None:
+                self._left[key.fd] = None
+                self._is_crowded = True
+            elif not self._changed or self._is_watched(key):
                 key.data(events)
         return len(ready)
+
+    def _share_out(self, ready: list) -> None:
+        """Call back, and hear an equal share of each client, as far as there is one for all."""
+        share = HEARD_MAX if len(ready) < _FEW else max(_SHARE_MIN, HEARD_MAX // len(ready))
+        left, by_number = self._left, {each[0].fd: each for each in ready}
+        behind = [by_number[number] for number in left if number in by_number]
+        others = [each for each in ready if each[0].fd not in left]
+        behind += self._hear(others, share, HEARD_MAX // 2)
+        self._left = {key.fd: None for key, _ in self._hear(behind, share, HEARD_MAX)}
+        self._is_crowded = bool(self._left) or self.heard > HEARD_MAX // 2
+
+    def _hear(self, ready: list, share: int, heard_max: int) -> list:
+        """Call these back until so much was heard, and at least one client; those left alone."""
+        left, has_heard = [], False
+        for each in ready:
+            key, events = each
+            client = self.client_of(key.data)
+            if client is not None and has_heard and self.heard > heard_max:
+                left.append(each)
+            elif self._changed and not self._is_watched(key):
+                pass
+            elif client is None:
+                key.data(events)
+            else:
+                client.hear(events, share)
+                has_heard = True
+        return left
 
     def _is_watched(self, key: selectors.SelectorKey) -> bool:
         """Whether no earlier callback of this round closed it, or put another in its place."""

@@ -36,7 +36,7 @@ _BRIEF_MS = 5_000                   # longer than any back-off
 _REGREET_MS = 100                   # a node that has no cluster yet is greeted again
 _PATIENCE_DIALS = 4                 # times what the last dial took
 _RATE_MS = 100                      # a path's rate is measured while output waits for so long
-# What is large begins with the leader's term and says where it begins (protocol.md): an APPEND by
+# What is large begins with the leader's term and says where it begins (peers.md): an APPEND by
 # the index before its entries, a SNAPSHOT by its index and offset. As bytes these sort like the
 # numbers, so that one comparison tells whether a leader starts anew.
 _TERM = slice(HEADER_BYTES, HEADER_BYTES + 8)
@@ -352,6 +352,7 @@ class Peers:
         peer.dial = None
         if refused:
             peer.good = None
+            peer.backoff_ms = min(peer.backoff_ms, self._config.redial_ms_max)
         if slow:
             # Not for long where the others are quick: TCP asks ever more rarely, and would not
             # notice that a path has healed.

@@ -19,13 +19,17 @@ from raftnet.node.actionlog import ERROR, WARNING, ActionLog
 from raftnet.node.replica import Replica
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.node.state import Start
+from raftnet.node.watching import heartbeat_text
+from raftnet.server.background import BackgroundThread
 from raftnet.server.connection import Connection
+from raftnet.server.handover import Foreign, Handover
 from raftnet.server.listener import Listener
 from raftnet.server.loop import Loop
+from raftnet.server.memory import process_memory
 from raftnet.server.peers import Peer, Peers
 from raftnet.server.ports import ServerDisk, ServerLinks
 from raftnet.server.snapshotprocess import SnapshotProcess
-from raftnet.server.sockets import listen
+from raftnet.server.sockets import listen, reachable_here
 from raftnet.storage.presence import Presence
 from raftnet.storage.store import Store
 from raftnet.storage.worker import DiskWorker, Progress
@@ -38,10 +42,11 @@ _LOOK_MS = 1_000                # between two looks whether the files are still 
 
 
 class Server:
-    """One node on a real network and disk. `bind` is where it listens, where that differs."""
+    """One node on a real network and disk. `bind` is where it listens, where that differs;
+    `foreign`: another protocol that is served at its port."""
 
     def __init__(self, config: Config, store: Store, start: Start, actions: ActionLog,
-                 bind: str = ""):
+                 bind: str = "", foreign: Foreign | None = None):
         self.config = config
         self.actions = actions
         self._store = store
@@ -59,11 +64,20 @@ class Server:
             self._loop, config, store.disk.directory,
             lambda text: self.replica.snapshots.progress(text), self._snapshot_ended)
         self._disk = ServerDisk(self._worker, self._snapshots)
+        self._background = BackgroundThread(self._loop.wake)
+        memory = process_memory()
         self.replica = Replica(config, store, start, random.SystemRandom().randint, actions,
-                               ServerLinks(self, self._peers), self._disk, time.monotonic)
+                               ServerLinks(self, self._peers), self._disk, time.monotonic,
+                               memory.in_use if memory is not None else None, self._background,
+                               lambda: self._listener.numbers(self._worker.free_bytes,
+                                                              self._worker.syncs))
         self._loop.before_callbacks = self._elapse
         actions.state = self.replica.state.in_words
-        self._listener = Listener(self, self._loop, listeners, self._dirty)
+        actions.live = lambda: heartbeat_text(self.replica.state)
+        self._handover = None if foreign is None else Handover(
+            foreign, self._loop, actions, self.now_ms,
+            lambda: [*map(reachable_here, self.listening()), start.address])
+        self._listener = Listener(self, self._loop, listeners, self._dirty, self._handover)
         self._look_ms = 0           # when the next look is due
         self._election_timeout_ms = 0       # that the connections' patience follows
         self.damaged_frames = 0             # since the start, on any connection
@@ -146,6 +160,9 @@ class Server:
         """Sync what was begun, close everything. Raises StorageError, after that, where the disk
         failed or the files are gone: not all that was acknowledged may be kept."""
         self._snapshots.close()
+        if self._handover is not None:
+            self._handover.close()
+        self._background.close()
         done = self._worker.stop(_STOP_WAIT_S)
         self._listener.close()
         self._peers.close()

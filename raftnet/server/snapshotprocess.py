@@ -9,16 +9,15 @@ its stdin is closed, so it ends when it can.
 import contextlib
 import os
 import subprocess
-import sys
 import threading
 from collections.abc import Callable
 
 from raftnet.config import Config
 from raftnet.node.snapshots.rebuild import SnapshotOrder
+from raftnet.server.childprocess import module_command
 from raftnet.server.loop import READ, Loop
 from raftnet.server.snapshotchild import encode_order
 
-_ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 _NICENESS = 5               # more than the node's own: its work goes first, but where one core does
                             # all, the child has a quarter of it; at 19 it would starve
 _READ_BYTES = 65_536
@@ -50,14 +49,13 @@ class SnapshotProcess:
     def start(self, order: SnapshotOrder) -> None:
         """Make that snapshot."""
         assert self._child is None, "one at a time"
-        environment = dict(os.environ, PYTHONPATH=_ROOT)
+        command, environment = module_command("raftnet.server.snapshotchild")
         self._order, self._said, self._errors, self._outcome = order, b"", b"", None
         self._hurried = False
         try:
-            # -P: nothing is imported from the directory in which the node was started.
             self._child = subprocess.Popen(
-                [sys.executable, "-P", "-m", "raftnet.server.snapshotchild"], env=environment,
-                bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+                command, env=environment, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE)
             self._add_niceness(_NICENESS)
             # One line, far below what a pipe holds: this does not block.
             self._child.stdin.write(encode_order(self._directory, self._config, order))

@@ -21,7 +21,7 @@ import sys
 import termios
 
 from raftnet.errors import RaftnetError
-from raftnet.wire.address import parse_address
+from raftnet.wire.address import format_address, parse_address
 
 # A path that swallows everything ends a connection after this: left alone, TCP tries again ever
 # more rarely, and would be silent long after the path has healed. Longer where elections are.
@@ -70,8 +70,16 @@ def listen(address: str, backlog: int) -> list[socket.socket]:
         what = getattr(error, "strerror", "") or error
         if isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
             what = "another process listens there; stop it or choose another address"
+        elif isinstance(error, OSError) and error.errno == errno.EADDRNOTAVAIL:
+            what = f"{what}: this machine does not have it; choose one of its own addresses"
         raise RaftnetError(f"cannot listen at {address}: {what}") from error
     return listeners
+
+
+def reachable_here(address: str) -> str:
+    """Where this machine reaches whoever listens there: 0.0.0.0 is no place to go to."""
+    host, port = parse_address(address)
+    return format_address({"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host), port)
 
 
 def _listen_at(listener: socket.socket, where: tuple, backlog: int) -> socket.socket:

@@ -1,4 +1,4 @@
-"""Opens a data directory whose files may be damaged (protocol.md, Files).
+"""Opens a data directory whose files may be damaged (files.md, Damage).
 
 Nothing damaged is ever served, skipped or deleted. Where other members hold what this node held,
 its files are set aside, and the node comes back as a new one, a learner. Under its old identity it

@@ -271,9 +271,9 @@ class LogFile:
             check = crc32(synced + data[:ENTRY_HEADER_BYTES], end & LOW_32)
             parts += _pack_prefix(MARKER, check, synced_offset), data
             offsets.append(end)
-            sizes.append(PREFIX_BYTES + len(data))
+            sizes.append(size := PREFIX_BYTES + len(data))
             terms.append(term)
-            end += PREFIX_BYTES + len(data)
+            end += size
         self._write(synced_offset, b"".join(parts))
         with self._lock:
             if kept < len(self._terms):

@@ -83,6 +83,14 @@ class Presence:
             if not self._has_identity():
                 self._refuse([IDENTITY_NAME])
 
+    def free_bytes(self) -> int | None:
+        """How much room the disk has for this node; None: it does not say."""
+        try:
+            found = os.statvfs(self._directory)
+        except OSError:
+            return None
+        return found.f_bavail * found.f_frsize
+
     def explain(self, error: StorageError) -> StorageError:
         """Why the files could not be used: `error`, unless the whole directory is gone. Any thread
         may ask."""

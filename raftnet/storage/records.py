@@ -1,7 +1,7 @@
 """The bytes of the log file, header and records, and how to read them. Nothing is opened or
 changed.
 
-Layout (big-endian; protocol.md, Files):
+Layout (big-endian; files.md, Log header):
 
     header    "RNLOG\\0", u16 format, u64 base_index, u64 base_term, u64 node_id, CRC-32 over the 32
               bytes before

@@ -1,6 +1,6 @@
 """The snapshot file: written once, verified, read in pieces.
 
-Layout (big-endian; protocol.md, Snapshot header):
+Layout (big-endian; files.md, Snapshot header):
 
     header    "RNSNAP", u16 format, 16 bytes cluster id, u64 index, u64 term, u64 membership_index,
               u32 digest, u32 bytes of the membership, the membership (raft/membership.py), CRC-32

@@ -25,7 +25,7 @@ from typing import NamedTuple
 from raftnet.config import RaftConfig
 from raftnet.errors import DiskFullError, StorageError
 from raftnet.raft.entry import Entry
-from raftnet.raft.membership import Member, Membership
+from raftnet.raft.membership import Member, Membership, decode_membership
 from raftnet.raft.types import HardState, Job
 from raftnet.storage import damage
 from raftnet.storage.currentfiles import STEP_BYTES, CurrentFiles
@@ -209,6 +209,14 @@ class Store:
         replayed, self._replayed = self._replayed, None
         assert replayed is not None, "taken once"
         return replayed
+
+    @property
+    def membership(self) -> Membership | None:
+        """The newest that the files held at the start; None where there is none. To be asked before
+        `take_replayed`."""
+        if self._replayed is not None and self._replayed.memberships:
+            return decode_membership(self._replayed.memberships[-1][1])
+        return self.snapshot.meta.membership if self.snapshot is not None else None
 
     # --- beginning and ending a history
 

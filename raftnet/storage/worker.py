@@ -25,6 +25,7 @@ from raftnet.errors import DiskFullError, StorageError
 from raftnet.raft.types import HardState, Job
 from raftnet.storage.presence import Presence
 from raftnet.storage.store import Store
+from raftnet.wire.durations import QUICK_S, Durations
 
 FULL_RETRY_S = 0.5
 # Of entries: more are written beside the loop, which hears the next of many requests meanwhile.
@@ -64,6 +65,8 @@ class DiskWorker:
         # How many of these, looks too; who runs the loop counts what is given. `_owed`: begun.
         self._given = self._taken = self._owed = 0
         self._usual_s = 0.0             # that a job takes
+        self.syncs = Durations(1_000_000)       # how long the jobs took that were done together
+        self.free_bytes: int | None = None      # of the disk, as `look` found; None: not known
         self._beside_until_s = math.inf     # until then the loop does nothing itself
         # The loop: who holds `_baton` runs it, and gives it up while it does jobs itself.
         self._loop: Callable[[], bool] | None = None
@@ -135,6 +138,11 @@ class DiskWorker:
 
     def _note_time(self, took_s: float, now_s: float) -> None:
         self._usual_s += (took_s - self._usual_s) * _USUAL_SHARE
+        syncs = self.syncs
+        syncs.count += 1
+        syncs.total += took_s
+        if took_s > QUICK_S:
+            syncs.note_slow(took_s)
         if took_s >= STUCK_S or self._usual_s > QUICK_S:
             self._beside_until_s = now_s + SLOW_FOR_S
 
@@ -144,7 +152,8 @@ class DiskWorker:
         self._jobs.put(job)
 
     def look(self) -> None:
-        """Look whether the files are still there and as they were; behind the jobs that wait."""
+        """Look whether the files are still there and as they were, and how much room there is;
+        behind the jobs that wait."""
         if not self._looking:
             self._looking = True
             self._given += 1
@@ -248,6 +257,7 @@ class DiskWorker:
             if self._presence is not None and (last or looks):
                 self._looking = False       # first: who asks from now on is heard
                 self._presence.check_contents()
+                self.free_bytes = self._presence.free_bytes()
             if not waiting:
                 self._settle()
         return False

@@ -22,7 +22,7 @@ from raftnet.wire.requests import NodeStatus
 from tests.crash.history import History
 from tests.crash.run import ANSWER_S, CrashFailure, Worker, check
 from tools.processes import HOST, LocalCluster, NodeProcess, free_ports, wait_until
-from tools.rollingrestart import Rolling
+from raftnet.localcluster.rollingrestart import Rolling
 
 CLIENTS = 8
 PAUSE_S_MAX = 1.0           # of a rolling restart

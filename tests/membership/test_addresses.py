@@ -6,7 +6,8 @@ import unittest
 
 from tests import forks
 from tests.membership.nodes import ADDRESS, ID, MembershipCase, data_of
-from tools.processes import HOST, LocalCluster, NodeProcess, free_ports
+from tests.thorough import only_thorough
+from tools.processes import HOST, READY_S, LocalCluster, NodeProcess, free_ports
 
 setUpModule = forks.instead_of_starts
 
@@ -46,6 +47,49 @@ class TestMoved(MembershipCase):
         self.assertEqual(moved.status().node_id, node_id)
         with self.client(moved) as client:
             client.queue().enqueue("x")
+
+
+    @only_thorough
+    def test_all_at_once(self):
+        """Nobody knows where the others are, but by the command lines."""
+        nodes = self.founded(3)
+        with self.client() as client:
+            client.queue().enqueue("x")
+        self.cluster.stop()
+        new = [f"{HOST}:{port}" for port in free_ports(3)]
+        moved = [self.node("--cluster", ",".join(new), address=address, data=data_of(node))
+                 for address, node in zip(new, list(nodes))]
+        self.cluster.nodes[:] = moved
+        for node in moved:
+            node.start()
+        self.members([self.cluster.leader()], moved)
+        with self.client() as client:
+            self.assertEqual(client.queue().dequeue().text, "x")
+
+
+class TestCloned(MembershipCase):
+    """A copy of a directory is started at another address, while the original runs."""
+
+    def test_the_copy_ends_and_the_original_goes_on(self):
+        for count in (1, 3):
+            with self.subTest(nodes=count):
+                nodes = self.founded(count)
+                original = self.others(self.leader())[0] if count > 1 else nodes[0]
+                with self.client() as client:
+                    client.queue().enqueue("before")
+                    copy = f"{data_of(original)}-copy"
+                    shutil.copytree(data_of(original), copy)
+                    client.queue().enqueue("after")
+                    for arguments in ((), ("--join", self.leader().address)):
+                        clone = self.node(*arguments, data=copy).start()
+                        self.assertEqual(clone.wait(READY_S), 1)
+                        self.assertIn(f"a copy of the directory of the node at {original.address}, "
+                                      "which runs", clone.last_line())
+                        self.cluster.nodes.remove(clone)
+                    self.members(nodes, nodes)
+                    self.assertEqual([m.text for m in client.queue().peek(9)], ["before", "after"])
+                self.cluster.stop()
+                self.cluster.nodes.clear()
 
 
 class TestTwoClaimOneAddress(MembershipCase):

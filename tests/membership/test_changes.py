@@ -128,8 +128,6 @@ class TestSet(MembershipCase):
             leader.kill()
             self.members(wanted, wanted)
             client.queue().enqueue("x")
-        self.line(new, "WARNING: leaving this node's own cluster, in which nothing was "
-                  "acknowledged")
         leader.start().wait_ready()
         self.line(leader, rf"WARNING: {ADDRESS} says: node {ID} was removed from cluster .*")
 

@@ -11,6 +11,7 @@ from raftnet.wire.address import parse_address
 from raftnet.wire.frames import Kind
 from tests import forks
 from tests.membership.nodes import ADDRESS, MembershipCase, empty
+from tests.thorough import only_thorough
 from tools.processes import READY_S, ROOT, LocalCluster, NodeProcess, wait_until
 
 setUpModule = forks.instead_of_starts
@@ -72,6 +73,7 @@ class TestFounding(MembershipCase):
         with self.client() as client:
             client.queue().enqueue("x")
 
+    @only_thorough
     def test_one_emptied_when_the_others_had_elected_a_leader(self):
         first, second, third = self.cluster.nodes
         third = self.cluster.nodes[2] = Impatient(third.address, third.arguments, third.log_path)

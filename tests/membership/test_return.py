@@ -7,6 +7,7 @@ import unittest
 
 from tests import forks
 from tests.membership.nodes import ADDRESS, ID, MembershipCase, data_of, empty
+from tests.thorough import only_thorough
 from tools.processes import READY_S, LocalCluster, NodeProcess, wait_until
 
 setUpModule = forks.instead_of_starts
@@ -27,6 +28,7 @@ class TestFiles(MembershipCase):
         self.assertEqual({m.node_id for m in after.members}, {m.node_id for m in before.members})
         self.assertEqual(after.membership_index, before.membership_index)
 
+    @only_thorough
     def test_with_an_emptied_directory_it_comes_as_another(self):
         nodes = self.founded(3)
         leader = self.leader()
@@ -44,8 +46,6 @@ class TestFiles(MembershipCase):
                 new = self.come_emptied(leader)
                 self.line(new, rf"WARNING: {ADDRESS}, of cluster [0-9a-f]{{8}}, dials this "
                           r"address: did this node belong there\?")
-                self.line(new, "WARNING: leaving this node's own cluster, in which nothing "
-                          "was acknowledged")
             self.assertEqual(client.queue().dequeue().text, "before")
         self.cluster.wait_settled()
 

@@ -1,0 +1,1 @@
+"""Sockets: connections, dialling, names, frames that come in pieces or damaged."""

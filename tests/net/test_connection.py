@@ -1,13 +1,14 @@
 """Connection: bounded output, slow readers, ends, and bytes that are no frames."""
 
 import socket
+import threading
 import time
 import unittest
 
 from raftnet.config import NetConfig
 from raftnet.errors import ErrorCode
 from raftnet.server.connection import Connection
-from raftnet.server.loop import Loop
+from raftnet.server.loop import READ, Loop
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 
 
@@ -58,6 +59,44 @@ class TestConnection(unittest.TestCase):
             self.far.send(bytes((byte,)))
         self.run_until(lambda: len(self.frames) == 2)
         self.assertEqual(self.frames[0], (Kind.STATUS, 7, b"abc"))
+
+    def test_no_more_is_heard_than_its_share_but_for_large_frames(self):
+        frame = encode_frame(Kind.STATUS, 7, bytes(84))
+        self.far.sendall(frame * 30)
+        self.connection.hear(READ, 250)
+        self.assertEqual((len(self.frames), self.connection.reader.held), (2, 50))
+        self.run_until(lambda: len(self.frames) == 30)      # all the rest at once
+        large = encode_frame(Kind.STATUS, 8, bytes(100_000))
+        self.far.sendall(large)
+        rounds = 0
+        while len(self.frames) < 31:
+            self.connection.hear(READ, 5_000)
+            rounds += 1
+        self.assertLess(rounds, 10)
+
+    def test_small_frames_are_heard_so_many_at_a_time(self):
+        heard = []
+        self.connection._on_frames = lambda connection, frames: heard.append(len(frames))
+        self.far.setblocking(False)
+        left = encode_frame(Kind.STATUS, 7, b"") * 40_000
+        while sum(heard) < 40_000:
+            try:
+                left = left[self.far.send(left):] if left else left
+            except BlockingIOError:
+                pass
+            self.loop.wait(0.01)
+        self.assertLessEqual(max(heard), 64 * 1024 / 16)
+
+    def test_a_large_frame_is_read_in_large_pieces(self):
+        frame = encode_frame(Kind.STATUS, 7, bytes(1_000_000))
+        self.far.send(frame[:100_000])
+        self.run_until(lambda: self.connection.reader.held == 100_000)
+        self.assertEqual(self.connection._read_bytes, len(self.loop.read_buffer))
+        sender = threading.Thread(target=self.far.sendall, args=(frame[100_000:],))
+        sender.start()
+        self.run_until(lambda: self.frames)
+        sender.join()
+        self.assertEqual(self.connection._read_bytes, 64 * 1024)
 
     def test_large_output_arrives_whole_and_in_order(self):
         sent = FrameReader()

@@ -9,7 +9,7 @@ from unittest import mock
 from raftnet.config import Config
 from raftnet.node.actionlog import ERROR, ActionLog
 from raftnet.node.state import Start
-from raftnet.server import listener as accepting
+from raftnet.server import upkeep
 from raftnet.server.server import Server
 from raftnet.server.sockets import unanswered_ms
 from raftnet.storage.disk import Disk
@@ -20,6 +20,7 @@ from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.requests import encode_request
 from raftnet.wire.watches import WatchWhat, encode_watch
 from tests.test_accepting import LIMIT_S, AcceptingCase
+from tests.thorough import only_thorough
 from tools.netem import Host, Network, unavailable
 from tools.processes import wait_until
 
@@ -44,6 +45,12 @@ class AskedTest(AcceptingCase):
         while not self.accepting._open:
             self.server._loop.wait(0.01)
         (self.connection,) = self.accepting._open
+        self.now_ms = 0
+
+    def look(self):
+        """The node looks at its connections once more."""
+        self.now_ms += 1_000
+        self.accepting.tick(self.now_ms)
 
     def test_an_idle_one_is_asked_by_the_kernel(self):
         asks, idle_s, interval_s, count = options(self.connection.sock)
@@ -59,28 +66,29 @@ class AskedTest(AcceptingCase):
             self.connection.send_bytes(bytes(100_000))
             self.connection.flush()
         wait_until(lambda: unanswered_ms(self.connection.sock) == 0, LIMIT_S, "all is taken")
-        self.accepting._close_vanished()
+        self.look()
         self.assertFalse(self.connection.closed)
 
     def test_what_has_arrived_is_looked_at_no_more(self):
         self.connection.send_bytes(b"some bytes")
         self.connection.flush()
         wait_until(lambda: unanswered_ms(self.connection.sock) is None, LIMIT_S, "it arrives")
-        self.accepting._close_vanished()
-        with mock.patch.object(accepting, "unanswered_ms") as asked:
-            self.accepting._close_vanished()
+        self.look()
+        with mock.patch.object(upkeep, "unanswered_ms") as asked:
+            self.look()
             asked.assert_not_called()
             self.connection.send_bytes(b"more")
             self.connection.flush()
             asked.return_value = 11_900
-            self.accepting._close_vanished()
+            self.look()
             self.assertFalse(self.connection.closed)
             asked.return_value = 12_000
-            self.accepting._close_vanished()
+            self.look()
         self.assertTrue(self.connection.closed)
 
 
 @unittest.skipIf(unavailable(), f"no emulated network: {unavailable()}")
+@only_thorough
 class VanishedTest(unittest.TestCase):
     """The cable of a machine is pulled, in an emulated network; another one is only quiet."""
 

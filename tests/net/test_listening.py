@@ -51,7 +51,8 @@ class ListenTest(unittest.TestCase):
 
     def test_those_of_other_machines_are_left_out(self):
         self.assertEqual(self.places(self.listen("192.0.2.1", "127.0.0.1")), ["127.0.0.1"])
-        with self.assertRaisesRegex(RaftnetError, f"cannot listen at name:{self.port}: Cannot"):
+        with self.assertRaisesRegex(RaftnetError, f"cannot listen at name:{self.port}: Cannot"
+                                    ".* choose one of its own addresses"):
             self.listen("192.0.2.1")
 
     def test_where_one_is_taken_none_is_kept(self):

@@ -5,7 +5,7 @@ import threading
 import time
 import unittest
 
-from raftnet.server.loop import READ, Loop
+from raftnet.server.loop import HEARD_MAX, READ, Loop
 
 
 class TestLoop(unittest.TestCase):
@@ -46,6 +46,43 @@ class TestLoop(unittest.TestCase):
         theirs.send(b"x")
         self.loop.wait(1)
         self.assertEqual(order, ["before", "callback"])
+
+    def test_clients_wait_once_much_was_heard_and_come_first_next_time(self):
+        heard = []
+
+        def hear(name):
+            def callback(events):
+                heard.append(name)
+                self.loop.heard += HEARD_MAX / 2 + 1
+            return callback
+        callbacks = []
+        for name in "cccccnnnnnnnn":    # clients, nodes
+            ours, theirs = self.pair()
+            callbacks.append(hear(f"{name}{len(callbacks)}"))
+            self.loop.watch(ours, READ, callbacks[-1])
+            theirs.send(b"x")
+        shares = []
+
+        class Client:
+            def __init__(self, callback):
+                self._callback = callback
+
+            def hear(self, events, bytes_max):
+                shares.append(bytes_max)
+                self._callback(events)
+        self.loop.client_of = lambda callback: (
+            Client(callback) if callback in callbacks[:5] else None)
+        nodes = {f"n{number}" for number in range(5, 13)}
+        rounds = []
+        for _ in range(5):
+            self.assertEqual(self.loop.wait(1), 13)
+            rounds.append(set(heard))
+            heard.clear()
+        for found in rounds:
+            self.assertLessEqual(nodes, found)
+            self.assertLessEqual(len(found - nodes), 2)
+        self.assertEqual(set.union(*rounds[:4]), {"c0", "c1", "c2", "c3", "c4", *nodes})
+        self.assertEqual(set(shares), {HEARD_MAX // 13})
 
     def test_a_callback_closes_the_other_ready_socket(self):
         first, first_far = self.pair()

@@ -4,7 +4,7 @@ import socket
 import time
 import unittest
 
-from raftnet.config import NetConfig
+from raftnet.config import NetConfig, RaftConfig
 from raftnet.errors import ErrorCode
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.types import Append, Heartbeat, PreVote, Snapshot, TimeoutNow
@@ -177,8 +177,10 @@ class TestPeers(unittest.TestCase):
         self.turn_until(lambda: len(times) == 13, elapsed_ms=4, wait_s=0)
         waits = [b - a for a, b in zip(times, times[1:])]
         self.assertEqual(waits, sorted(waits))
-        self.assertGreaterEqual(waits[-1], 1900)
-        self.assertLess(waits[-1], 2300)
+        redial_ms = NetConfig().redial_ms_max       # who was emptied is found before it founds
+        self.assertLess(2 * redial_ms, RaftConfig().lone_founder_ms + 1)
+        self.assertGreaterEqual(waits[-1], redial_ms)
+        self.assertLess(waits[-1], redial_ms + 100)
 
     def test_refused_after_an_end_is_told_once(self):
         sock = self.up()

@@ -53,7 +53,7 @@ class PayloadTest(RaftTestCase):
                       QuorumRule.HALF_ROUNDED_UP_PLUS_ONE, True, (9, 2**64 - 1), ("a:1", "b:2"), 7)
 
     def test_layout(self):
-        """As in protocol.md: head, members, removed, target."""
+        """As in peers.md: head, members, removed, target."""
         expected = (b"c" * 16 + bytes.fromhex("01 01 0007 0004 0002 0002")
                     + bytes.fromhex("0000000000000001 01 000a") + b"[::1]:5001"
                     + bytes.fromhex("0000000000000002 00 0003") + b"h:2"
@@ -293,6 +293,31 @@ class LearnerTest(RaftTestCase):
 
 class FoundingTest(RaftTestCase):
     """Founders write the same entry 1; clients are served once every founder has it."""
+
+    def test_founded_only_once_the_programs_of_all_are_known(self):
+        """Clients come from then on, and what the programs know is there for the first of them."""
+        cluster = Cluster([1, 2, 3], founded=False)
+        for core in cluster.cores:
+            core.common_version = 0
+        cluster.elect(1)
+        self.assertFalse(cluster.core(1).membership.founded)
+        cluster.core(1).common_version = 3
+        cluster.beat()
+        membership = cluster.core(1).membership
+        self.assertEqual((membership.founded, membership.state_version), (True, 3))
+
+    def test_the_founding_never_lowers_the_version(self):
+        """A founder may have greeted with an older program since it was raised."""
+        cluster = Cluster([1, 2, 3], founded=False)
+        for core in cluster.cores:
+            core.common_version = 0
+        cluster.elect(1)
+        core = cluster.core(1)
+        core.propose_membership(core.membership.with_state_version(3))
+        cluster.beat()
+        core.common_version = 2
+        cluster.beat()
+        self.assertEqual((core.membership.founded, core.membership.state_version), (True, 3))
 
     def test_founded_only_after_every_founder_acknowledged_entry_1(self):
         """Else two of three could found, one be wiped, and the third found again with it."""

@@ -2,7 +2,7 @@
 
 A directory with a snapshot, a compacted log with annulled records, term and vote. After each damage
 a start serves exactly the same, or raises DamagedError and changes nothing. The ambiguity of the
-very last batch (protocol.md, Torn tail or damage) is gone after the next start: `floor`.
+very last batch (files.md, Torn tail or damage) is gone after the next start: `floor`.
 """
 
 import unittest
@@ -194,7 +194,7 @@ class DamageTest(unittest.TestCase):
             self.assertEqual((open_store(left).last_index, left.get("log")), (30, new))
 
     def test_damage_in_the_last_batch_before_the_next_start_is_a_torn_tail(self):
-        """The ambiguity that remains, as protocol.md says."""
+        """The ambiguity that remains, as files.md says."""
         disk = copy_files(self.disk)
         store = open_store(disk)
         store.perform([job(entries(17, 18, term=3))])

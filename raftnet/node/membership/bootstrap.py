@@ -2,8 +2,8 @@
 
 Founders learn each other's node ids from the greetings. Whoever knows all of them writes the
 identical entry 1 by itself. The cluster id is a hash of all node ids, so equal founders give equal
-bytes. A lone founder is a list of one. What a node does with this is in lifecycle.py; protocol.md,
-Founding, has the rules.
+bytes. A lone founder is a list of one. What a node does with this is in lifecycle.py; the rules
+are in peers.md, Founding.
 """
 
 from zlib import crc32
@@ -53,6 +53,11 @@ class Founders:
     def missing(self) -> list[str]:
         """The founders not heard from yet."""
         return [address for address in self.addresses if address not in self.node_ids]
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether this node is the only one."""
+        return len(self.addresses) == 1
 
     def one_node_twice(self) -> list[str]:
         """Addresses of the list at which one and the same node answers; empty: there are none."""

@@ -7,8 +7,8 @@ a random number, so a copy shows in one of three ways:
 - it begins in an earlier term than a process that was seen, without more entries;
 - this node had an acknowledgement or a vote of it, and its log ends below that.
 
-Nothing of this is on disk: what no living node remembers cannot be noticed (protocol.md,
-Guarantees).
+Nothing of this is on disk: what no living node remembers cannot be noticed (peers.md,
+What nodes guarantee).
 """
 
 from collections.abc import Collection, Iterable

@@ -1,6 +1,6 @@
 """How a node comes to its cluster: founding, joining, healing, moving.
 
-Rules (protocol.md, Founding and Joining): phases.py has the table of all states; what is done in
+Rules (peers.md, The way into a cluster): phases.py has the table of all states; what is done in
 each is here. What was founded is dropped where nothing hangs on it yet: when a founder was emptied
 before the founding was complete, and when a lone founder turns out to belong to another cluster. Of
 founders that reach each other for the first time, the first one campaigns at once, for nobody can
@@ -10,6 +10,7 @@ knows in turn, and only those of the cluster that its damaged files belong to. N
 Store's.
 """
 
+from raftnet import CLIENT_COMMAND
 from raftnet.errors import ChangeRefusedError, ErrorCode, MalformedError
 from raftnet.machine.machine import Machine
 from raftnet.node.actionlog import DEBUG, INFO, WARNING
@@ -60,6 +61,7 @@ class Lifecycle:
         self._reads = reads
         self._leadership = leadership
         self._ask_deadline_ms = 0
+        self._found_alone_ms = 0            # not before
         self._reached: set[int] = set()     # node ids of those that have founded the same with it
 
     def begin(self) -> None:
@@ -76,12 +78,13 @@ class Lifecycle:
         elif store.healing is not None:
             # What the command line says is one more place to ask. It may have moved to where
             # another member was.
-            contacts = [start.join, *store.healing.contacts]
-            others = [a for a in contacts if a and a != state.address] or contacts[1:]
+            others = ([a for a in (*start.others, *store.healing.contacts) if a != state.address]
+                      or store.healing.contacts)
             self._ask(Event.HEAL, others[0], JOIN_RETURNING)
         elif start.join:
             self._ask(Event.JOIN, start.join, start.join_flags)
         else:
+            self._found_alone_ms = state.now_ms + state.config.raft.lone_founder_ms
             self._found(Event.FOUND)
 
     def _enter(self, event: Event) -> None:
@@ -216,7 +219,7 @@ class Lifecycle:
     def _found_if_complete(self) -> None:
         state = self._state
         founders = state.founders
-        if founders.missing:
+        if founders.missing or founders.is_alone and state.now_ms < self._found_alone_ms:
             return
         twice = founders.one_node_twice()
         if twice:
@@ -272,12 +275,17 @@ class Lifecycle:
         emptied directory of that cluster?"""
         state = self._state
         # Founders of one list settle it between them; one of another list may have been here.
-        if (state.raft is None or hello.cluster_id in (NO_CLUSTER, state.cluster_id)
+        founds_alone = state.phase is Phase.FOUNDING and state.founders.is_alone
+        if (state.raft is None and not founds_alone
+            or hello.cluster_id in (NO_CLUSTER, state.cluster_id)
             or hello.founders_checksum and hello.founders_checksum == self.founders_checksum()):
             return
         state.actions.say("found", "%s, of cluster %s, dials this address: did this node belong "
                           "there?", hello.address, hello.cluster_id.hex()[:8], level=WARNING)
-        self._leave_own_cluster(hello.address, JOIN_RETURNING)
+        if founds_alone:
+            self._ask(Event.DIALLED_BY_OTHERS, hello.address, JOIN_RETURNING)
+        else:
+            self._leave_own_cluster(hello.address, JOIN_RETURNING)
 
     def _leave_own_cluster(self, contact: str, flags: int) -> bool:
         """Forget a cluster of this node alone that no client has used, and ask `contact` to be
@@ -298,9 +306,10 @@ class Lifecycle:
         self._enter(event)
         state = self._state
         healing = state.store.healing
-        more = healing.contacts if healing is not None else ()
+        more = [*state.start.others, *healing.contacts] if healing is not None else []
         state.founders = None
-        state.asking = Asking([contact, *(a for a in more if a not in (contact, state.address))],
+        state.asking = Asking([contact, *(a for a in dict.fromkeys(more)
+                                          if a not in (contact, state.address))],
                               flags, state.asking)
         self._ask_deadline_ms = state.now_ms
         state.peers_changed = True
@@ -351,6 +360,8 @@ class Lifecycle:
     def tick(self) -> None:
         """Ask, and ask again where no answer came."""
         state = self._state
+        if state.phase is Phase.FOUNDING and state.founders.is_alone:
+            self._found_if_complete()
         asking = state.asking or state.moving
         if asking is None or state.now_ms < self._ask_deadline_ms:
             return
@@ -429,7 +440,8 @@ class Lifecycle:
         if (member is None or member.address == state.address) and self._is_lost(member):
             if state.moving is None:
                 self._ask_members(JOIN_RETURNING if member is None else 0,
-                                  f"no leader speaks to {state.address}")
+                                  f"no leader speaks to {state.address}",
+                                  INFO if member is None else WARNING)
         elif member is None or member.address == state.address:
             state.moving = None
         elif state.leads:
@@ -452,13 +464,13 @@ class Lifecycle:
             patience_ms = max(_LOST_MEMBER_MS,
                               _LOST_MEMBER_TIMEOUTS * raft.election_timeout_ms)
         return (not raft.leader_id and not self._state.is_removed
-                and raft.now_ms - raft.leader_contact_ms >= patience_ms)
+                and self._state.leaderless_ms >= patience_ms)
 
-    def _ask_members(self, flags: int, why: str) -> None:
+    def _ask_members(self, flags: int, why: str, level: int = WARNING) -> None:
         others = self._other_members()
         if others:
             self._state.actions.say("moved", "%s: asking %s to be known there", why, others[0],
-                                    level=WARNING)
+                                    level=level)
             self._state.moving = Asking(others, flags)
 
     def _other_members(self) -> list[str]:
@@ -467,8 +479,8 @@ class Lifecycle:
         others = [m for m in state.raft.membership.members if m.node_id != state.node_id]
         places = [state.address_of(m.node_id) for m in others]
         places += [m.address for m in others]
-        if not others or state.silent_everywhere():
-            places.append(state.start.join)
+        if state.misses_members():
+            places += state.start.others
         return [a for a in dict.fromkeys(places) if a not in ("", state.address)]
 
     def _refresh_contacts(self, asking: Asking) -> None:
@@ -526,8 +538,10 @@ class Lifecycle:
         elif code == ErrorCode.NOT_LEADER and leader not in ("", address):
             state.actions.say("join", "%s names the leader: asking %s", address, leader)
         else:
-            state.actions.say("join", "has not joined yet: %s: %s", requests.describe_error(code),
-                              text, level=INFO if code == ErrorCode.NOT_LEADER else WARNING)
+            waits = ("has not joined yet" if asking is state.asking
+                     else "the members do not know this address yet")
+            state.actions.say("join", "%s: %s: %s", waits, requests.describe_error(code), text,
+                              level=INFO if code == ErrorCode.NOT_LEADER else WARNING)
         if code == ErrorCode.NOT_LEADER and not leader or (
                 code in _NOT_HERE and len(asking.contacts) > 1 and asking is state.asking):
             self._go_on_soon(asking)
@@ -551,5 +565,5 @@ class Lifecycle:
         asking.flags = state.start.join_flags
         state.actions.say("join", "%s says that no member is at %s: asking to join as a "
                           "new one, as --join says; what this node was before stays a member "
-                          "until it is removed (mqclient.py remove)", address, state.address,
+                          "until it is removed (%s remove)", address, state.address, CLIENT_COMMAND,
                           level=WARNING)

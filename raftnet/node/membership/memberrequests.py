@@ -63,6 +63,7 @@ class MembershipRequests:
     def frame(self, client, request_id: int, kind: int, body: bytes) -> None:
         """A JOIN or CHANGE."""
         state = self._state
+        what = "a node's wish to join" if kind == Kind.JOIN else "a change of the members"
         try:
             refusal = state.why_not_serving()
             if (refusal is not None and kind == Kind.JOIN and state.leads
@@ -73,17 +74,18 @@ class MembershipRequests:
                 return
             waiting = len(self._transfers) + sum(map(len, self._waiting.values()))
             if refusal is None and waiting >= _WAITING_MAX:
-                refusal = ErrorCode.BUSY, "too many changes are waiting; try again"
+                refusal = (ErrorCode.BUSY, f"{_WAITING_MAX} changes of the members wait already: "
+                           "try again once they are done")
             if refusal is not None:
-                state.refuse(client, request_id, *refusal)
+                state.refuse(client, request_id, *refusal, what)
             elif kind == Kind.JOIN:
                 self._join(client, request_id, *decode_join(body))
             else:
                 self._change(client, request_id, *decode_change(body))
         except MalformedError as error:
-            state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error))
+            state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error), what)
         except ChangeRefusedError as error:
-            state.refuse(client, request_id, error.code, str(error))
+            state.refuse(client, request_id, error.code, str(error), what)
 
     def _answer(self, asker: _Asker, index: int) -> None:
         state = self._state

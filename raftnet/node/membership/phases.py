@@ -1,6 +1,6 @@
 """How far a node has come: one table of its states and of what leads from one to another.
 
-protocol.md (Founding, Joining) has the same table; a test compares the two. What is done in each
+peers.md (The way into a cluster) has the same table; a test compares the two. What is done in each
 state is in lifecycle.py.
 """
 
@@ -42,6 +42,7 @@ TRANSITIONS: dict[tuple[Phase, Event], Phase] = {
     (Phase.FOUNDING, Event.ALL_FOUNDERS_KNOWN): Phase.RUNNING,
     (Phase.FOUNDING, Event.FOUNDED_WITHOUT): Phase.RETURNING,
     (Phase.FOUNDING, Event.JOIN): Phase.JOINING,
+    (Phase.FOUNDING, Event.DIALLED_BY_OTHERS): Phase.LEFT,
     (Phase.JOINING, Event.JOIN): Phase.JOINING,
     (Phase.RETURNING, Event.JOIN): Phase.JOINING,
     (Phase.RETURNING, Event.CLUSTER_DROPPED): Phase.FOUNDING,

@@ -1,33 +1,36 @@
 """Gateway: client requests become one batch per turn, and what was applied becomes replies.
 
 A leader admits exactly the next sequence of each session. A repeated request finds its waiter or
-its kept reply; anything else is refused (protocol.md, Sessions). NOT_LEADER means not executed,
-LEADERSHIP_LOST means unknown. A client is any hashable token of its connection.
+its kept reply; anything else is refused (protocol.md, Sessions and retries). NOT_LEADER means not
+executed, LEADERSHIP_LOST means unknown. A client is any hashable token of its connection.
 """
 
 import struct
-from collections import deque
-from collections.abc import Callable
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable, Iterator
+from itertools import islice
 
-from raftnet.config import GatewayConfig, WireConfig
-from raftnet.errors import ErrorCode, MalformedError
+from raftnet.config import MIB, GatewayConfig, WireConfig
+from raftnet.errors import ErrorCode
+from raftnet.machine import work
 from raftnet.machine.machine import Applied, Machine
-from raftnet.wire import commands, queuecommands, transactions
+from raftnet.wire import commands
 from raftnet.wire.commands import Operation
+from raftnet.wire.durations import QUICK_MS, Durations
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import (
-    INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, decode_request_head, encode_error,
-    encode_request)
+    INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, encode_error, encode_request)
 
 ERROR_TEXT_MAX = 1_000      # characters
 _REPLY = int(Kind.REPLY)
 _unpack_head = REQUEST.unpack_from
-_LENGTH_BYTES = 4
-_OPERATION_AT = REQUEST_HEAD_BYTES + _LENGTH_BYTES      # of the first command
-# Bytes of an enqueue that take as long, by measurement: 100 bytes are some four microseconds.
-_TAKEN, _LENT, _MOVED = 25, 120, 100        # a message
-_ACKED, _GIVEN_BACK = 50, 100               # a receipt
-_RECEIPT_BYTES = 16
+_OPERATION_AT = REQUEST_HEAD_BYTES + 4      # of the first command, behind its length
+_INTERNAL_WORK = 250        # as machine/work.py counts
+_FEW_STEPS = 10
+_COSTLY_LOOK_MS = 5         # between two looks whether a costly request may go
+# What is not looked into where it has no more bytes than that: it brings few messages.
+_SHORT_BYTES = 1_000
+_QUICK = frozenset((int(Operation.ENQUEUE), *work.SIMPLE))
 
 # (client, request id, kind, body): a frame to send
 Answer = tuple[object, int, int, bytes]
@@ -37,6 +40,12 @@ def refusal(client: object, request_id: int, code: ErrorCode, text: str,
             leader: str = "") -> Answer:
     """An ERROR; a text with foreign parts is cut to fit."""
     return client, request_id, Kind.ERROR, encode_error(code, text[:ERROR_TEXT_MAX], leader)
+
+
+def _count_down(counts: dict, key: object) -> None:
+    counts[key] -= 1
+    if not counts[key]:
+        del counts[key]
 
 
 class Waiter:
@@ -68,11 +77,38 @@ class Gateway:
         # Admitted and not proposed: body, who waits, cost.
         self._bodies: deque[tuple[bytes, Waiter, int]] = deque()
         self.waiting_bytes = self._waiting_cost = 0
-        self._proposed: dict[int, tuple[int, list[Waiter]]] = {}    # index -> (term, waiters)
+        self._room_bytes = config.waiting_bytes_max     # above it, `_has_no_room` decides
+        self._why_full: Callable[[bytes], str] | None = None
+        # Admitted as well, with much work, or behind such a one of its session or client: others go
+        # first, and no more is proposed than can be applied meanwhile.
+        self.costly: deque[tuple[bytes, Waiter, int]] = deque()
+        # The entry that has the last ones, until it is applied; -1: it is about to be proposed. The
+        # next ones may go then, or when that much work takes no longer, by the node's clock.
+        self._costly_index = 0
+        self._costly_from_ms = 0
+        self._shared_to_ms = 0          # until then, others count as asking beside costly requests
+        self._costly_bytes = 0
+        self._costly_sessions: dict[bytes, int] = {}    # how many of each; one may be NO_SESSION
+        self._costly_clients: dict[object, int] = {}    # likewise; the leader's own are None's
+        self._costly_from: deque[object] = deque()      # whose each was: a retry changes the waiter
+        # index -> (term, waiters, when by the node's clock)
+        self._proposed: dict[int, tuple[int, list[Waiter], int]] = {}
         self._sessions: dict[bytes, Waiter] = {}        # the newest of each with any under way
         self._waits: dict[tuple[bytes, int], Waiter] = {}       # dequeues that wait, replicated
+        self._waits_of: dict[object, dict[tuple[bytes, int], None]] = {}    # the same, by client
+        # What is done for very many at once: a step each, and only so many steps a turn.
+        self.later: deque[Iterator[None]] = deque()
+        # What came while nobody may look into the machine, by client: (request id, body).
+        self.held: OrderedDict[object, deque[tuple[int, bytes]]] = OrderedDict()
+        self._held_bytes = 0
+        self.has_more = False           # there may be anything in one of these two, or elsewhere
+                                        # (Replica._go_on)
         self._live: set = set()                                 # clients that are connected
         self.answers = [] if answers is None else answers       # to be sent, by whoever takes them
+        # For STATISTICS, since the process began.
+        self.refusals: Counter[int] = Counter()     # by ErrorCode
+        self.executed = 0               # requests, as this node led
+        self.commits = Durations(1_000)     # from a batch's proposal until it was applied
 
     # --- clients come and go
 
@@ -87,14 +123,76 @@ class Gateway:
     def client_gone(self, client) -> None:
         """A connection ended: its waiting dequeues are cancelled through the log."""
         self._live.discard(client)
-        for waiter in [w for w in self._waits.values() if w.client == client]:
-            self._cancel(waiter.session, waiter.first_sequence)
+        waits = self._waits_of.pop(client, None)
+        if waits:
+            self._do(self._cancel_all(waits, client))
+
+    def _cancel_all(self, waits: dict[tuple[bytes, int], None], client: object) -> Iterator[None]:
+        """Those that still are this client's: nobody may have come back for them."""
+        for key in waits:
+            waiter = self._waits.get(key)
+            if waiter is not None and waiter.client == client:
+                self._cancel(*key)
+            yield
+
+    # --- what is done for very many at once
+
+    def _do(self, steps: Iterator[None]) -> None:
+        """Do it, or begin with it and leave the rest to `go_on`, where it is more than a few."""
+        if sum(1 for _ in islice(steps, _FEW_STEPS)) == _FEW_STEPS:
+            self.later.append(steps)
+            self.has_more = True
+
+    def go_on(self) -> None:
+        """Once a turn, while there is anything `later`."""
+        left = self._config.steps_turn_max
+        while self.later and left:
+            steps = self.later[0]
+            done = sum(1 for _ in islice(steps, left))
+            left -= done
+            if left:
+                self.later.popleft()
+
+    # --- requests while an entry is applied beside the loop
+
+    def hold(self, client: object, request_id: int, body: bytes) -> None:
+        """Keep a REQUEST until the machine may be asked again."""
+        if self._held_bytes > self._config.waiting_bytes_max:
+            self._refuse_busy(client, request_id)
+            return
+        self.held.setdefault(client, deque()).append((request_id, body))
+        self.has_more = True
+        self._held_bytes += len(body)
+
+    def hear_held(self, hear: Callable[[object, int, bytes], None]) -> None:
+        """Hear as many of them as a turn may, of one client after the other. Those of a client that
+        asked for much meanwhile count as costly: who asked for little goes first."""
+        held, clients = self.held, self._costly_clients
+        taken = []
+        while held and len(taken) < self._config.held_turn_max:
+            client, requests = held.popitem(last=False)
+            request_id, body = requests.popleft()
+            taken.append((client, request_id, body))
+            self._held_bytes -= len(body)
+            if requests:
+                held[client] = requests
+                if len(requests) >= _FEW_STEPS:
+                    clients.setdefault(client, 0)
+        for client, request_id, body in taken:
+            hear(client, request_id, body)
+        self._costly_clients = {client: count for client, count in clients.items() if count}
 
     # --- requests in
 
     def refuse(self, client, request_id: int, code: ErrorCode, text: str, leader: str = "") -> None:
         """Answer with an ERROR."""
+        self.refusals[code] += 1
         self.answers.append(refusal(client, request_id, code, text, leader))
+
+    def _refuse_busy(self, client, request_id: int) -> None:
+        self.refuse(client, request_id, ErrorCode.BUSY,
+                    f"{self._config.waiting_bytes_max / MIB:g} MiB of requests wait already "
+                    "(waiting_bytes_max): send this again a little later")
 
     def request(self, client, request_id: int, body: bytes, confirmed: bool = False) -> bool:
         """A REQUEST at a leader that may serve. False where nothing was done with it: ask again,
@@ -103,7 +201,7 @@ class Gateway:
         if size > self._wire.request_bytes_max:
             self.refuse(client, request_id, ErrorCode.TOO_LARGE,
                         f"a request of {size} bytes: {self._wire.request_bytes_max} are "
-                        "allowed; send fewer messages at once")
+                        "allowed (request_bytes_max); send fewer messages at once")
             return True
         try:
             session, first, acknowledged, count = _unpack_head(body)
@@ -116,9 +214,7 @@ class Gateway:
                         "a session of the client's own, a first sequence and a count from 1 on "
                         "are needed")
             return True
-        if self.waiting_bytes > self._config.waiting_bytes_max:
-            self.refuse(client, request_id, ErrorCode.BUSY, "too many requests are waiting; send "
-                        "again")
+        if self.waiting_bytes > self._room_bytes and self._has_no_room(client, request_id, body):
             return True
         if session == NO_SESSION:
             self._append(body, Waiter(client, request_id, session, first))
@@ -138,38 +234,84 @@ class Gateway:
             next_sequence = newest.next_sequence
         waiter = Waiter(client, request_id, session, first, first + count, newest)
         if first != next_sequence:
-            self._answer_otherwise(waiter, newest, next_sequence)
-            return True
+            return self._answer_otherwise(waiter, newest, next_sequence, confirmed)
         if newest is not None:
             newest.after = waiter
         self._sessions[session] = waiter
         self._append(body, waiter)
         return True
 
+    def refuse_growth(self, why: Callable[[bytes], str] | None) -> None:
+        """From now on `why` is asked about each new request: it gives a text for one that is to be
+        refused as FULL, else "". None: all may come in again."""
+        self._why_full = why
+        self._room_bytes = self._config.waiting_bytes_max if why is None else -1
+
+    def _has_no_room(self, client, request_id: int, body: bytes) -> bool:
+        """Refuse a request that finds no room; False: it does."""
+        if self.waiting_bytes > self._config.waiting_bytes_max:
+            self._refuse_busy(client, request_id)
+            return True
+        if self._why_full is None or not self._is_next(body):
+            return False            # the usual answer says more: it may have come before
+        text = self._why_full(body)
+        if text:
+            self.refuse(client, request_id, ErrorCode.FULL, text)
+        return bool(text)
+
+    def _is_next(self, body: bytes) -> bool:
+        """Whether that request would be admitted."""
+        session, first, acknowledged, _ = _unpack_head(body)
+        newest = self._sessions.get(session)
+        if newest is not None:
+            return first == newest.next_sequence
+        last = self._machine.last_sequence(session)
+        if last is None:
+            return session == NO_SESSION or first == 1 and not acknowledged
+        return first == last + 1
+
     def _append(self, body: bytes, waiter: Waiter) -> None:
         size = costs = len(body)
-        if size > _OPERATION_AT and body[_OPERATION_AT] in _WORK:
-            costs = cost(body, self._machine.ready)
-        self._bodies.append((body, waiter, costs))
         self.waiting_bytes += size
+        if size > _OPERATION_AT and (size > _SHORT_BYTES or body[_OPERATION_AT] not in _QUICK
+                                     or self._machine.executor.configured):
+            costs = work.guess(body, self._machine.executor)
+            if costs - size > self._config.costly_work:
+                self._put_off(body, waiter, costs)
+                return
+        if self._costly_clients and (waiter.client in self._costly_clients
+                                     or waiter.session in self._costly_sessions):
+            self._put_off(body, waiter, costs)
+            return
+        self._bodies.append((body, waiter, costs))
         self._waiting_cost += costs
 
-    def _answer_otherwise(self, waiter: Waiter, newest: Waiter | None, next_sequence: int) -> None:
-        """A request that is not its session's next: admitted before, or too early."""
+    def _put_off(self, body: bytes, waiter: Waiter, costs: int) -> None:
+        """Others go first, but for those behind it in its session, and of its client."""
+        sessions, clients = self._costly_sessions, self._costly_clients
+        sessions[waiter.session] = sessions.get(waiter.session, 0) + 1
+        clients[waiter.client] = clients.get(waiter.client, 0) + 1
+        self._costly_from.append(waiter.client)
+        self.costly.append((body, waiter, costs))
+        self._costly_bytes += len(body)
+
+    def _answer_otherwise(self, waiter: Waiter, newest: Waiter | None, next_sequence: int,
+                          confirmed: bool) -> bool:
+        """A request that is not its session's next: admitted before, or too early. As `request`."""
         session, first = waiter.session, waiter.first_sequence
         if first > next_sequence:
             self.refuse(waiter.client, waiter.request_id, ErrorCode.OUT_OF_ORDER,
                         f"sequence {next_sequence} is next in this session")
-            return
+            return True
         earlier = newest
         while earlier is not None and earlier.first_sequence != first:
             earlier = earlier.before
         if earlier is not None:                     # under way
             earlier.client, earlier.request_id = waiter.client, waiter.request_id
         elif self._machine.is_waiting(session, first):
-            self._waits[session, first] = waiter
-            if waiter.client not in self._live:     # gone while a quorum was heard
-                self._cancel(session, first)
+            self._let_wait(waiter)      # its client may be gone: a quorum was heard meanwhile
+        elif not confirmed and self._machine.keeps_leases(session, first):
+            return False        # the leases may have ended at another leader; and it takes a while
         else:
             kept = self._machine.kept_reply(session, first)
             if kept is None:
@@ -177,21 +319,53 @@ class Gateway:
                             "this request was executed, and its reply is no longer kept")
             else:
                 self.answers.append((waiter.client, waiter.request_id, Kind.REPLY, kept))
+        return True
+
+    def _let_wait(self, waiter: Waiter) -> None:
+        """Its reply comes when the replicated wait ends; at once where its client is gone."""
+        key, client = (waiter.session, waiter.first_sequence), waiter.client
+        self._end_wait(key)
+        self._waits[key] = waiter
+        self._waits_of.setdefault(client, {})[key] = None
+        if client not in self._live:
+            self._cancel(*key)
+
+    def _end_wait(self, key: tuple[bytes, int]) -> Waiter | None:
+        """Who waited there, if anybody."""
+        waiter = self._waits.pop(key, None)
+        if waiter is not None:
+            waits = self._waits_of.get(waiter.client)
+            if waits is not None:
+                waits.pop(key, None)
+                if not waits:
+                    del self._waits_of[waiter.client]
+        return waiter
 
     def _internal(self, command: bytes) -> None:
         body = encode_request(INTERNAL_SESSION, 1, 0, [command])
-        self._append(body, Waiter(None, 0, INTERNAL_SESSION, 1))
+        size = len(body)
+        waiter = Waiter(None, 0, INTERNAL_SESSION, 1)
+        self.waiting_bytes += size
+        if self.later:          # one of very many: clients go first
+            self._put_off(body, waiter, size + _INTERNAL_WORK)
+            return
+        self._bodies.append((body, waiter, size + _INTERNAL_WORK))
+        self._waiting_cost += size + _INTERNAL_WORK
 
     def _cancel(self, session: bytes, sequence: int) -> None:
         self._internal(commands.encode_cancel(session, sequence))
 
     def cancel_orphans(self) -> int:
         """Cancel the replicated waits that nobody came back for; how many."""
-        orphans = [(session, first) for session, first, _ in self._machine.waits()
-                   if (session, first) not in self._waits]
-        for session, first in orphans:
-            self._cancel(session, first)
+        orphans = [key for key in self._machine.executor.waits.pending if key not in self._waits]
+        self._do(self._cancel_orphans(orphans))
         return len(orphans)
+
+    def _cancel_orphans(self, orphans: list[tuple[bytes, int]]) -> Iterator[None]:
+        for key in orphans:
+            if key not in self._waits:
+                self._cancel(*key)
+            yield
 
     def time_passes(self) -> None:
         """A deadline of the machine is due: a batch must carry the time, if none is on its way."""
@@ -203,7 +377,7 @@ class Gateway:
     @property
     def is_idle(self) -> bool:
         """Whether nothing is admitted and not applied."""
-        return not self._bodies and not self._proposed
+        return not self._bodies and not self._proposed and not self.costly
 
     def wants_batch(self, disk_idle: bool) -> bool:
         """Whether a batch should be proposed now: no timer, only what waits and what is free."""
@@ -212,6 +386,40 @@ class Gateway:
         return (disk_idle or self.waiting_bytes >= self._config.eager_bytes
                 or len(self._bodies) >= self._config.batch_frames_max)
 
+    def costly_ms(self, now_ms: int) -> int | None:
+        """When a costly request may go, if one waits for nothing but that."""
+        if not self.costly or self._bodies or self._machine.is_lent:
+            return None
+        return max(self._release_ms(now_ms), now_ms + _COSTLY_LOOK_MS)
+
+    def _release_ms(self, now_ms: int) -> int:
+        """Costly requests that have the cluster to themselves run ahead: no node idles then."""
+        if not self._costly_index:
+            return 0
+        is_shared = now_ms < self._shared_to_ms
+        return self._costly_from_ms - (0 if is_shared else self._config.costly_ahead_ms)
+
+    def release(self, now_ms: int) -> bool:
+        """Let the next costly requests be a batch, unless others wait, or those before have yet to
+        be applied; whether it does."""
+        if (not self.costly or self._bodies or self._machine.is_lent
+                or now_ms < self._release_ms(now_ms)):
+            return False
+        costs, room = 0, self._config.apply_work_max        # more would need the other thread
+        if now_ms < self._shared_to_ms:
+            room = min(room, self._config.costly_shared_work)
+        while self.costly and (not costs or costs + self.costly[0][2] <= room):
+            body, waiter, cost = taken = self.costly.popleft()
+            self._bodies.append(taken)
+            self._costly_bytes -= len(body)
+            _count_down(self._costly_sessions, waiter.session)
+            _count_down(self._costly_clients, self._costly_from.popleft())
+            costs += cost
+        self._waiting_cost += costs
+        begins_ms = max(now_ms, self._costly_from_ms) if self._costly_index else now_ms
+        self._costly_index, self._costly_from_ms = -1, begins_ms + costs // work.OF_A_MS
+        return True
+
     def take_batch(self) -> tuple[list[bytes], list[Waiter]]:
         """The next requests, in order of arrival, up to a batch's bounds."""
         queue, config = self._bodies, self._config
@@ -219,7 +427,7 @@ class Gateway:
                 and len(queue) <= config.batch_frames_max):
             taken = list(queue)
             queue.clear()
-            self.waiting_bytes = self._waiting_cost = 0
+            self.waiting_bytes, self._waiting_cost = self._costly_bytes, 0
         else:
             taken, costs = [], 0
             while (queue and costs < config.batch_bytes_max
@@ -230,32 +438,53 @@ class Gateway:
             self.waiting_bytes -= sum([len(body) for body, _, _ in taken])
         return [body for body, _, _ in taken], [waiter for _, waiter, _ in taken]
 
-    def proposed(self, index: int, term: int, waiters: list[Waiter]) -> None:
+    @property
+    def pending(self) -> int:
+        """How many requests are admitted and not applied."""
+        return (len(self._bodies) + len(self.costly)
+                + sum([len(waiters) for _, waiters, _ in self._proposed.values()]))
+
+    def proposed(self, index: int, term: int, waiters: list[Waiter], now_ms: int = 0) -> None:
         """The batch taken last stands in the log at `index`."""
         assert index not in self._proposed
-        self._proposed[index] = (term, waiters)
+        self._proposed[index] = (term, waiters, now_ms)
+        if self._costly_index < 0:
+            self._costly_index = index
+        elif self._costly_index or self.costly:
+            self._shared_to_ms = now_ms + self._config.costly_shared_ms
 
-    def applied(self, index: int, term: int, applied: Applied) -> int:
-        """An entry was applied: answer who waits for it; how many replies that gave."""
-        answers = self.answers
-        before = len(answers)
+    def applied(self, index: int, term: int, applied: Applied, now_ms: int = 0) -> None:
+        """An entry was applied: answer who waits for it."""
+        if index == self._costly_index:
+            self._costly_index = 0
         proposed = self._proposed.pop(index, None)
         if proposed is not None:
             if proposed[0] == term:
+                commits, took_ms = self.commits, now_ms - proposed[2]
+                commits.count += 1
+                commits.total += took_ms
+                if took_ms > QUICK_MS:
+                    commits.note_slow(took_ms)
                 self._answer(proposed[1], applied.replies)
             else:
                 for waiter in proposed[1]:
                     self._landed(waiter)
                 self._fail(proposed[1], ErrorCode.LEADERSHIP_LOST,
                            "another leader's entry took the place of this request", "")
-        for session, first, body in applied.completions:
-            waiter = self._waits.pop((session, first), None)
+        if applied.completions:
+            self._do(self._complete(applied.completions))
+
+    def _complete(self, completions: list[tuple[bytes, int, bytes]]) -> Iterator[None]:
+        for session, first, body in completions:
+            waiter = self._end_wait((session, first))
             if waiter is not None:
-                answers.append((waiter.client, waiter.request_id, Kind.REPLY, body))
-        return len(answers) - before
+                self.answers.append((waiter.client, waiter.request_id, _REPLY, body))
+            yield
 
     def _answer(self, waiters: list[Waiter], replies: list[bytes | None]) -> None:
-        assert len(waiters) == len(replies)
+        count = len(waiters)
+        assert count == len(replies)
+        self.executed += count
         sessions, answers = self._sessions, self.answers
         for waiter, body in zip(waiters, replies):
             if waiter.after is None and sessions.get(waiter.session) is waiter:
@@ -267,9 +496,7 @@ class Gateway:
             if body is not None:
                 answers.append((waiter.client, waiter.request_id, _REPLY, body))
             else:
-                self._waits[waiter.session, waiter.first_sequence] = waiter
-                if waiter.client not in self._live:
-                    self._cancel(waiter.session, waiter.first_sequence)
+                self._let_wait(waiter)
 
     def _landed(self, waiter: Waiter) -> None:
         """The request is under way no more; a session without any is the machine's to know."""
@@ -284,18 +511,25 @@ class Gateway:
     def close(self, leader: str) -> None:
         """This node leads no more: what was not proposed was not executed; of the rest the
         outcome is unknown. Every waiter is told now."""
-        waiters = [waiter for _, waiter, _ in self._bodies]
+        waiters = [waiter for _, waiter, _ in (*self._bodies, *self.costly)]
         self._fail(waiters, ErrorCode.NOT_LEADER, "this node is no longer the leader", leader)
-        for _, proposed in self._proposed.values():
+        for _, proposed, _ in self._proposed.values():
             self._fail(proposed, ErrorCode.LEADERSHIP_LOST, "this node is no longer the "
                        "leader", leader)
         self._fail(list(self._waits.values()), ErrorCode.LEADERSHIP_LOST,
                    "this node is no longer the leader; the wait goes on at the leader", leader)
         self._bodies.clear()
-        self.waiting_bytes = self._waiting_cost = 0
+        self.costly.clear()
+        self._costly_sessions.clear()
+        self._costly_clients.clear()
+        self._costly_from.clear()
+        self.waiting_bytes = self._waiting_cost = self._costly_bytes = 0
+        self._costly_index = 0
         self._proposed.clear()
         self._sessions.clear()
         self._waits.clear()
+        self._waits_of.clear()
+        self.later.clear()
 
     def reset(self, machine: Machine) -> None:
         """Another cluster's machine takes the place; nothing is waiting."""
@@ -303,76 +537,7 @@ class Gateway:
         self._machine = machine
 
     def _fail(self, waiters: list[Waiter], code: ErrorCode, text: str, leader: str) -> None:
-        for waiter in waiters:
-            if waiter.client is not None:
-                self.refuse(waiter.client, waiter.request_id, code, text, leader)
-
-
-def cost(body: bytes, ready: Callable[[bytes], int]) -> int:
-    """As how many bytes of a batch a REQUEST counts: at least as its own. `ready` tells how many
-    messages a queue has about now.
-
-    A few bytes may ask for much work: to lease ten thousand messages, or to end as many leases. An
-    entry is applied without a pause, so this is bounded too. A guess suffices: no node has to agree
-    with another. Of several commands the first speaks for all, because clients send many only of
-    what is quick. What is malformed counts its bytes, and is refused elsewhere."""
-    if len(body) <= _OPERATION_AT or body[_OPERATION_AT] not in _WORK:
-        return len(body)
-    *_, count = decode_request_head(body)
-    length = int.from_bytes(body[REQUEST_HEAD_BYTES:_OPERATION_AT], "big")
-    return len(body) + count * _work(body[_OPERATION_AT:_OPERATION_AT + length], ready)
-
-
-def _work(command: bytes, ready: Callable[[bytes], int]) -> int:
-    """What a command, without its length, counts beside its bytes."""
-    work = _WORK.get(command[0]) if command else None
-    if work is None:
-        return 0
-    try:
-        return work(command, ready)
-    except MalformedError:
-        return 0
-
-
-def _dequeued(command: bytes, ready: Callable[[bytes], int]) -> int:
-    name, count, _ = commands.decode_dequeue(command)
-    return _TAKEN * min(count, ready(name))
-
-
-def _leased(command: bytes, ready: Callable[[bytes], int]) -> int:
-    name, count, *_ = queuecommands.decode_lease(command)
-    return _LENT * min(count, ready(name))
-
-
-def _acknowledged(command: bytes, _) -> int:
-    return len(command) // _RECEIPT_BYTES * _ACKED
-
-
-def _returned(command: bytes, _) -> int:
-    return len(command) // _RECEIPT_BYTES * _GIVEN_BACK
-
-
-def _purged(command: bytes, ready: Callable[[bytes], int]) -> int:
-    name, limit = queuecommands.decode_purge(command)
-    return _MOVED * min(limit, ready(name))
-
-
-def _redriven(command: bytes, ready: Callable[[bytes], int]) -> int:
-    name, _, limit = queuecommands.decode_redrive(command)
-    return _MOVED * min(limit, ready(name))
-
-
-def _executed(command: bytes, ready: Callable[[bytes], int]) -> int:
-    return sum([_work(part, ready) for part in commands.decode_execute(command)])
-
-
-def _transacted(command: bytes, ready: Callable[[bytes], int]) -> int:
-    return sum([_work(part, ready) for part in transactions.decode_transact(command)[1]])
-
-
-_WORK: dict[int, Callable[[bytes, Callable[[bytes], int]], int]] = {
-    int(Operation.DEQUEUE): _dequeued, int(Operation.LEASE): _leased,
-    int(Operation.ACK): _acknowledged, int(Operation.NACK): _returned,
-    int(Operation.EXTEND): _acknowledged, int(Operation.PURGE): _purged,
-    int(Operation.REDRIVE): _redriven, int(Operation.EXECUTE): _executed,
-    int(Operation.TRANSACT): _transacted}
+        body = encode_error(code, text[:ERROR_TEXT_MAX], leader)
+        self.refusals[code] += len(waiters)
+        self.answers += [(waiter.client, waiter.request_id, Kind.ERROR, body) for waiter in waiters
+                         if waiter.client is not None]

@@ -3,10 +3,18 @@
 Rules: READ and LOG are linearizable and the leader's alone, by a read round (ReadIndex, thesis 6.4)
 shared by all reads of a turn; with the local flag any node answers from its own applied state. So
 does a watch begin (watches.py). STATUS is answered by any node.
+
+A turn answers for a limited time. A single reading command that takes long is done in the
+background, and meanwhile the machine is lent to it (applier.py).
 """
+
+from collections.abc import Callable
 
 from raftnet import VERSION
 from raftnet.errors import ErrorCode, MalformedError
+from raftnet.machine import work
+from raftnet.machine.machine import Machine
+from raftnet.node.ports import Task
 from raftnet.node.raftevents import timing_text
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
@@ -25,13 +33,15 @@ _TO_BE_DONE = (Kind.REQUEST, Kind.TAKE_SNAPSHOT)    # with these the next turn b
 _ONLY_ANSWERED = (Kind.READ, Kind.LOG, Kind.READ_SNAPSHOT)
 _READ_BYTES_MAX = 1_024         # a reading command holds a queue's name and a number
 _CONTACTS_SHOWN_MAX = 5         # in a text, and in a status
+_GONE_MAX = 100                 # clients whose questions are passed over; then these are dropped
+_STATUS_MAX = 100               # made in a millisecond; the last one serves for all others
 
 
 class Reads:
     """The questions under way at one node."""
 
     def __init__(self, state: NodeState, gateway: Gateway, watches: Watches,
-                 snapshots: Snapshots):
+                 snapshots: Snapshots, clock: Callable[[], float]):
         self._state = state
         self._gateway = gateway
         self._watches = watches
@@ -41,14 +51,23 @@ class Reads:
         self._asked: dict[int, tuple] = {}
         self.to_answer: list[tuple[int, tuple]] = []    # (index, question), until it is applied
         self._beginning: dict[tuple, tuple] = {}    # (client, request id) -> question: each WATCH
-        self.cut_short = False          # a turn's bytes were used up: the next one goes on
+        # A turn's time or bytes were used up, and the next goes on; or there is anything `beside`.
+        self.cut_short = False
+        self._gone: set = set()         # clients that need no answers, since `_asked` was looked at
+        # What the background reads: of which machine, the answer once it is there, who asked.
+        self.beside: tuple[Machine, list[tuple[int, bytes]], Task, tuple] | None = None
+        self._clock = clock             # seconds of any origin; see Replica
+        self._slice_s = state.config.gateway.reads_slice_ms / 1000
+        self._handlers = {
+            int(Kind.READ): self._read, int(Kind.LOG): self._log, int(Kind.STATUS): self._status,
+            int(Kind.TAKE_SNAPSHOT): self._take_snapshot, int(Kind.WATCH): self._watch,
+            int(Kind.READ_SNAPSHOT): self._read_snapshot, int(Kind.UNWATCH): self._unwatch}
+        self.answered = 0               # questions, since the process began
+        self._statuses = 0, 0, b""      # when the last was made, how many in that time, its bytes
 
     def frame(self, client, request_id: int, kind: int, body: bytes) -> None:
         """A frame of a client that is not a REQUEST."""
-        handler = {Kind.READ: self._read, Kind.LOG: self._log, Kind.STATUS: self._status,
-                   Kind.TAKE_SNAPSHOT: self._take_snapshot,
-                   Kind.READ_SNAPSHOT: self._read_snapshot, Kind.WATCH: self._watch,
-                   Kind.UNWATCH: self._unwatch}.get(kind)
+        handler = self._handlers.get(kind)
         if handler is None:
             self._state.refuse(client, request_id, ErrorCode.UNKNOWN_KIND,
                                f"no request of a client has kind {kind}")
@@ -102,9 +121,9 @@ class Reads:
         """Note it; False where it is refused at once."""
         state = self._state
         refusal = state.why_not_serving() if not local or state.raft is None else None
-        if refusal is None and (len(self._asked) + len(self.to_answer)
-                                >= state.config.gateway.reads_waiting_max):
-            refusal = ErrorCode.BUSY, "too many reads are waiting; try again"
+        if refusal is None and self.waiting >= state.config.gateway.reads_waiting_max:
+            refusal = (ErrorCode.BUSY, f"{state.config.gateway.reads_waiting_max} questions wait "
+                       "already (reads_waiting_max): ask again a little later")
         if refusal is not None:
             state.refuse(*question[:2], *refusal)
             return False
@@ -115,6 +134,11 @@ class Reads:
         self._asked[self._token] = question
         state.raft.read(self._token)
         return True
+
+    @property
+    def waiting(self) -> int:
+        """How many questions have no answer yet."""
+        return len(self._asked) + len(self.to_answer)
 
     def confirm_request(self, client, request_id: int, body: bytes) -> None:
         """A REQUEST whose refusal would be wrong if another node leads by now: hear a quorum."""
@@ -133,11 +157,18 @@ class Reads:
 
     def forget(self, client) -> None:
         """Its connection is closed: nobody hears the answers, and each may take long to make."""
-        def is_heard(question: tuple) -> bool:
-            return question[0] != client or question[2] not in _ONLY_ANSWERED
+        if self._asked or self.to_answer:
+            self._gone.add(client)
+            if len(self._gone) > _GONE_MAX:
+                self._drop_gone()
 
-        self._asked = {token: each for token, each in self._asked.items() if is_heard(each)}
-        self.to_answer = [each for each in self.to_answer if is_heard(each[1])]
+    def _is_heard(self, question: tuple) -> bool:
+        return question[0] not in self._gone or question[2] not in _ONLY_ANSWERED
+
+    def _drop_gone(self) -> None:
+        self._asked = {token: each for token, each in self._asked.items() if self._is_heard(each)}
+        self.to_answer = [each for each in self.to_answer if self._is_heard(each[1])]
+        self._gone.clear()
 
     def refuse_all(self) -> None:
         """This node leaves its cluster: who asked must ask elsewhere."""
@@ -152,37 +183,63 @@ class Reads:
     def answer(self) -> None:
         """Answer the reads whose index is applied; called once a turn. Up to a number of bytes: a
         small question may have a large answer, and thousands of them may come at once."""
-        self.cut_short = False
+        self.cut_short = self.beside is not None
         if not self.to_answer:
             return
-        applied = self._state.machine.applied_index
+        machine, clock = self._state.machine, self._clock
+        applied = machine.applied_index
         left = self._state.config.gateway.reads_turn_bytes_max
+        until = clock() + self._slice_s
         waiting, asked = [], False
+        if self._gone:
+            self._drop_gone()
         for index, question in self.to_answer:
             if index <= applied and left > 0:
                 left -= self._answer(question)
                 asked = asked or question[2] in _TO_BE_DONE
+                if machine.is_lent or clock() > until:
+                    left = 0
             else:
                 waiting.append((index, question))
+        self.answered += len(self.to_answer) - len(waiting)
         self.to_answer = waiting
-        self.cut_short = left <= 0 and bool(waiting) or asked
-        if self.cut_short:
+        self.cut_short = left <= 0 and bool(waiting) or asked or self.beside is not None
+        if self.cut_short and not machine.is_lent:
             self._state.due_ms = 0
+
+    def _read_beside(self, question: tuple) -> None:
+        """Have the background carry out a reading command that takes long."""
+        state = self._state
+        machine, found = state.machine, []
+        machine.is_lent = True
+        task = state.background.run(lambda: found.append(machine.read(question[3])))
+        self.beside = machine, found, task, question
+        self.end_beside()
+
+    def end_beside(self) -> None:
+        """Once a turn, while there is anything `beside`: answer, if it is read."""
+        machine, found, task, question = self.beside
+        if not task.done:
+            return
+        if task.error is not None:
+            raise task.error
+        self.beside, machine.is_lent = None, False
+        self._answer_read(question, machine, *found[0])
 
     def _answer(self, question: tuple) -> int:
         """The bytes of the answer."""
         client, request_id, kind, what = question
         state = self._state
         if kind == Kind.READ:
-            status, payload = state.machine.read(what)
-            body = requests.encode_read_reply(state.machine.applied_index, status, payload)
-            state.answers.append((client, request_id, Kind.READ_REPLY, body))
-            state.actions.say("read", "a client's read is answered at index %d",
-                              state.machine.applied_index)
-            return len(body)
+            machine = state.machine
+            if work.of_read(what, machine.executor) > state.config.gateway.apply_work_max:
+                self._read_beside(question)
+                return 0
+            return self._answer_read(question, machine, *machine.read(what))
         if kind == Kind.REQUEST:
+            before = len(state.answers)
             self._gateway.request(client, request_id, what, confirmed=True)
-            return 0
+            return sum([len(body) for _, _, _, body in state.answers[before:]])
         if kind == Kind.TAKE_SNAPSHOT:
             self._snapshots.take(client, request_id)
             return 0
@@ -193,6 +250,13 @@ class Reads:
         body = self._log_reply(*what)
         state.answers.append((client, request_id, Kind.LOG_REPLY, body))
         state.actions.say("request_log", "a client is given the log from index %d", what[0])
+        return len(body)
+
+    def _answer_read(self, question: tuple, machine: Machine, status: int, payload: bytes) -> int:
+        index, state = machine.applied_index, self._state
+        body = requests.encode_read_reply(index, status, payload)
+        state.answers.append((*question[:2], Kind.READ_REPLY, body))
+        state.actions.say("read", "a client's read is answered at index %d", index)
         return len(body)
 
     def _begin_watch(self, question: tuple) -> int:
@@ -231,8 +295,14 @@ class Reads:
     def _status(self, client, request_id: int, body: bytes) -> None:
         if body:
             raise MalformedError("STATUS has no body")
-        self._state.answers.append(
-            (client, request_id, Kind.STATUS_REPLY, requests.encode_status(self.status())))
+        now_ms = self._state.now_ms
+        made_ms, count, reply = self._statuses
+        if made_ms != now_ms:
+            count = 0
+        if count < _STATUS_MAX:
+            reply = requests.encode_status(self.status())
+        self._statuses = now_ms, count + 1, reply
+        self._state.answers.append((client, request_id, Kind.STATUS_REPLY, reply))
 
     def status(self) -> NodeStatus:
         """What this node knows of itself and of its cluster."""
@@ -292,6 +362,7 @@ class Reads:
         if incoming is not None:
             doing = "verifying" if incoming.written else "receiving"
             notes.append(f"{doing} a snapshot up to entry {incoming.identity.index}")
+        notes += [note for note in (state.memory_note, state.limits_note) if note]
         return "; ".join(notes)
 
     def _member_status(self, member: Member) -> MemberStatus:

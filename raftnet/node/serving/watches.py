@@ -15,14 +15,14 @@ No I/O, driven by Replica each turn. The read round before a watch begins is in 
 in recentchanges.py.
 """
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 
 from raftnet.config import GatewayConfig
 from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
 from raftnet.node.serving.gateway import Answer, Gateway
-from raftnet.node.serving.recentchanges import RecentChanges
+from raftnet.node.serving.recentchanges import Held, RecentChanges
 from raftnet.wire import commands, kvcommands, queuecommands
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
@@ -37,6 +37,7 @@ _PUT, _SIZE = int(EventType.PUT), int(EventType.SIZE)
 _BODY_BYTES_MAX = 1024 * 1024   # of one WATCH_EVENT, but for a single larger change
 _FRAME_OVERHEAD_BYTES = 64      # of one frame, counted against what a connection may hold
 _PROGRESS_TURN_MAX = 500        # watches that are told the index in one turn, and nothing else
+_PIECE_SCANS = 20               # looking for the next piece takes as long as looking at so many
 
 
 class _Topic:
@@ -91,9 +92,14 @@ class Watches:
         # Those that are not live, by client: each is told from the ring when there is room.
         self._behind: dict[object, OrderedDict[_Watcher, None]] = {}
         self._quiet: OrderedDict[_Watcher, None] = OrderedDict()    # live, told longest ago first
+        # Those that a turn had no time for, each with its place in the ring: to fall behind.
+        self._late: deque[tuple[int, list[_Watcher]]] = deque()
+        # Whose leadership was lost, and whom the clients are to ask instead.
+        self._ending: deque[tuple[_Watcher, str]] = deque()
         self.events: list[Answer] = []
         self._now_ms = 0
-        self._turn_left = self._scan_left = 0       # bytes, changes: of this turn
+        self._turn_left = self._scan_left = self._told_left = 0     # bytes, changes, watches: of
+                                                                    # this turn
         self._room: dict[object, int] = {}          # by client, of this turn: bytes
 
     def _new_ring(self) -> RecentChanges:
@@ -103,11 +109,20 @@ class Watches:
 
     # --- what happens
 
-    def changed(self, index: int, changes: list[tuple[int, bytes, int, bytes]]) -> None:
-        """The entry at `index` was applied, and changed these keys."""
-        ring = self._ring
-        number = ring.end
-        held = ring.append(index, changes)
+    @property
+    def hold(self) -> Callable[..., list[Held]]:
+        """`hold(index, changes)` puts into the ring what the entry at `index` changes. Also in
+        another thread, while the machine is lent: nobody looks into the ring then. It is the ring
+        of now, whichever machine takes the place meanwhile."""
+        return self._ring.append
+
+    def changed(self, index: int, changes: list[tuple[int, bytes, int, bytes]],
+                held: list[Held] | None = None) -> None:
+        """The entry at `index` was applied, and changed these keys. `held`: what `hold` gave for
+        them, if it was called."""
+        if not held:
+            held = self._ring.append(index, changes)
+        number = self._ring.end - len(held)
         keys, prefixes = self._topics[_KEY], self._topics[_PREFIX]
         if not keys and not prefixes:
             return
@@ -172,6 +187,7 @@ class Watches:
         self.cut_short = False
         self._now_ms = now_ms
         self._turn_left, self._scan_left = config.watch_turn_bytes_max, config.watch_turn_scan_max
+        self._told_left = config.watch_turn_told_max
         self._room.clear()
         if not self.count and not self.events:
             return []
@@ -180,6 +196,10 @@ class Watches:
         for topic in self._dirty:
             self._tell_live(topic)
         self._dirty.clear()
+        if self._ending:
+            self._end_some()
+        if self._late:
+            self._follow_late()
         if self._behind:
             self._catch_up()
         self._tell_progress()
@@ -188,6 +208,11 @@ class Watches:
 
     def _tell_live(self, topic: _Topic) -> None:
         pending, topic.pending = topic.pending, []
+        if len(topic.live) > self._told_left:
+            watchers = list(topic.live)
+            topic.live = dict.fromkeys(watchers[:self._told_left])
+            self._late.append((topic.number, watchers[self._told_left:]))
+        self._told_left -= len(topic.live)
         applied = self._machine.applied_index
         bodies = list(_bodies(applied, pending))
         size = sum(map(len, bodies)) + _FRAME_OVERHEAD_BYTES * len(bodies)
@@ -199,6 +224,20 @@ class Watches:
             else:
                 watcher.number = topic.number
                 self._fall_behind(watcher)
+
+    def _follow_late(self) -> None:
+        """Some of those that a turn had no time for are told like others that are behind."""
+        for _ in range(self._config.watch_turn_told_max):
+            number, watchers = self._late[0]
+            watcher = watchers.pop()
+            if self._by_client.get(watcher.client, {}).get(watcher.request_id) is watcher:
+                watcher.number = number
+                self._fall_behind(watcher)
+            if not watchers:
+                self._late.popleft()
+                if not self._late:
+                    return
+        self.cut_short = True
 
     def _has_room(self, client) -> bool:
         room = self._room.get(client)
@@ -265,7 +304,7 @@ class Watches:
             else:
                 found, number, scanned = ring.of_prefix(topic.name, watcher.number,
                                                         _BODY_BYTES_MAX, self._scan_left)
-            self._scan_left -= scanned + 1
+            self._scan_left -= scanned + _PIECE_SCANS
             watcher.number = number
             done = number == ring.end
             # A piece may end in the midst of an entry.
@@ -288,7 +327,7 @@ class Watches:
                     or self._turn_left <= 0):
                 return
             if watcher.told + config.watch_progress_entries > applied or (
-                    not self._has_room(watcher.client)):
+                    watcher not in watcher.topic.live or not self._has_room(watcher.client)):
                 watcher.told_ms = self._now_ms      # it is looked at again later
                 self._quiet.move_to_end(watcher)
                 continue
@@ -324,9 +363,10 @@ class Watches:
             return ErrorCode.BAD_REQUEST, "a watch with this request id is under way"
         if len(mine) >= config.watches_per_client_max:
             return (ErrorCode.TOO_LARGE, f"{config.watches_per_client_max} watches on one "
-                    "connection are allowed; watch a prefix")
+                    "connection are allowed (watches_per_client_max): end some, or watch a prefix")
         if self.count >= config.watches_max:
-            return ErrorCode.BUSY, f"{self.count} watches are under way here"
+            return (ErrorCode.BUSY, f"{self.count} watches are under way at this node "
+                    "(watches_max): ask another one, or wait until some end")
         if asked.what == _QUEUE or not asked.from_index:
             return None
         if asked.from_index > applied:
@@ -400,12 +440,20 @@ class Watches:
 
     def leadership_lost(self, leader: str) -> None:
         """The watches that are not local end."""
-        ended = [watcher for mine in self._by_client.values() for watcher in mine.values()
-                 if not watcher.local]
-        for watcher in ended:
-            self._end_with(watcher, ErrorCode.NOT_LEADER,
-                           "this node is no longer the leader; the watch goes on at the "
-                           "leader", leader)
+        self._ending += [(watcher, leader) for mine in self._by_client.values()
+                         for watcher in mine.values() if not watcher.local]
+        self._end_some()
+
+    def _end_some(self) -> None:
+        """Until then they may be told more that is committed."""
+        for _ in range(min(len(self._ending), self._config.steps_turn_max)):
+            watcher, leader = self._ending.popleft()
+            if self._by_client.get(watcher.client, {}).get(watcher.request_id) is watcher:
+                self._end_with(watcher, ErrorCode.NOT_LEADER,
+                               "this node is no longer the leader; the watch goes on at the "
+                               "leader", leader)
+        if self._ending:
+            self.cut_short = True
 
     def reset(self, machine: Machine) -> None:
         """Another machine takes the place, out of a snapshot or of another cluster: how the keys

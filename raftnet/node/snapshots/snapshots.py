@@ -8,6 +8,7 @@ and takes the first one's place at once. Slices are counted in bytes: there is n
 What leader and follower say to each other is in raft/install.py.
 """
 
+from collections import deque
 from collections.abc import Iterator
 
 from raftnet.errors import CorruptFileError, ErrorCode, MalformedError
@@ -301,7 +302,8 @@ class Snapshots:
         if len(self._askers) >= self._config.askers_max:
             self._askers = [each for each in self._askers if self._gateway.is_live(each[0])]
         if len(self._askers) >= self._config.askers_max:
-            state.refuse(client, request_id, ErrorCode.BUSY, "too many wait for a snapshot")
+            state.refuse(client, request_id, ErrorCode.BUSY, f"{self._config.askers_max} clients "
+                         "wait for a snapshot (askers_max): ask again once it is made")
         else:
             self._retry_ms = 0
             self._askers.append((client, request_id, applied))
@@ -412,5 +414,10 @@ class Snapshots:
         """The core begins at it: the machine that was built, in the place of the one before."""
         assert self._built is not None and self._built[0] == meta
         machine, self._built = self._built[1], None
-        self._replaced = dismantle(self._state.machine, self._config.slice_messages)
+        before, background = self._state.machine, self._state.background
+        replaced = dismantle(before, self._config.slice_messages)
+        if not before.is_lent:
+            self._replaced = replaced
+        else:       # the background uses it still
+            background.run(lambda: deque(replaced, maxlen=0))
         return machine

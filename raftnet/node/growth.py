@@ -1,0 +1,77 @@
+"""Whether a REQUEST would make what queues and keys hold grow.
+
+It is asked only while the nodes have no memory left, and a guess suffices: no node has to agree
+with another. What takes away as much as it brings does not grow: an ACK and an ENQUEUE in one list,
+or a new value for a key. So workers that move messages on, and locks that are renewed, go on.
+"""
+
+from collections.abc import Callable, Sequence
+
+from raftnet.errors import MalformedError
+from raftnet.machine.machine import Machine
+from raftnet.wire import commands, kvcommands, queuecommands, transactions
+from raftnet.wire.commands import Operation
+from raftnet.wire.requests import REQUEST_HEAD_BYTES
+
+_ITEM_BYTES = 16        # of a command, for a message or a key, beside their own bytes
+_SPARE_BYTES = 256      # so much more may come than goes: a name, a longer number
+
+
+def grows(body: bytes, machine: Machine) -> bool:
+    """Whether it brings more than it takes away. What is malformed does not: it is refused
+    elsewhere."""
+    try:
+        brought, taken = _sum(commands.split_commands(body, REQUEST_HEAD_BYTES), machine)
+    except MalformedError:
+        return False
+    return brought > taken + (_SPARE_BYTES if taken else 0)
+
+
+def _sum(pieces: Sequence[bytes], machine: Machine) -> tuple[int, int]:
+    """Bytes that these commands bring, and bytes that they take away."""
+    brought = taken = 0
+    for piece in pieces:
+        weigh = _WEIGHTS.get(piece[0]) if piece else None
+        if weigh is not None:
+            more, less = weigh(piece, machine)
+            brought += more
+            taken += less
+    return brought, taken
+
+
+def _enqueued(command: bytes, _: Machine) -> tuple[int, int]:
+    return len(command), 0
+
+
+def _acknowledged(command: bytes, machine: Machine) -> tuple[int, int]:
+    leases = machine.executor.leases.by_delivery
+    found = [leases.get(delivery) for _, delivery in queuecommands.decode_ack(command)]
+    return 0, sum(len(lease.message.body) + _ITEM_BYTES for lease in found if lease is not None)
+
+
+def _held(key: bytes, machine: Machine) -> int:
+    item = machine.executor.kv.by_key.get(key)
+    return 0 if item is None else len(key) + len(item.value) + _ITEM_BYTES
+
+
+def _put(command: bytes, machine: Machine) -> tuple[int, int]:
+    return len(command), _held(kvcommands.decode_kv_put(command)[0], machine)
+
+
+def _deleted(command: bytes, machine: Machine) -> tuple[int, int]:
+    return 0, _held(kvcommands.decode_kv_delete(command)[0], machine)
+
+
+def _executed(command: bytes, machine: Machine) -> tuple[int, int]:
+    return _sum(commands.decode_execute(command), machine)
+
+
+def _transacted(command: bytes, machine: Machine) -> tuple[int, int]:
+    return _sum(transactions.decode_transact(command)[1], machine)
+
+
+_WEIGHTS: dict[int, Callable[[bytes, Machine], tuple[int, int]]] = {
+    int(Operation.ENQUEUE): _enqueued, int(Operation.ENQUEUE_WITH): _enqueued,
+    int(Operation.ACK): _acknowledged,
+    int(Operation.KV_PUT): _put, int(Operation.KV_DELETE): _deleted,
+    int(Operation.EXECUTE): _executed, int(Operation.TRANSACT): _transacted}

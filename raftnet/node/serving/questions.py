@@ -1,0 +1,93 @@
+"""Questions: clients ask for STATISTICS, and any node answers from its own state.
+
+Rules: a turn answers for a limited time. Numbers alone are told at once. Queues are looked at some
+at a time, for one question after the other (queuepages.py), and not while another thread uses the
+machine. More questions than a few are refused: whoever shows numbers asks again after the answer.
+"""
+
+from collections import deque
+from collections.abc import Callable
+
+from raftnet.errors import ErrorCode, MalformedError
+from raftnet.node.serving.figures import Figures
+from raftnet.node.serving.gateway import Gateway
+from raftnet.node.serving.queuepages import QueuePage
+from raftnet.node.state import NodeState
+from raftnet.wire.frames import Kind
+from raftnet.wire.statistics import (
+    QUEUE_COLUMNS,
+    Table,
+    decode_statistics,
+    encode_statistics_reply,
+)
+
+
+class Questions:
+    """Those for one node's statistics. `clock`: see Replica."""
+
+    def __init__(self, state: NodeState, gateway: Gateway, figures: Figures,
+                 clock: Callable[[], float]):
+        self._state = state
+        self._gateway = gateway
+        self._figures = figures
+        self._clock = clock
+        self._slice_s = state.config.gateway.reads_slice_ms / 1000
+        self._short: deque[tuple[object, int]] = deque()        # client, request id
+        self._pages: deque[tuple[object, int, QueuePage]] = deque()
+
+    @property
+    def can_go_on(self) -> bool:
+        """Whether the next turn has something to do."""
+        return bool(self._short or self._pages and not self._state.machine.is_lent)
+
+    @property
+    def is_waited_for(self) -> bool:
+        """Whether somebody has no answer yet."""
+        return bool(self._short or self._pages)
+
+    def asked(self, client: object, request_id: int, body: bytes) -> None:
+        """A STATISTICS."""
+        state, config = self._state, self._state.config.gateway
+        try:
+            page = decode_statistics(body)
+            if page.order and page.order not in QUEUE_COLUMNS:
+                raise MalformedError(f"queues are not sorted by {page.order[:50]!r} here, but by "
+                                     f"name or {', '.join(QUEUE_COLUMNS)}")
+        except MalformedError as error:
+            state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error))
+            return
+        if len(self._short) + len(self._pages) >= config.statistics_waiting_max:
+            state.refuse(client, request_id, ErrorCode.BUSY, "too many questions for statistics "
+                         "are waiting; ask again later, and each time after the answer")
+        elif page.limit:
+            limit = min(page.limit, config.statistics_queues_max)
+            self._pages.append((client, request_id, QueuePage(page, limit, state.replicated_ms)))
+        else:
+            self._short.append((client, request_id))
+        self._gateway.has_more = True
+
+    def go_on(self) -> None:
+        """Once a turn, while somebody waits."""
+        clock, machine = self._clock, self._state.machine
+        until = clock() + self._slice_s
+        while self._short:
+            self._answer(*self._short.popleft(), [])
+            if clock() > until:
+                break
+        if not self._pages or machine.is_lent:
+            return
+        client, request_id, page = self._pages[0]
+        while page.go_on(machine):
+            if clock() > until:
+                return
+        self._pages.popleft()
+        self._answer(client, request_id, page.tables(machine))
+
+    def _answer(self, client: object, request_id: int, queues: list[Table]) -> None:
+        self._state.answer(client, request_id, Kind.STATISTICS_REPLY,
+                           encode_statistics_reply(self._figures.statistics(queues)))
+
+    def forget(self, client: object) -> None:
+        """Its connection is closed: nobody hears the answers."""
+        if self._pages:
+            self._pages = deque([asked for asked in self._pages if asked[0] != client])

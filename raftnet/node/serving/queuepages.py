@@ -1,0 +1,187 @@
+"""QueuePage: the queues that a client wants to see, with all their numbers, in the order that it
+wants.
+
+Rules: each queue is looked at once, some at a time, so that no turn takes long, and nobody else
+waits for the machine. Queues may come and go meanwhile. In the end the chosen ones are counted
+anew: what is told of them is of one moment. Queues that vanished lately are told too: one that is
+emptied again and again would seldom be seen else, and its events never.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+from raftnet.machine.eventcounts import NO_EVENTS, numbers
+from raftnet.machine.machine import Machine
+from raftnet.machine.queue import Queue
+from raftnet.machine.queues import Queues
+from raftnet.wire.statistics import (
+    ALL_QUEUES,
+    EVENT_COLUMNS,
+    NOT_KNOWN,
+    OLDEST_READY_MS,
+    QUEUE_COLUMNS,
+    QUEUES,
+    Page,
+    Table,
+)
+
+QUEUES_A_STEP = 250         # some 0.4 ms
+_COUNTED = 6                # of QUEUE_COLUMNS the first: those that make sense as sums
+_ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS)
+
+
+def counts_of(queue: Queue) -> tuple[int, ...]:
+    """The first of QUEUE_COLUMNS, and what eventcounts.numbers asks for."""
+    leased = 0 if queue.leased is None else queue.leased.size
+    delayed = 0 if queue.delayed is None else queue.delayed.size
+    ready, waiters = queue.ready(), queue.waiters
+    return (ready, queue.size_bytes, leased, delayed, 0 if waiters is None else len(waiters),
+            queue.size_bytes + queue.away_bytes, ready + leased + delayed - queue.held_before,
+            leased - queue.leased_before, queue.done)
+
+
+def dead_letters_of(name: bytes, queue: Queue, machine: Machine) -> int:
+    """How many messages are in the queue for its dead letters."""
+    executor = machine.executor
+    dead = executor.queues.by_name.get(executor.deliveries.dead_letters_of(name, queue))
+    return 0 if dead is None else dead.held()
+
+
+def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
+    """How long ago the oldest was sent of those that come first: of each priority the first one
+    that is plain, and the first of the others. 0: nothing is ready; or NOT_KNOWN."""
+    sent = []
+    for priority, level in ((0, queue), *(queue.levels or {}).items()):
+        if level.ids:
+            sent.append(queue.sent_ms(level.ids[0], priority))
+        if level.special is not None:
+            first: Any = level.special.first()
+            sent.append(first[1].sent_ms)
+    if not sent:
+        return 0
+    oldest = min(sent)
+    return max(0, now_ms - oldest) if oldest else NOT_KNOWN
+
+
+def _rank(number: int) -> int:
+    """What is not known comes last."""
+    return 0 if number == NOT_KNOWN else number
+
+
+class QueuePage:
+    """One answer that is being put together. `limit`: of queues; `now_ms`: replicated time."""
+
+    def __init__(self, page: Page, limit: int, now_ms: int):
+        self._page = page
+        self._limit = limit
+        self._now_ms = now_ms
+        self._column = QUEUE_COLUMNS.index(page.order) if page.order else None
+        self._names: list[bytes] | None = None      # of all queues, when this began
+        self._place = 0                             # of the next one to be looked at
+        # (minus its number in that column, name): the best so far, and some more that came since
+        # they were put in order. Those behind `_worst` are not wanted.
+        self._best: list[tuple[int, bytes]] = []
+        self._worst: tuple[int, bytes] | None = None
+        self._after: tuple[int, bytes] | None = None
+        self._count = 0                             # of those that were asked for
+        self._sums: Sequence[int] = counts_of(Queue())
+        self._events: Sequence[int] = NO_EVENTS     # sums as well
+
+    def go_on(self, machine: Machine) -> bool:
+        """Look at some more queues; False: all have been."""
+        queues = machine.executor.queues
+        if self._names is None:
+            self._names = self._begin(queues)
+        names = self._names[self._place:self._place + QUEUES_A_STEP]
+        self._place += QUEUES_A_STEP
+        prefix, part = self._page.prefix, self._page.part
+        if prefix:
+            names = [name for name in names if name.startswith(prefix)]
+        if part:
+            names = [name for name in names if part in name]
+        self._look_at(names, machine)
+        return self._place < len(self._names)
+
+    def _begin(self, queues: Queues) -> list[bytes]:
+        """The names of all queues that may be wanted."""
+        page = self._page
+        if page.after:
+            number = page.after_number if page.order else 0
+            last = queues.by_name.get(page.after)
+            if page.order == OLDEST_READY_MS and last is not None:
+                # All have become older since.
+                number = max(number, _rank(oldest_ready_ms(last, self._now_ms)))
+            self._after = -number, page.after
+        if page.has_ready:
+            return list(queues.by_name)
+        if not (page.prefix or page.part):
+            self._add([counts_of(queues.forgotten)], [queues.forgotten.events])
+        return [*queues.gone, *queues.by_name]
+
+    def _look_at(self, names: list[bytes], machine: Machine) -> None:
+        queues, column, has_ready = machine.executor.queues, self._column, self._page.has_ready
+        counted, events = [], []
+        for name in names:
+            queue = queues.by_name.get(name) or queues.gone.get(name)
+            if queue is None:
+                continue
+            counts = counts_of(queue)
+            if has_ready and not counts[0]:
+                continue
+            counted.append(counts)
+            events.append(queue.events)
+            number = 0 if column is None else counts[column] if column < _COUNTED else (
+                _rank(self._row(name, queue, machine)[column]))
+            key = -number, name
+            if (self._worst is None or key < self._worst) and (
+                    self._after is None or key > self._after):
+                self._best.append(key)
+        self._count += len(counted)
+        self._add(counted, events)
+        if len(self._best) > 2 * self._limit:
+            self._choose()
+
+    def _add(self, counted: list[tuple[int, ...]], events: list[list[int] | None]) -> None:
+        """To the sums."""
+        self._sums = [sum(column) for column in zip(self._sums, *counted, strict=True)]
+        self._events = [sum(column) for column in zip(self._events, *filter(None, events),
+                                                      strict=True)]
+
+    def _choose(self) -> None:
+        """Forget all but the best."""
+        self._best.sort()
+        if len(self._best) >= self._limit:
+            del self._best[self._limit:]
+            self._worst = self._best[-1]
+
+    def _row(self, name: bytes, queue: Queue, machine: Machine) -> tuple[int, ...]:
+        """In the order of QUEUE_COLUMNS."""
+        counts = counts_of(queue)
+        return (*counts[:_COUNTED], dead_letters_of(name, queue, machine),
+                oldest_ready_ms(queue, self._now_ms),
+                *_happened(counts, queue.events or NO_EVENTS, machine))
+
+    def tables(self, machine: Machine) -> list[Table]:
+        """Once all were looked at."""
+        self._choose()
+        queues = machine.executor.queues
+        rows = []
+        for _, name in self._best:
+            queue = queues.by_name.get(name) or queues.gone.get(name)
+            if queue is not None:
+                rows.append((name, self._row(name, queue, machine)))
+        column = self._column
+        if column is not None:
+            rows.sort(key=lambda row: (-_rank(row[1][column]), row[0]))
+        return [Table(QUEUES, QUEUE_COLUMNS, rows),
+                Table(ALL_QUEUES, _ALL_COLUMNS, [(b"", (
+                    self._count, *self._sums[:_COUNTED],
+                    *_happened(self._sums, self._events, machine)))])]
+
+
+def _happened(counts: Sequence[int], events: Sequence[int], machine: Machine) -> tuple[int, ...]:
+    """In the order of EVENT_COLUMNS."""
+    if not machine.executor.queues.is_counting:
+        return (0,) * len(EVENT_COLUMNS)
+    held, leased, done = counts[_COUNTED:]
+    return numbers(held, leased, done, events)

@@ -1,0 +1,136 @@
+"""What people see who watch a node: what it executes, who acknowledged that, who answers.
+
+All are texts for the action log, built only where a line is written.
+"""
+
+import re
+
+from raftnet.node.state import NodeState
+from raftnet.raft.core import Raft
+from raftnet.raft.entry import Entry, EntryKind
+from raftnet.raft.types import Role
+from raftnet.wire.commands import Operation
+from raftnet.wire.describe import describe_batch
+
+_DESCRIBED_BYTES_MAX = 4096     # a larger entry is not looked into
+_TEXT_MAX = 100                 # of what it does
+_NEVER_MS = 1 << 62
+_SILENT_MS = 2_000              # a member that says nothing for so long gets a line
+_ELECTIONS = 4                  # without a leader others speak as rarely as they stand for election
+_NO_COMMANDS = frozenset((Operation.CLOSE.name.lower(),))
+# Its count is left out: people would take it for the message.
+_DEQUEUE_ONE = re.compile(r"^(dequeue .+) 1(?=$| wait \d+ ms$)")
+
+
+def _raft(state: NodeState) -> Raft:
+    assert state.raft is not None, "asked where there is a cluster"
+    return state.raft
+
+
+def executed_text(state: NodeState, entry: Entry) -> str:
+    """An entry that took effect, and on the leader who acknowledged it; "": nobody asked for it."""
+    doing = _doing(entry)
+    if not doing:
+        return ""
+    text = f"entry {entry.index}: {doing}"
+    if not state.leads:
+        return f"{text}: executed" if entry.kind == EntryKind.BATCH else ""
+    raft = _raft(state)
+    voters = raft.membership.voters
+    holders = [state.address_of(node_id) if node_id != state.node_id else state.address
+               for node_id in voters if (
+                   raft.log.stable_index if node_id == state.node_id
+                   else raft.progress[node_id].match_index) >= entry.index]
+    return (f"{text}: acknowledged by {len(holders)} of {len(voters)} "
+            f"({', '.join(_short(holders))}), {raft.membership.quorum} needed: executed")
+
+
+def _doing(entry: Entry) -> str:
+    if entry.kind != EntryKind.BATCH:
+        return "the members" if entry.kind == EntryKind.MEMBERSHIP else "a new term"
+    if len(entry.payload) > _DESCRIBED_BYTES_MAX:
+        return f"{len(entry.payload)} bytes of commands"
+    commands = [text for text in describe_batch(entry.payload) if text not in _NO_COMMANDS]
+    if not commands:
+        return ""
+    text = commands[0] if len(commands[0]) <= _TEXT_MAX else commands[0][:_TEXT_MAX] + "..."
+    text = _DEQUEUE_ONE.sub(r"\1", text)
+    more = len(commands) - 1
+    return text + (f" and {more} more command{'s' if more > 1 else ''}" if more else "")
+
+
+def _short(addresses: list[str]) -> list[str]:
+    """The ports alone where all are at one host, the hosts alone where all have one port."""
+    parts = [address.rpartition(":")[::2] for address in addresses]
+    hosts, ports = {host for host, _ in parts}, {port for _, port in parts}
+    if len(hosts) == 1:
+        return [port for _, port in parts]
+    return [host for host, _ in parts] if len(ports) == 1 else addresses
+
+
+def count_answering(state: NodeState, timeouts: int = 1) -> int:
+    """How many voters were heard within so many election timeouts, this node included."""
+    raft = _raft(state)
+    return sum(node_id == state.node_id
+               or _silent_ms(state, node_id) < timeouts * raft.timeout_of(node_id)
+               for node_id in raft.membership.voters)
+
+
+def _silent_ms(state: NodeState, node_id: int) -> int:
+    silent_ms = state.known.silent_ms(node_id, state.now_ms)
+    if silent_ms is None or state.address_of(node_id) in state.gone:
+        return _NEVER_MS
+    return silent_ms
+
+
+def _unanswered_ms(state: NodeState, node_id: int) -> int:
+    """On the leader: since that member answered, or became one."""
+    raft = _raft(state)
+    return raft.now_ms - raft.progress[node_id].heard_ms
+
+
+def heartbeat_text(state: NodeState) -> str:
+    """How the heartbeats go just now."""
+    raft = state.raft
+    if raft is None:
+        why = state.why_not_serving()
+        return why[1] if why is not None else ""
+    if state.is_removed:
+        return "removed from the cluster: Ctrl-C ends this node"
+    if raft.role is Role.LEADER:
+        others = [m.node_id for m in raft.membership.members if m.node_id != state.node_id]
+        if not others:
+            return "leads alone: nobody needs a heartbeat"
+        answering = sum(raft.progress[n].heard_within(raft.timeout_of(n), raft.now_ms)
+                        for n in others)
+        return f"heartbeats: {_rate(raft.heartbeat_ms)} to {len(others)} nodes, {answering} answer"
+    silent_s = state.leaderless_ms / 1_000
+    if raft.leader_id:
+        return f"heartbeat from {state.leader_address} {silent_s:.1f} s ago"
+    return (f"no leader for {silent_s:.0f} s: {count_answering(state, _ELECTIONS)} of "
+            f"{len(raft.membership.voters)} answer, {raft.membership.quorum} needed")
+
+
+def _rate(interval_ms: int) -> str:
+    if interval_ms <= 1_000:
+        return f"{1_000 / interval_ms:.0f} per second"
+    return f"one in {interval_ms / 1_000:g} s"
+
+
+def log_silence(state: NodeState, told: frozenset[int]) -> frozenset[int]:
+    """On the leader: the members that have fallen silent since, and those heard again. Gives those
+    that are silent now."""
+    raft = state.raft
+    if raft is None or raft.role is not Role.LEADER:
+        return frozenset()
+    silent = frozenset(
+        m.node_id for m in raft.membership.members if m.node_id != state.node_id
+        and _unanswered_ms(state, m.node_id) >= max(_SILENT_MS, raft.timeout_of(m.node_id)))
+    for node_id in sorted(silent ^ told):
+        member = raft.membership.member(node_id)
+        if member is not None and node_id in silent:
+            state.actions.say("silence", "%s has not answered for %d s", member.address,
+                              _unanswered_ms(state, node_id) // 1_000)
+        elif member is not None:
+            state.actions.say("silence", "%s answers again", member.address)
+    return silent

@@ -1,0 +1,124 @@
+"""Handover: connections in another protocol than raftnet's go to a process that knows it.
+
+Rules: the loop looks at the first byte of a connection, without taking it, and at nothing more. The
+socket goes through a socket pair to the process, which answers by itself. The first such connection
+starts the process. It ends when the pair does, so also when this node dies. If it ends before, the
+next connection starts another one. Nodes without a Foreign have nothing of this.
+"""
+
+import contextlib
+import socket
+import subprocess
+import threading
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftnet.node.actionlog import WARNING, ActionLog
+from raftnet.server.childprocess import module_command
+from raftnet.server.connection import Connection
+from raftnet.server.loop import READ, Loop
+
+_AGAIN_MS = 200             # a process that ended is not started again sooner after its start
+_CLOSE_WAIT_S = 1.0
+
+
+class Foreign(NamedTuple):
+    """A protocol."""
+
+    name: str                       # for people
+    first_bytes: frozenset[int]     # with one of these every connection begins
+    module: str                     # is run, with this node's addresses; its stdin is the pair
+
+
+class _Process(NamedTuple):
+    """The one that serves it."""
+
+    child: subprocess.Popen[bytes]
+    pair: socket.socket             # our end
+
+
+class Handover:
+    """`addresses` gives those at which this node can be reached from here."""
+
+    def __init__(self, foreign: Foreign, loop: Loop, actions: ActionLog, now_ms: Callable[[], int],
+                 addresses: Callable[[], list[str]]):
+        self._foreign = foreign
+        self._loop = loop
+        self._actions = actions
+        self._now_ms = now_ms
+        self._addresses = addresses
+        self._process: _Process | None = None
+        self._not_before_ms = 0
+
+    def watch(self, connection: Connection) -> None:
+        """A new one, of which nothing was read: wait for its first byte."""
+        self._loop.forget(connection.sock)
+        self._loop.watch(connection.sock, READ, lambda events: self._look(connection))
+
+    def _look(self, connection: Connection) -> None:
+        try:
+            first = connection.sock.recv(1, socket.MSG_PEEK)
+        except BlockingIOError:
+            return
+        except OSError:
+            first = b""         # the connection finds out by itself
+        if first and first[0] in self._foreign.first_bytes:
+            connection.close(self._give(connection.sock))
+        else:
+            connection.watch_itself()
+
+    def _give(self, sock: socket.socket) -> str:
+        """What became of it, for the log. Its copy in the other process stays open."""
+        name = self._foreign.name
+        try:
+            if self._process is None:
+                if self._now_ms() < self._not_before_ms:
+                    return f"it speaks {name}, and the process for that has just ended"
+                self._process = self._start()
+            socket.send_fds(self._process.pair, [b"\0"], [sock.fileno()])
+        except OSError as error:
+            self._actions.say("handover", "a connection that speaks %s could not be handed over: "
+                              "%s", name, error.strerror or error, level=WARNING)
+            return f"it speaks {name}"
+        return f"it speaks {name}, and goes on in another process"
+
+    def _start(self) -> _Process:
+        self._not_before_ms = self._now_ms() + _AGAIN_MS
+        command, environment = module_command(self._foreign.module, *self._addresses())
+        ours, theirs = socket.socketpair()
+        with theirs:
+            try:
+                child = subprocess.Popen(command, env=environment, stdin=theirs.fileno(),
+                                         stdout=subprocess.DEVNULL)
+            except BaseException:
+                ours.close()
+                raise
+        ours.setblocking(False)
+        self._loop.watch(ours, READ, lambda events: self._ended())
+        self._actions.say("handover", "process %d answers whoever speaks %s", child.pid,
+                          self._foreign.name)
+        return _Process(child, ours)
+
+    def _ended(self) -> None:
+        """The process has closed its end, and never writes."""
+        child = self._leave()
+        if child is not None:
+            self._actions.say("handover", "the process for %s has ended; the next connection "
+                              "starts another one", self._foreign.name, level=WARNING)
+            threading.Thread(target=child.wait, name="handover end", daemon=True).start()
+
+    def _leave(self) -> subprocess.Popen[bytes] | None:
+        process, self._process = self._process, None
+        if process is None:
+            return None
+        self._loop.forget(process.pair)
+        process.pair.close()
+        return process.child
+
+    def close(self) -> None:
+        """The node stops: so does the process."""
+        child = self._leave()
+        if child is not None:
+            child.terminate()
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                child.wait(_CLOSE_WAIT_S)

@@ -1,0 +1,32 @@
+"""Original: does this data directory run already, where its node was before?
+
+A machine that is cloned takes the directory with it. The copy would be the same node at another
+address, and the members would follow it. So a node that was moved asks at its old address first,
+before anybody hears of it.
+"""
+
+import socket
+
+from raftnet.errors import FrameError, MalformedError
+from raftnet.wire import requests
+from raftnet.wire.address import parse_address
+from raftnet.wire.frames import FrameReader, Kind, encode_frame
+
+_READ_BYTES = 4096
+
+
+def runs_at(address: str, node_id: int, limit_s: float) -> bool:
+    """Whether a process of that node answers there; `limit_s`: for connecting, and for each part of
+    its greeting."""
+    try:
+        with socket.create_connection(parse_address(address), limit_s) as sock:
+            hello = requests.Hello(requests.ROLE_CLIENT)
+            sock.sendall(encode_frame(Kind.HELLO, 0, requests.encode_hello(hello)))
+            reader = FrameReader(_READ_BYTES)
+            while reader.error is None and (data := sock.recv(_READ_BYTES)):
+                for kind, _, body in reader.feed(data):
+                    return (kind == Kind.HELLO_REPLY
+                            and requests.decode_hello(body).node_id == node_id)
+    except (OSError, UnicodeError, FrameError, MalformedError):
+        pass            # nobody is there, or somebody else
+    return False
