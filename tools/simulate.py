@@ -21,6 +21,7 @@ from collections import Counter
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
+from raftnet.cli.arguments import wait
 from raftnet.cli.run import PIPE_CLOSED
 from raftnet.errors import MalformedError
 from tools.simulation.cluster import DURATION_MS, SimulatedCluster
@@ -41,7 +42,7 @@ def _parser() -> argparse.ArgumentParser:
                         help="so many, one after the other (default: 1)")
     parser.add_argument("--steps", type=int, metavar="COUNT",
                         help="end the time of faults after so many events")
-    parser.add_argument("--seconds", type=float, default=DURATION_MS / 1000, metavar="S",
+    parser.add_argument("--seconds", type=wait, default=DURATION_MS / 1000, metavar="TIME",
                         help="simulated time of faults (default: %(default)s)")
     parser.add_argument("--nodes", type=int, metavar="N", help="1 to 9 founders (default: 3, 5 or "
                         "7, by the seed)")

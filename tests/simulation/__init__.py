@@ -1,0 +1,3 @@
+"""Whole clusters of real Replicas out of one seed; the history checker against brute force; code
+broken on purpose, replayed at its catching seed.
+"""

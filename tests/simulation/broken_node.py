@@ -9,6 +9,7 @@ from zlib import crc32
 
 from raftnet.errors import StorageError
 from raftnet.machine import machine as machines
+from raftnet.machine.closedsessions import ClosedSessions
 from raftnet.machine.executor import Executor
 from raftnet.machine.machine import Machine
 from raftnet.machine.queue import Queue
@@ -122,10 +123,11 @@ def _note_replayed(real):
 
 
 def _apply_twice(real):
-    def _apply_batch(machine, data, applied):
-        real(machine, data, applied)
+    def _apply_batch(machine, *arguments):
+        rest = real(machine, *arguments)
         if machine.applied_index < getattr(machine, "replayed", 0):
-            real(machine, data, applied)
+            rest = real(machine, *arguments)
+        return rest
     return _apply_batch
 
 
@@ -147,13 +149,13 @@ def _expire_locally(real):
 
 
 def _no_guard(real):
-    def _apply_request(machine, body, applied):
+    def _apply_request(machine, body, runs, applied):
         if len(body) >= machines.REQUEST_HEAD_BYTES:
             session, first, _, count = machines.REQUEST.unpack_from(body)
             last = machine.last_sequence(session)
             if last is not None and first <= last and not machine.is_waiting(session, first):
-                return machine._perform_request(body, first, count, None)[0]
-        return real(machine, body, applied)
+                return machine._perform_request(body, runs, first, count, None)[0]
+        return real(machine, body, runs, applied)
     return _apply_request
 
 
@@ -179,7 +181,8 @@ def _serve_again(real):
     def _serve(executor, name, queue):
         first = queue.first_waiter()
         real(executor, name, queue)
-        if not first.pending and not getattr(executor, "served", None):
+        is_pending = (first.session, first.first_sequence) in executor.waits.pending
+        if not is_pending and not getattr(executor, "served", None):
             executor.queues.make(name)
             if not executor.queues.by_name[name].messages:
                 executor.queues.by_name[name].add_waiter(first)
@@ -242,12 +245,13 @@ def _keep_proposed(real):
 
 
 def _any_entry(real):
-    def applied(gateway, index, term, outcome):
+    def applied(gateway, index, term, outcome, now_ms):
         if index in gateway._proposed and outcome.replies:
-            waiters = gateway._proposed[index][1][:len(outcome.replies)]
+            _, waiters, since_ms = gateway._proposed[index]
+            waiters = waiters[:len(outcome.replies)]
             del outcome.replies[len(waiters):]
-            gateway._proposed[index] = (term, waiters)
-        return real(gateway, index, term, outcome)
+            gateway._proposed[index] = (term, waiters, since_ms)
+        return real(gateway, index, term, outcome, now_ms)
     return applied
 
 
@@ -308,6 +312,9 @@ VARIANTS = [
     Variant("session table lost", "a leader does not know how far the sessions are",
             lambda: [patch.object(Machine, "last_sequence", lambda machine, session: None)],
             profile=_LOSSES),
+    Variant("closed session forgotten", "nothing is known of a session that was closed",
+            lambda: [patch.object(ClosedSessions, "last", lambda closed, session: None)],
+            profile=_CRASHES, workers=1),
     Variant("replies dropped too early", "a reply is kept only until the session's next request",
             lambda: [wrapped(Sessions, "acknowledge", _drop_replies),
                      wrapped(Sessions, "step", _drop_replies_in_step)], profile=_LOSSES),

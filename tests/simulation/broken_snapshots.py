@@ -96,11 +96,10 @@ def _without_waits(real):
     def finish(loader):
         machine = real(loader)
         waits = machine.executor.waits
-        for wait in waits.pending.values():
+        for wait in list(waits.pending.values()):
             machine.executor.queues.by_name[wait.queue].remove_waiter(wait)
             machine.executor.queues.settle(wait.queue)
-            wait.pending = False
-        waits.pending.clear()
+            waits.end(wait)
         return machine
     return finish
 

@@ -6,24 +6,26 @@ with workers.
 
 from unittest.mock import patch
 
-from raftnet.machine import deliveries, kvoperations, transactions
+from raftnet.machine import deliveries, keptleases, kvoperations, transactions
 from raftnet.machine.executor import Executor
 from raftnet.machine.enqueues import Enqueues
 from raftnet.machine.kv import KeyValue
 from raftnet.machine.leases import Leases
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.message import Message
+from raftnet.machine.moves import Moves
 from raftnet.machine.queue import Queue
-from raftnet.machine.queueoperations import QueueOperations
 from raftnet.machine.snapshot import sections
 from raftnet.machine.snapshot.sections import SectionNumber
 from raftnet.node.serving.recentchanges import RecentChanges
 from raftnet.node.serving.watches import Watches
+from raftnet.wire.commands import Status
 from raftnet.wire.watches import WatchWhat
 from tests.simulation.breaking import Variant, wrapped
 
 _QUICK = {"delay_ms": 2, "jitter_ms": 2}
 _CALM = (_QUICK, 3_000, ("crash", "pause"))
+_RETRIES = (_QUICK, 400, ("crash", "transfer", "pause"))
 _CHANGES = (_QUICK, 700, ("crash", "pause", "isolate", "transfer"))
 _AWAY = (_QUICK, 1_500, ("left behind", "left behind", "left behind", "crash"))
 _SMALL = {"log_bytes_min": 2_500, "log_per_snapshot": 0, "tail_bytes": 0, "retry_ms": 1_000}
@@ -39,7 +41,8 @@ _NEVER_MS = 1 << 64
 def _changed(message: Message, **values) -> Message:
     """Another one of it."""
     return Message(*[values.get(name, getattr(message, name)) for name in (
-        "place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "history")])
+        "place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "history",
+        "sent_ms")])
 
 
 # --- deliveries
@@ -70,6 +73,10 @@ def _to_the_tail(real):
 
 def _not_counted(place, message_id, body, priority, deliveries, *rest):
     return Message(place, message_id, body, priority, min(deliveries, 1), *rest)
+
+
+def _sent_at_no_time(*fields):
+    return Message(*fields[:8])
 
 
 def _no_dead_letters(real):
@@ -154,11 +161,11 @@ def _over_the_maximum(enqueues, queue, count, size):
 
 
 def _purge_leased(real):
-    def _purge(operations, name, limit):
+    def _purge(operations, name, what):
         queue = operations._executor.queues.by_name.get(name)
         for lease in list(queue.leases(operations._executor.leases) if queue else ()):
             operations._deliveries.finish(lease)
-        return real(operations, name, limit)
+        return real(operations, name, what)
     return _purge
 
 
@@ -243,6 +250,8 @@ VARIANTS = [
           lambda: [wrapped(Deliveries, "give_back", _to_the_tail)]),
     _work("deliveries not counted", "each delivery of a message counts as its first",
           lambda: [patch.object(deliveries, "Message", _not_counted)]),
+    _work("time of sending not kept", "nobody knows any more when a delivered message was sent",
+          lambda: [patch.object(deliveries, "Message", _sent_at_no_time)]),
     _work("delivery limit ignored", "a message comes back however often it was delivered",
           lambda: [wrapped(Deliveries, "give_back", _no_dead_letters)]),
     _work("back-off that does not grow", "a message comes back after the same time each time",
@@ -269,7 +278,7 @@ VARIANTS = [
     _work("maximum of the ready alone", "leased and delayed messages do not count, nor do bytes",
           lambda: [patch.object(Enqueues, "_full", _over_the_maximum)]),
     _work("purge takes leased messages", "a purge ends the leases of its queue",
-          lambda: [wrapped(QueueOperations, "_purge", _purge_leased)]),
+          lambda: [wrapped(Moves, "_purge", _purge_leased)]),
     _work("transaction undone in part", "acknowledgements of an undone transaction stand",
           lambda: [wrapped(Deliveries, "_undo_finish", _acks_stand)]),
     _work("conditions not checked", "a transaction is performed whatever its conditions",
@@ -283,10 +292,14 @@ VARIANTS = [
           lambda: [wrapped(KeyValue, "put", _lives_longer)]),
     _work("deduplication ids not in snapshots", "a restart forgets what was enqueued before",
           lambda: [_without(SectionNumber.DEDUP)], _AWAY, _SMALL),
+    _work("times not in snapshots", "a restart forgets when plain messages were sent",
+          lambda: [_without(SectionNumber.SENT)], _AWAY, _SMALL),
     _work("keys not in snapshots", "a node that comes out of a snapshot has no keys",
           lambda: [_without(SectionNumber.KEYS)], _AWAY, _SMALL),
     _work("settings not in snapshots", "a node that comes out of a snapshot has no settings",
           lambda: [_without(SectionNumber.SETTINGS)], _AWAY, _SMALL),
+    _work("ended leases told as an empty queue", "a retry whose leases are over hears EMPTY",
+          lambda: [patch.object(keptleases, "_CANCELLED", int(Status.EMPTY))], _RETRIES),
     _work("watch event told twice", "a watch that goes on elsewhere tells the last entry again",
           lambda: [wrapped(RecentChanges, "number_after", _once_more)], _CHANGES),
     _work("watch event left out", "a watch that goes on elsewhere leaves out a change",

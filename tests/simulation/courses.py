@@ -5,6 +5,7 @@ from raftnet.config import MachineConfig
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Membership, encode_membership
 from raftnet.wire import commands, requests
+from raftnet.wire.commands import STATE_VERSION
 from raftnet.wire.requests import INTERNAL_SESSION, Reply
 from raftnet.wire.watches import Change, Watch, WatchEvent
 from tools.simulation.reference import Reference
@@ -25,7 +26,7 @@ class Course:
         self.now_ms = 1_000
         self._sequences: dict[bytes, int] = {}
         self._commit(EntryKind.MEMBERSHIP,
-                     encode_membership(Membership(bytes(16), (), state_version=2)))
+                     encode_membership(Membership(bytes(16), (), state_version=STATE_VERSION)))
 
     @property
     def index(self) -> int:

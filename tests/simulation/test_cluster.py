@@ -10,6 +10,7 @@ from unittest import mock
 from raftnet.machine.machine import Machine
 from raftnet.raft.core import Raft
 from raftnet.wire.commands import Operation, Status
+from tests.thorough import only_thorough
 from tools.simulation.cluster import Profile, SimulatedCluster
 from tools.simulation.faults import KINDS
 from tools.simulation.network import NetworkProfile
@@ -59,6 +60,7 @@ class ClusterTest(unittest.TestCase):
         self.assertEqual(cluster.invariants.elections, 1)
         self.assertGreater(len(cluster.clients[0].acknowledged), 50)
 
+    @only_thorough
     def test_workers_and_watchers_do_everything(self):
         operations = {int(operation) for operation in Operation
                       if operation not in (Operation.CANCEL, Operation.TIME)}
@@ -78,6 +80,7 @@ class ClusterTest(unittest.TestCase):
         self.assertEqual((operations, statuses), (set(), set()))
         self.assertGreater(events, 20)
 
+    @only_thorough
     def test_the_same_seed_gives_the_same_course_under_any_hash_seed(self):
         """Twice here, where the hash seed is a random one, and by other interpreters."""
         courses = []

@@ -6,6 +6,8 @@ from raftnet.node.state import Start
 from raftnet.wire import joining
 from raftnet.wire.frames import Kind
 from tests.replicas import Nodes, ReplicaCase
+from tools.simulation.cluster import Profile, SimulatedCluster
+from tools.simulation.memberfaults import MOVE_ALL
 
 A, B, C, D, E, NEW = (f"127.0.0.1:{port}" for port in range(5001, 5007))
 
@@ -32,6 +34,16 @@ class MovedTest(ReplicaCase):
         node.restart()
         nodes.run_until(lambda: nodes.serving() is not None and (
             nodes.serving().state.raft.membership.member(moved.node_id).address == NEW))
+
+
+class MoveAllTest(unittest.TestCase):
+    """The nodes of a cluster get other addresses at once, again and again; clients go on."""
+
+    def test_they_find_each_other(self):
+        cluster = SimulatedCluster(3, profile=Profile(faults=(MOVE_ALL,), fault_every_ms=2_000))
+        before = set(cluster.nodes)
+        cluster.run(8_000)
+        self.assertFalse(before & set(cluster.nodes))
 
 
 if __name__ == "__main__":

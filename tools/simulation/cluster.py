@@ -26,6 +26,7 @@ from tools.simulation.events import Scheduler
 from tools.simulation.faults import Faults
 from tools.simulation.invariants import InvariantError, Invariants
 from tools.simulation.limits import draw_config, draw_slices, draw_work_limits
+from tools.simulation.memberfaults import MOVE_ALL, MOVE_ALL_PERCENT
 from tools.simulation.network import NetworkProfile, SimulatedNetwork
 from tools.simulation.node import SimulatedNode
 from tools.simulation.operators import SimulatedOperator
@@ -126,6 +127,8 @@ class SimulatedCluster:
         every_ms = randint(300, 4_000)
         names += tuple(name for name in faults.STORED_KINDS
                        if self.chosen.randrange(100) < _STORED_PERCENT)
+        if random.Random(f"moves {self.seed}").randrange(100) < MOVE_ALL_PERCENT:
+            names += (MOVE_ALL,)
         chosen = random.Random(f"network {self.seed}")  # the other draws stay as they are
         if chosen.randrange(100) < _SLOW_PERCENT:
             network = NetworkProfile.parse(chosen.choice(SLOW_NETWORKS))

@@ -1,7 +1,7 @@
 """Faults of disks and files: slow, hung, full and failing ones, and damage to what was synced.
 
 Rules: damage is done to fewer nodes than would cost the quorum (SimulatedCluster.may_lose), one
-file at a time, and only such as the program promises to notice (protocol.md, Torn tail or damage).
+file at a time, and only such as the program promises to notice (files.md, Torn tail or damage).
 Not noticed can be: what happens to the records of the log's very last batch, and a log that is cut
 behind the entry that `meta` names as durable; files of a directory without identity, which has no
 history yet. Any other is named and healed, or costs nothing: which of the two is the invariants'

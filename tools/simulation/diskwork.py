@@ -60,8 +60,8 @@ class DiskWork:
     def write(self, jobs: list[Job]) -> int:
         """As in node/ports.py."""
         node = self._node
+        node.cluster.invariants.gives(node, jobs)
         if self._is_quick(jobs):
-            node.cluster.invariants.gives(node, jobs)
             try:
                 node.state.store.perform(jobs)
             except DiskFullError:
@@ -92,7 +92,6 @@ class DiskWork:
         """What the turn wanted of the disk, and of another process."""
         jobs, self._given = self._given, []
         order, self._ordered = self._ordered, None
-        self._node.cluster.invariants.gives(self._node, jobs)
         self._jobs += jobs
         if self._jobs and not self._batch:
             self._begin()

@@ -71,7 +71,7 @@ class Faults:
             self.counts[name] = self.counts.get(name, 0) + 1
             self._cluster.note(node.address, f"fault: {name}")
             method = name.replace(" ", "_")
-            if name in memberfaults.KINDS:
+            if hasattr(self._members, method):
                 getattr(self._members, method)(node)
             elif hasattr(self._disks, method):
                 getattr(self._disks, method)(node)

@@ -29,10 +29,14 @@ def draw_work_limits(config: Config, seed: int) -> None:
 
 
 def draw_slices(config: Config, seed: int) -> None:
-    """How many entries, each of which takes a millisecond, a node applies in a turn."""
+    """How many entries, each of which takes a millisecond, a node applies in a turn; from how much
+    work on it applies them beside its loop, and a request lets others go first."""
     chosen = random.Random(f"slices {seed}")
     cut = chosen.randrange(100) < _SLICED_PERCENT
     config.gateway.apply_slice_ms = chosen.randint(0, 4) if cut else UNCUT_MS
+    if cut:
+        config.gateway.apply_work_max = chosen.choice((0, 500, 2_000, 256 * KIB))
+        config.gateway.costly_work = chosen.choice((0, 300, 32 * KIB))
 
 
 def draw_config(seed: int) -> Config:

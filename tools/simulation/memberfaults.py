@@ -5,7 +5,7 @@ Rules: an operator may ask for anything that leaves two voters and a quorum of w
 directory is emptied only where a quorum of whole ones remains (SimulatedCluster.may_lose), and its
 node is started again by the same command, with --join, or as a lone founder. An old copy is put in
 place only where it can be noticed: the directory was started once more since it was taken, and all
-others run and know that later start (protocol.md, Guarantees, says when nobody can notice it). A
+others run and know that later start (peers.md, What nodes guarantee: when nobody can notice it). A
 process that begins remembers nothing, so when one does, an old copy that nobody has noticed yet is
 taken away.
 """
@@ -20,6 +20,8 @@ from raftnet.wire.joining import (
 from tools.simulation.disk import SimulatedDisk
 from tools.simulation.node import SimulatedNode
 
+MOVE_ALL = "move all"       # of so many percent of the seeds; drawn apart, as all that came later
+MOVE_ALL_PERCENT = 20
 KINDS = ("join", "learner", "remove", "transfer", "set", "stop", "outage", "move", "restore",
          "wipe")
 _NODES_MORE_MAX = 4         # than founders
@@ -160,6 +162,25 @@ class MemberFaults:
         if contact:
             node.crash(power_loss=False)
             cluster.move(node, contact)
+
+    def move_all(self, node: SimulatedNode) -> None:
+        """All end, and are started at other addresses: each command line names all of them. Not
+        while an emptied node has its old self beside it: elsewhere it would be a stranger."""
+        cluster, membership = self._cluster, self._membership
+        nodes = list(cluster.nodes.values())
+        known = {cluster.holder(m.node_id): m.address for m in membership.members}
+        addresses = {m.address for m in membership.members}
+        if not cluster.is_founded or membership.target or len(addresses) < len(
+                membership.members) or any(
+                n.old_copy or n.damaged or n.address != known.get(n) for n in nodes):
+            return
+        for each in nodes:
+            if each.running:
+                each.crash(power_loss=False)
+            cluster.move(each, "")
+        founders = [each.address for each in nodes]
+        for each in nodes:
+            each.start = Start(each.address, founders=founders)
 
     # --- directories
 

@@ -17,6 +17,7 @@ from raftnet.storage.healing import open_store
 from raftnet.storage.store import Store
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind, encode_frame
+from tools.simulation.background import SimulatedBackground
 from tools.simulation.connections import Connections, Link
 from tools.simulation.disk import SimulatedDisk
 from tools.simulation.diskwork import DiskProfile, DiskWork
@@ -110,7 +111,9 @@ class SimulatedNode:
         scheduler, start, chosen = self.scheduler, self.start, self.cluster.chosen
         failures = self.disk.failures
         if self.cluster.faults.running and chosen.randrange(100) < _OPENING_FAILS_PERCENT:
-            self.disk.fail_at(chosen.randint(1, _OPENING_OPERATIONS_MAX), chosen.random() < 0.5)
+            place, is_power = chosen.randint(1, _OPENING_OPERATIONS_MAX), chosen.random() < 0.5
+            if not self.old_copy:       # each start, also one that fails, makes a copy look newer
+                self.disk.fail_at(place, is_power)
         try:
             store = open_store(
                 self.disk, [start.join, *start.founders], self.address,
@@ -135,7 +138,9 @@ class SimulatedNode:
         applied = count()
         self.replica = Replica(self.config, store, self.start, self.scheduler.randint,
                                SilentActions(), self.connections, self._work,
-                               lambda: next(applied) / 1000)
+                               lambda: next(applied) / 1000,
+                               SimulatedBackground(f"{self.address} {self.life}", self.scheduler,
+                                                   self.later, self.turn_soon))
         self.connections.dial_all()
         self.pump()
 

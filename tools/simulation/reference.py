@@ -2,10 +2,11 @@
 
 It gives to each committed entry the answers that a cluster must give, and to each read the answer
 that it must give at that index. It shares no code with raftnet/machine; what the commands do is in
-referencestate.py and referencequeues.py. Nothing here is fast; everything is meant to be read.
+referencestate.py and referencequeues.py, how far sessions have come in referencesessions.py.
+Nothing here is fast; everything is meant to be read.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError
@@ -16,6 +17,7 @@ from raftnet.wire.commands import OPERATION_SINCE, Operation, Status
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
 from raftnet.wire.watches import encode_sizes
+from tools.simulation.referencesessions import Kept, ReferenceSessions, Session
 from tools.simulation.referencestate import Result, State, Wait
 
 _RECEIPT_OPERATIONS = (Operation.ACK, Operation.NACK, Operation.EXTEND)
@@ -26,7 +28,9 @@ _LIST_BYTES = 4             # what a list costs beside the results in it
 _FAILS = (Status.MALFORMED, Status.UNKNOWN, Status.LIMIT, Status.REPLY_FULL)
 _ABORTS = (Status.STALE, Status.FULL, Status.CONFLICT, Status.IN_USE)
 _READS = (Operation.PEEK, Operation.SIZE, Operation.QUEUES, Operation.DESCRIBE, Operation.LEASES,
-          Operation.INSPECT, Operation.KV_GET, Operation.KV_LIST)
+          Operation.INSPECT, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH, Operation.KV_GET,
+          Operation.KV_LIST)
+_WAITING = (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH)
 
 
 @dataclass(slots=True)
@@ -40,21 +44,6 @@ class Answered:
     leased_before: set[int]     # ids of the messages that were with somebody before that entry
 
 
-@dataclass(slots=True)
-class _Session:
-    """How far a session has come, and what is kept for its retries."""
-
-    last: int = 0
-    used_ms: int = 0
-    # first sequence -> (count, what was told; None: it waits)
-    kept: dict[int, tuple[int, list[Result] | None]] = field(default_factory=dict)
-
-    @property
-    def waits(self) -> bool:
-        """Whether an answer is still to come."""
-        return any(told is None for _, told in self.kept.values())
-
-
 class Reference:
     """The state of the cluster as of `index`."""
 
@@ -62,8 +51,7 @@ class Reference:
         self.index = 0
         self.version = 1                # of the replicated state
         self.state = State(config, wire or WireConfig())
-        self._config = config
-        self._sessions: dict[bytes, _Session] = {}      # the longest unused first
+        self.sessions = ReferenceSessions(config)
         self._answered: list[Answered] = []
         self._leased_before: set[int] = set()
 
@@ -71,6 +59,7 @@ class Reference:
         """All answers that the next entry gives, also to those that waited."""
         assert entry.index == self.index + 1
         self.index = self.state.index = entry.index
+        self.state.state_version = self.version
         self._answered = []
         self._leased_before = self.leased()
         if entry.kind == EntryKind.MEMBERSHIP:
@@ -112,7 +101,7 @@ class Reference:
         self.state.expire_keys()
         self.state.serve()
         self._complete()
-        self._expire_sessions()
+        self.sessions.expire(stamp_ms)
         for body in commands.decode_batch(payload):
             session, first, acknowledged, count = requests.decode_request_head(body)
             pieces = commands.split_commands(body, requests.REQUEST_HEAD_BYTES)
@@ -132,62 +121,85 @@ class Reference:
     def _apply_request(self, name: bytes, first: int, acknowledged: int,
                        pieces: list[bytes]) -> None:
         """Exactly the next request of its session is performed; the others are told why not."""
-        session = self._sessions.get(name)
-        if session is None:
-            if first != 1:
-                self._answer(name, first, [(-ErrorCode.SESSION_EXPIRED, b"")])
-                return
-            session = self._sessions[name] = _Session()
-        self._use(name)
-        if first > session.last + 1:
-            self._answer(name, first, [(-ErrorCode.OUT_OF_ORDER, b"")])
-        elif first <= session.last:
-            count, told = session.kept.get(first, (0, None))
-            if count != len(pieces):
-                self._answer(name, first, [(-ErrorCode.ALREADY_ACKNOWLEDGED, b"")])
-            elif told is not None:
-                self._answer(name, first, told)
-        else:
-            self._forget_acknowledged(session, acknowledged)
-            session.last += len(pieces)
-            told = self._perform_request(name, first, pieces)
-            session.kept[first] = len(pieces), told
-            if told is not None:
-                self._answer(name, first, told)
-            if any(self._operation(piece) == Operation.CLOSE for piece in pieces):
-                self._close(name, session)
+        sessions, now_ms = self.sessions, self.state.now_ms
+        last = sessions.last(name)
+        if last is None and first != 1:
+            self._refuse(name, first, ErrorCode.SESSION_EXPIRED)
+            return
+        last = last or 0
+        if first != last + 1:
+            session = sessions.open.get(name)
+            if session is not None:
+                sessions.use(name, now_ms)
+            kept = None if session is None else session.kept.get(first)
+            if first > last:
+                self._refuse(name, first, ErrorCode.OUT_OF_ORDER)
+            elif kept is None or len(kept.pieces) != len(pieces):
+                self._refuse(name, first, ErrorCode.ALREADY_ACKNOWLEDGED)
+            elif kept.told is not None:
+                self._answer(name, first, self._as_now(kept))
+            return
+        if name not in sessions.open and sessions.is_full(self.version):
+            self._refuse(name, first, ErrorCode.SESSION_LIMIT)
+            return
+        session = sessions.begin(name)
+        sessions.use(name, now_ms)
+        session.forget_acknowledged(acknowledged)
+        session.last += len(pieces)
+        before = self.state.next_number
+        kept = session.kept[first] = Kept(pieces, self.version)
+        kept.told = self._perform_request(name, first, pieces)
+        kept.is_brief = self.state.next_number - before == _enqueued(pieces, kept.told)
+        if kept.told is not None:
+            self._answer(name, first, kept.told)
+        if any(self._operation(piece) == Operation.CLOSE for piece in pieces):
+            self._close(name, session)
 
-    def _use(self, name: bytes) -> None:
-        """Its time begins anew."""
-        session = self._sessions.pop(name)
-        session.used_ms = self.state.now_ms
-        self._sessions[name] = session
-
-    def _forget_acknowledged(self, session: _Session, acknowledged: int) -> None:
-        """From the front, what was received; one that waits was not, nor what is behind it."""
-        for first in sorted(session.kept):
-            count, told = session.kept[first]
-            if told is None or first + count - 1 > acknowledged:
-                break
-            del session.kept[first]
-
-    def _close(self, name: bytes, session: _Session) -> None:
+    def _close(self, name: bytes, session: Session) -> None:
         """A wait that is still open is cancelled, and nothing is kept."""
         self._complete()
         for wait in [wait for wait in self.state.waits if wait.session == name]:
             self.state.end_wait(wait, (int(Status.CANCELLED), b""))
         self._complete()
         session.kept.clear()
+        self.sessions.close(name, self.version)
 
-    def _expire_sessions(self) -> None:
-        expired = []
-        for name, session in self._sessions.items():
-            if session.used_ms + self._config.session_expiry_ms > self.state.now_ms:
-                break
-            if not session.waits:
-                expired.append(name)
-        for name in expired[:self._config.expiries_per_entry_max]:
-            del self._sessions[name]
+    def told_again(self, name: bytes, first: int) -> list[Result] | None:
+        """What a retry is told now; None: no reply is kept."""
+        session = self.sessions.open.get(name)
+        kept = None if session is None else session.kept.get(first)
+        return None if kept is None or kept.told is None else self._as_now(kept)
+
+    def _as_now(self, kept: Kept) -> list[Result]:
+        """Since version 3 nobody is given a message once more whose lease has ended."""
+        return (kept.told if kept.version < 3 else
+                [self._lasting(piece, result) for piece, result in zip(kept.pieces, kept.told)])
+
+    def _lasting(self, piece: bytes, result: Result) -> Result:
+        """The result of that command, without leases that have ended."""
+        status, payload = result
+        operation = self._operation(piece)
+        if status != Status.OK:
+            return result
+        if operation == Operation.LEASE_WITH:
+            now_ms, leases = queueresults.decode_lease_with_result(payload)
+            rows = [(leased.id, leased.delivery, leased.deliveries, leased.sent_ms, leased.message)
+                    for leased in leases
+                    if self.state.find(leased.id, leased.delivery) is not None]
+            return (status, queueresults.encode_lease_with_result(now_ms, rows)) if rows else (
+                int(Status.CANCELLED), b"")
+        if operation == Operation.LEASE:
+            rows = [leased for leased in queueresults.decode_lease_result(payload)
+                    if self.state.find(leased.id, leased.delivery) is not None]
+            return (status, queueresults.encode_lease_result(rows)) if rows else (
+                int(Status.CANCELLED), b"")
+        if operation in _LIST_OPERATIONS:
+            inner = zip(self._listed(piece)[1], commands.decode_execute_result(payload))
+            return status, commands.encode_execute_result([self._lasting(*one) for one in inner])
+        return result
+
+    def _refuse(self, name: bytes, first: int, code: ErrorCode) -> None:
+        self._answer(name, first, [(-code, b"")])
 
     def _answer(self, session: bytes, first: int, told: list[Result]) -> None:
         self._answered.append(Answered(session, first, told, self.index, self._leased_before))
@@ -195,9 +207,8 @@ class Reference:
     def _complete(self) -> None:
         """Answer the waits that have ended."""
         for wait, result in self.state.ended:
-            session = self._sessions[wait.session]
-            session.kept[wait.first] = 1, [result]
-            self._use(wait.session)
+            self.sessions.open[wait.session].kept[wait.first].told = [result]
+            self.sessions.use(wait.session, self.state.now_ms)
             self._answer(wait.session, wait.first, [result])
         self.state.ended = []
 
@@ -211,7 +222,7 @@ class Reference:
     def _perform_request(self, session: bytes, first: int,
                          pieces: list[bytes]) -> list[Result] | None:
         """None: it waits from now on."""
-        if len(pieces) == 1 and self._operation(pieces[0]) in (Operation.DEQUEUE, Operation.LEASE):
+        if len(pieces) == 1 and self._operation(pieces[0]) in _WAITING:
             try:
                 result = self.state.take_or_wait(pieces[0], session, first)
             except MalformedError:
@@ -255,13 +266,16 @@ class Reference:
 
     # --- lists
 
+    def _listed(self, command: bytes) -> tuple[list, list[bytes]]:
+        """(conditions, commands) of a list."""
+        if self._operation(command) == Operation.TRANSACT:
+            return transactions.decode_transact(command)
+        return [], commands.decode_execute(command)
+
     def _perform_list(self, command: bytes) -> Result:
         """EXECUTE and TRANSACT: all of it, or nothing."""
         try:
-            conditions, pieces = (
-                transactions.decode_transact(command)
-                if self._operation(command) == Operation.TRANSACT
-                else ([], commands.decode_execute(command)))
+            conditions, pieces = self._listed(command)
         except MalformedError:
             return int(Status.MALFORMED), b""
         for piece in pieces:
@@ -292,3 +306,11 @@ class Reference:
             results.append((status, payload))
         self.state.in_list = False
         return int(Status.OK), commands.encode_execute_result(results)
+
+
+def _enqueued(pieces: list[bytes], told: list[Result] | None) -> int:
+    """How many messages came, where all commands were ENQUEUEs and were done; else -1."""
+    if told is None or any(piece[:1] != bytes((Operation.ENQUEUE,)) or status != Status.OK
+                           for piece, (status, _) in zip(pieces, told)):
+        return -1
+    return sum(len(commands.decode_enqueue(piece)[1]) for piece in pieces)

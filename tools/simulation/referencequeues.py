@@ -9,13 +9,15 @@ from dataclasses import dataclass, field, replace
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire.commands import Status
-from raftnet.wire.queuecommands import SETTING_DEFAULTS, Overflow, Setting
+from raftnet.wire.queuecommands import SETTING_DEFAULTS, Expired, Overflow, Setting
 from raftnet.wire.queueresults import Event, Outcome, Reason
 
 DEAD_ENDING = b".dead"
 NAME_BYTES_MAX = 255
 RETURNED_BYTES = 12         # what a message costs beside its bytes in the room of a reply,
-LEASED_BYTES = 24           # and a leased one
+LEASED_BYTES = 24           # and a leased one,
+TOLD_BYTES = 36             # of which is told when it was sent
+SENT_SINCE = 3              # version of the replicated state in which messages keep that
 
 Result = tuple[int, bytes]
 
@@ -31,6 +33,7 @@ class Message:
     expires_ms: int = 0         # 0: never
     origin: bytes = b""
     history: tuple[Event, ...] = ()
+    sent_ms: int = 0            # 0: not known
 
 
 @dataclass
@@ -56,6 +59,7 @@ class Wait:
     count: int
     lease_ms: int = 0
     consumer: bytes = b""
+    tells_sent: bool = False    # a lease, with the newer form of result
 
 
 @dataclass
@@ -84,6 +88,7 @@ class ReferenceQueues:
         self.result_bytes_max = wire.result_bytes_max
         self.room = self.moves = 0              # see begin_request
         self.in_list = False                    # of commands, which may be undone
+        self.state_version = 1
         self.now_ms = 0
         self.index = 0                          # of the entry that is being applied
         self.next_number = 1                    # the next message id and place
@@ -186,8 +191,9 @@ class ReferenceQueues:
         number = self.number()
         self.came[number] = name
         ready_ms = self.now_ms + delay_ms
-        message = Message(number, number, body, priority, expires_ms=ready_ms + ttl_ms
-                          if ttl_ms else 0)
+        message = Message(number, number, body, priority,
+                          expires_ms=ready_ms + ttl_ms if ttl_ms else 0,
+                          sent_ms=self.now_ms if self.state_version >= SENT_SINCE else 0)
         if delay_ms:
             queue.delayed.append((ready_ms, message))
         else:
@@ -243,6 +249,18 @@ class ReferenceQueues:
         """What becomes of a message that is not leased."""
         return Event(0, self.now_ms, self.index, message.deliveries, int(reason), b"", b"")
 
+    def with_event(self, message: Message, event: Event) -> tuple[Event, ...]:
+        """Its history with this one more. Since version 3 the first event stays, and of the others
+        the oldest go until number and texts are within their limits; but the newest stays too."""
+        config, history = self.config, [*message.history, event]
+        if self.state_version < 3:
+            return tuple(history[-config.history_max:])
+        while len(history) > 2 and (
+                len(history) > config.history_max
+                or sum(len(e.consumer + e.text) for e in history) > config.history_text_bytes_max):
+            del history[1]
+        return tuple(history)
+
     def bury(self, name: bytes, dead: bytes, message: Message, event: Event) -> None:
         """A message of the queue `name` becomes a dead letter, however full their queue is."""
         self.move(dead, message, message.origin or name, event)
@@ -254,12 +272,14 @@ class ReferenceQueues:
         queue.ready.append(replace(
             message, place=self.number(), deliveries=0, origin=origin,
             expires_ms=self.now_ms + ttl_ms if ttl_ms else 0,
-            history=(message.history + (event,))[-self.config.history_max:]))
+            history=self.with_event(message, event)))
 
     def time_out(self, name: bytes, message: Message) -> None:
         """Its time has ended: it is dropped, or a dead letter where a queue for these was named,
         unless the end of its time is the last that happened to it."""
         named = self.setting(name, Setting.DEAD_LETTER)
+        if self.setting(name, Setting.EXPIRED) == Expired.DROP:
+            named = b""
         if named and (not message.history or message.history[-1].reason != Reason.TTL_EXPIRED):
             self.bury(name, named, message, self.event(message, Reason.TTL_EXPIRED))
         else:
@@ -275,11 +295,12 @@ class ReferenceQueues:
             self.gone[message.id] = "dequeued"
         return taken
 
-    def lease(self, name: bytes, count: int, lease_ms: int, consumer: bytes) -> list[Lease]:
+    def lease(self, name: bytes, count: int, lease_ms: int, consumer: bytes,
+              overhead: int) -> list[Lease]:
         """The next messages, for so long."""
         leases = []
         count = min(count, self.config.leases_max - len(self.leases))
-        for message in self.fitting(self.in_order(name)[:count], LEASED_BYTES):
+        for message in self.fitting(self.in_order(name)[:count], overhead):
             self.make(name).ready.remove(message)
             message = replace(message, deliveries=message.deliveries + 1)
             lease = Lease(message, name, self.next_delivery, self.now_ms + lease_ms, self.now_ms,
@@ -322,7 +343,7 @@ class ReferenceQueues:
         if dead and 0 < limit <= message.deliveries:
             self.bury(name, dead, message, event)
             return Outcome.DEAD_LETTERED
-        message = replace(message, history=(message.history + (event,))[-self.config.history_max:])
+        message = replace(message, history=self.with_event(message, event))
         if delay_ms is None:
             delay_ms = min(self.setting(name, Setting.BACKOFF_MAX_MS),
                            self.setting(name, Setting.BACKOFF_MS) * 2 ** (message.deliveries - 1))

@@ -11,12 +11,12 @@ from copy import copy
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire import commands, queuecommands, queueresults
 from raftnet.wire.commands import Operation, Status
-from raftnet.wire.queuecommands import SETTING_DEFAULTS, Setting
+from raftnet.wire.queuecommands import SETTING_DEFAULTS, SETTING_SINCE, Setting
 from raftnet.wire.queueresults import Outcome, Reason
 from raftnet.wire.transactions import KeyCondition, QueueCondition, TransactCondition
 from tools.simulation.referencekeys import ReferenceKeys
 from tools.simulation.referencequeues import (
-    RETURNED_BYTES, Lease, Message, Queue, ReferenceQueues, Result, Wait)
+    LEASED_BYTES, RETURNED_BYTES, TOLD_BYTES, Lease, Message, Queue, ReferenceQueues, Result, Wait)
 
 Prepared = tuple[int, Callable[[], Result] | bytes]
 _OK, _EMPTY, _REPLY_FULL = int(Status.OK), (int(Status.EMPTY), b""), (int(Status.REPLY_FULL), b"")
@@ -93,9 +93,14 @@ class State(ReferenceKeys, ReferenceQueues):
             Operation.DELETE_QUEUE: self._prepare_delete_queue,
             Operation.PURGE: self._prepare_purge,
             Operation.REDRIVE: self._prepare_redrive,
+            Operation.PURGE_WITH: self._prepare_purge_with,
+            Operation.REDRIVE_WITH: self._prepare_redrive_with,
             Operation.DESCRIBE: self._prepare_describe,
+            Operation.DESCRIBE_WITH: self._prepare_describe,
             Operation.LEASES: self._prepare_leases,
             Operation.INSPECT: self._prepare_inspect,
+            Operation.LEASE_WITH: self._prepare_lease,
+            Operation.INSPECT_WITH: self._prepare_inspect_with,
             Operation.KV_GET: self.prepare_get,
             Operation.KV_PUT: self.prepare_put,
             Operation.KV_DELETE: self.prepare_delete,
@@ -188,7 +193,8 @@ class State(ReferenceKeys, ReferenceQueues):
             if self.queue(name).ready and not self.moves:
                 return _REPLY_FULL
             before = self.next_delivery
-            result = self._fetch(Wait(b"", 0, 0, name, min(count, self.moves), lease_ms, consumer))
+            result = self._fetch(Wait(b"", 0, 0, name, min(count, self.moves), lease_ms, consumer,
+                                      command[0] == Operation.LEASE_WITH))
             self.moves -= self.next_delivery - before
             return result
         return _OK, perform
@@ -202,16 +208,23 @@ class State(ReferenceKeys, ReferenceQueues):
             return (_OK, _messages(taken)) if taken else _REPLY_FULL
         if len(self.leases) >= self.config.leases_max:
             return _limit(b"leases_max")
-        leases = self.lease(wait.queue, wait.count, wait.lease_ms, wait.consumer)
-        rows = [(lease.message.id, lease.delivery, lease.message.deliveries, lease.message.body)
-                for lease in leases]
-        return (_OK, queueresults.encode_lease_result(rows)) if rows else _REPLY_FULL
+        leases = self.lease(wait.queue, wait.count, wait.lease_ms, wait.consumer,
+                            TOLD_BYTES if wait.tells_sent else LEASED_BYTES)
+        if not leases:
+            return _REPLY_FULL
+        if wait.tells_sent:
+            return _OK, queueresults.encode_lease_with_result(self.now_ms, [
+                (lease.message.id, lease.delivery, lease.message.deliveries, lease.message.sent_ms,
+                 lease.message.body) for lease in leases])
+        return _OK, queueresults.encode_lease_result([
+            (lease.message.id, lease.delivery, lease.message.deliveries, lease.message.body)
+            for lease in leases])
 
     def take_or_wait(self, command: bytes, session: bytes, first: int) -> Result | None:
-        """A DEQUEUE or LEASE alone in its request: None: it waits from now on. Raises
+        """A DEQUEUE, LEASE or LEASE_WITH alone in its request: None: it waits from now on. Raises
         MalformedError."""
-        lease_ms, consumer = 0, b""
-        if command[0] == Operation.LEASE:
+        lease_ms, consumer, is_lease = 0, b"", command[0] != Operation.DEQUEUE
+        if is_lease:
             name, count, wait_ms, lease_ms, consumer = queuecommands.decode_lease(command)
         else:
             name, count, wait_ms = commands.decode_dequeue(command)
@@ -222,11 +235,14 @@ class State(ReferenceKeys, ReferenceQueues):
             return self.text(*_limit(_COUNT_TEXT))
         if wait_ms > self.config.wait_ms_max:
             return self.text(*_limit(b"wait_ms_max"))
-        if command[0] == Operation.LEASE and not 1 <= lease_ms <= self.config.lease_ms_max:
+        if is_lease and not 1 <= lease_ms <= self.config.lease_ms_max:
             return self.text(*_limit(b"lease_ms: 1 to lease_ms_max"))
-        wait = Wait(session, first, self.now_ms + wait_ms, name, count, lease_ms, consumer)
+        wait = Wait(session, first, self.now_ms + wait_ms, name, count, lease_ms, consumer,
+                    command[0] == Operation.LEASE_WITH)
         result = self._fetch(wait)
         if result == _EMPTY:
+            if len(self.waits) >= self.config.waiters_max:
+                return self.text(*_limit(b"waiters_max"))
             self.make(name)
             self.waits.append(wait)
             return None
@@ -288,6 +304,8 @@ class State(ReferenceKeys, ReferenceQueues):
 
     def _prepare_configure(self, command: bytes) -> Prepared:
         name, changes = queuecommands.decode_configure(command)
+        if any(SETTING_SINCE.get(setting, 1) > self.state_version for setting in changes):
+            return int(Status.MALFORMED), b""
         for setting, text in ((Setting.TTL_MS, b"ttl_ms_max"),
                               (Setting.DEDUP_WINDOW_MS, b"ttl_ms_max"),
                               (Setting.BACKOFF_MS, b"delay_ms_max"),
@@ -323,6 +341,12 @@ class State(ReferenceKeys, ReferenceQueues):
 
     def _prepare_purge(self, command: bytes) -> Prepared:
         name, limit = queuecommands.decode_purge(command)
+        return self._purge(name, limit, leased=False)
+
+    def _prepare_purge_with(self, command: bytes) -> Prepared:
+        return self._purge(*queuecommands.decode_purge_with(command))
+
+    def _purge(self, name: bytes, limit: int, leased: bool) -> Prepared:
         if not 1 <= limit <= self.config.purge_count_max:
             return _limit(b"limit: 1 to purge_count_max")
 
@@ -336,12 +360,16 @@ class State(ReferenceKeys, ReferenceQueues):
             delayed = sorted(queue.delayed, key=lambda one: (one[0], one[1].place))
             most = min(limit, self.moves)
             removed = (ready + [message for _, message in delayed])[:most]
+            for lease in self.leased(name)[:most - len(removed)] if leased else ():
+                del self.leases[lease.delivery]
+                removed.append(lease.message)
             self.moves -= len(removed)
             queue.ready, queue.delayed = ready[most:], delayed[max(0, most - len(ready)):]
             for message in removed:
                 self.gone[message.id] = "purged"
             return _OK, queueresults.encode_purge_result(
-                len(removed), len(queue.ready) + len(queue.delayed))
+                len(removed), len(queue.ready) + len(queue.delayed)
+                + (len(self.leased(name)) if leased else 0))
         return _OK, perform
 
     def _prepare_redrive(self, command: bytes) -> Prepared:
@@ -369,6 +397,48 @@ class State(ReferenceKeys, ReferenceQueues):
                 self.move(to or message.origin, message, b"",
                           self.event(message, Reason.REDRIVEN))
             return _OK, queueresults.encode_redrive_result(len(moving), len(queue.ready))
+        return _OK, perform
+
+    def _prepare_redrive_with(self, command: bytes) -> Prepared:
+        name, to, limit, after, ids = queuecommands.decode_redrive_with(command)
+        if to == name:
+            return _limit(b"a queue's dead letters go to another queue")
+        if not 1 <= limit <= self.config.redrive_count_max:
+            return _limit(b"limit: 1 to redrive_count_max")
+        if len(ids) > limit:
+            return _limit(b"ids: as many as the limit")
+
+        def perform() -> Result:
+            if not self.moves or to and self.moves < len(set(ids)):
+                return _REPLY_FULL
+            found, last, following = [], b"", b""
+            for message in self.in_order(name):
+                place = -message.priority, message.place
+                if is_plain(message) or after is not None and place <= (-after[0], after[1]):
+                    continue
+                if not self.moves or len(found) == limit:
+                    following = last
+                    break
+                self.moves -= 1
+                last = queuecommands.encode_position(message.priority, message.place)
+                if ((message.id in ids if ids else message.origin)
+                        and (to or message.origin) not in (b"", name)):
+                    found.append(message)
+            if not self.spend(len(queueresults.encode_redrive_with_result(0, 0, following))):
+                return _REPLY_FULL
+            if name not in self.queues:
+                return _OK, queueresults.encode_redrive_with_result(0, 0, b"")
+            queue = self.make(name)
+            if to and after is None:
+                plain = [m for m in queue.ready if is_plain(m) and m.id in ids]
+                self.moves = max(0, self.moves - len(plain))
+                found = [message for message in self.in_order(name) if message in found + plain]
+            for message in found:
+                queue.ready.remove(message)
+                self.move(to or message.origin, message, b"",
+                          self.event(message, Reason.REDRIVEN))
+            return _OK, queueresults.encode_redrive_with_result(len(found), len(queue.ready),
+                                                                following)
         return _OK, perform
 
     # --- looking
@@ -422,11 +492,13 @@ class State(ReferenceKeys, ReferenceQueues):
 
     def _prepare_describe(self, command: bytes) -> Prepared:
         name = queuecommands.decode_describe(command)
+        encode = (queueresults.encode_describe_with_result if command[0] == Operation.DESCRIBE_WITH
+                  else queueresults.encode_describe_result)
 
         def perform() -> Result:
             queue, held = self.queue(name), self.held(name)
             settings = {setting: self.setting(name, setting) for setting in SETTING_DEFAULTS}
-            return self.whole(queueresults.encode_describe_result(queueresults.Description(
+            return self.whole(encode(queueresults.Description(
                 queue.settings is not None, len(queue.ready), sum(len(m.body) for m in queue.ready),
                 len(queue.delayed), len(self.leased(name)), len(self.waiting(name)),
                 sum(len(m.body) for m in held), len(queue.dedup), settings)))
@@ -451,6 +523,15 @@ class State(ReferenceKeys, ReferenceQueues):
             [(m.id, m.priority, m.deliveries, m.expires_ms, m.origin, m.history, m.body)
              for m in self.in_order(name)[:limit]], queueresults.encode_inspect_result)
 
+    def _prepare_inspect_with(self, command: bytes) -> Prepared:
+        name, limit = queuecommands.decode_inspect(command)
+        if not 1 <= limit <= self.config.shown_count_max:
+            return _limit(b"limit: 1 to shown_count_max")
+
+        return _OK, lambda: self.listed(
+            [(m.id, m.priority, m.deliveries, m.expires_ms, m.origin, m.history, m.body, m.sent_ms)
+             for m in self.in_order(name)[:limit]], queueresults.encode_inspect_with_result)
+
     def holds(self, condition: TransactCondition) -> bool:
         """Whether that is so now."""
         if isinstance(condition, KeyCondition):
@@ -459,6 +540,12 @@ class State(ReferenceKeys, ReferenceQueues):
             return (condition.at_least <= len(self.queue(condition.queue).ready)
                     <= condition.at_most)
         return self.find(*condition) is not None
+
+
+def is_plain(message: Message) -> bool:
+    """Nothing ever happened to it but that it was enqueued, without a time to live."""
+    return not (message.deliveries or message.expires_ms or message.origin or message.history
+                or message.place != message.id)
 
 
 def _messages(messages: list[Message]) -> bytes:

@@ -6,6 +6,7 @@ nothing is installed from it, a log is not longer for long than its limits allow
 left lying about.
 """
 
+from raftnet.raft.install import installing_to
 from raftnet.raft.membership import Membership
 from raftnet.raft.types import SnapshotMeta
 from raftnet.storage.currentfiles import Compaction
@@ -47,7 +48,7 @@ class SnapshotRules:
         snapshot at once; but a log that has grown too long waits for nobody."""
         replica = node.replica
         raft = replica.state.raft
-        if (compaction.base_index > raft.log.base_index and raft.installing_to()
+        if (compaction.base_index > raft.log.base_index and installing_to(raft)
                 and replica.state.store.log_bytes < node.config.snapshot.held_log_bytes_max):
             raise InvariantError(f"the cut waits while an install runs: {node.address} cuts its "
                                  f"log behind entry {compaction.base_index}")

@@ -139,9 +139,10 @@ class SimulatedWorker(Caller):
 
     def _lease(self, wait_ms: int = 0) -> bytes:
         randint = self.scheduler.randint
-        return queuecommands.encode_lease(
+        lease = queuecommands.encode_lease(
             self._queue(), randint(*self._pick(_LEASES_MS)), randint(1, 3), wait_ms,
             self.name.encode() if self.scheduler.chance(80) else b"")
+        return queuecommands.newest_form(lease) if self.scheduler.chance(50) else lease
 
     def _held(self) -> list[tuple[int, int]]:
         """One receipt or some: mostly those that it got last; some are used up or too old."""
@@ -182,18 +183,26 @@ class SimulatedWorker(Caller):
             Setting.OVERFLOW: lambda: randint(0, 1),
             Setting.DEDUP_WINDOW_MS: lambda: self._pick((0, 300, 300, 1_000, 300_000)),
             Setting.BACKOFF_MS: lambda: randint(0, 500),
-            Setting.BACKOFF_MAX_MS: lambda: randint(0, 3_000)}
+            Setting.BACKOFF_MAX_MS: lambda: randint(0, 3_000),
+            Setting.EXPIRED: lambda: randint(0, 1)}
         return queuecommands.encode_configure(SPARE if chance(20) else self._queue(), {
             int(setting): draw() for setting, draw in drawn.items() if chance(30)})
 
     def _purge(self) -> bytes:
-        return queuecommands.encode_purge(self._queue(), self.scheduler.randint(1, 5))
+        queue, limit = self._queue(), self.scheduler.randint(1, 5)
+        if self.scheduler.chance(50):
+            return queuecommands.encode_purge_with(queue, limit, self.scheduler.chance(70))
+        return queuecommands.encode_purge(queue, limit)
 
     def _redrive(self) -> bytes:
-        chance = self.scheduler.chance
-        return queuecommands.encode_redrive(
-            self._pick((b"jobs.dead", b"mail.dead", b"graves")) if chance(90) else self._queue(),
-            b"" if chance(70) else self._queue(), self.scheduler.randint(1, 5))
+        chance, randint = self.scheduler.chance, self.scheduler.randint
+        queue = (self._pick((b"jobs.dead", b"mail.dead", b"graves")) if chance(90)
+                 else self._queue())
+        to, limit = b"" if chance(70) else self._queue(), randint(1, 5)
+        if chance(50):
+            return queuecommands.encode_redrive(queue, to, limit)
+        ids = [message_id for message_id, _ in self.receipts][:limit] if chance(40) else []
+        return queuecommands.encode_redrive_with(queue, to, limit, ids=ids)
 
     def _delete_queue(self) -> bytes:
         return queuecommands.encode_delete_queue(self._pick((SPARE, SPARE, self._queue())))
@@ -243,8 +252,11 @@ class SimulatedWorker(Caller):
             lambda: commands.encode_peek(queue, limit), lambda: commands.encode_size(queue),
             lambda: commands.encode_queues(self._pick((b"", b"jobs")), limit),
             lambda: queuecommands.encode_describe(queue),
+            lambda: queuecommands.newest_form(queuecommands.encode_describe(queue)),
             lambda: queuecommands.encode_leases(queue, limit),
-            lambda: queuecommands.encode_inspect(queue, limit), self._get, self._get,
+            lambda: queuecommands.encode_inspect(queue, limit),
+            lambda: queuecommands.newest_form(queuecommands.encode_inspect(queue, limit)),
+            self._get, self._get,
             self._list_keys))()
 
     def _nonsense(self) -> bytes:
@@ -333,6 +345,9 @@ class SimulatedWorker(Caller):
                 self._learn_from(piece, status, payload)
         elif operation == Operation.LEASE and status == Status.OK:
             for leased in queueresults.decode_lease_result(payload):
+                self.receipts.append((leased.id, leased.delivery))
+        elif operation == Operation.LEASE_WITH and status == Status.OK:
+            for leased in queueresults.decode_lease_with_result(payload)[1]:
                 self.receipts.append((leased.id, leased.delivery))
         elif operation == Operation.KV_PUT:
             key, _, _, value = kvcommands.decode_kv_put(command)

@@ -33,7 +33,8 @@ _EXCLUSION = "lease exclusion"
 _CONSERVATION = "work conservation"
 _REGISTER = "key-value register"
 _KEY_OPERATIONS = (Operation.KV_GET, Operation.KV_PUT, Operation.KV_DELETE, Operation.KV_LIST)
-_MESSAGE_OPERATIONS = (Operation.DEQUEUE, Operation.PEEK, Operation.LEASE, Operation.INSPECT)
+_MESSAGE_OPERATIONS = (Operation.DEQUEUE, Operation.PEEK, Operation.LEASE, Operation.INSPECT,
+                       Operation.LEASE_WITH, Operation.INSPECT_WITH)
 _NODE_LIMIT = 1_000
 
 
@@ -108,9 +109,10 @@ class WorkHistory:
             if command[4] in (Operation.ENQUEUE, Operation.ENQUEUE_WITH, Operation.CONFIGURE):
                 names.add(command[6:6 + command[5]])
         for name in sorted(names):
-            asked += [commands.encode_size(name), queuecommands.encode_describe(name),
+            asked += [commands.encode_size(name),
+                      queuecommands.newest_form(queuecommands.encode_describe(name)),
                       queuecommands.encode_leases(name, _NODE_LIMIT),
-                      queuecommands.encode_inspect(name, _NODE_LIMIT)]
+                      queuecommands.newest_form(queuecommands.encode_inspect(name, _NODE_LIMIT))]
         return asked
 
     # --- the judge
@@ -123,6 +125,7 @@ class WorkHistory:
         told = {(answer.session, answer.reply.first_sequence): answer for answer in self._answers}
         reads = sorted(self._reads, key=lambda read: read.index)
         at = 0
+        again: dict[tuple[bytes, int], None] = {}   # answers that only a later entry may explain
         self.watches.applied(0, 0, model)
         while at < len(reads) and not reads[at].index:
             self._check_read(reads[at], model, 0)
@@ -132,7 +135,19 @@ class WorkHistory:
                 request = answered.session, answered.first
                 given.setdefault(request, []).append((answered, now_ms))
                 if request in told and told[request].reply.refusal is None:
+                    if self._is_told(told[request], answered.told):
+                        self._check_answer(told.pop(request), given[request])
+                    else:
+                        again[request] = None
+            for request in list(again):
+                # A retry is told which of the leases last still.
+                results = model.told_again(*request)
+                if results is None or self._is_told(told[request], results):
+                    if results is not None:
+                        given[request].append((Answered(*request, results, entry.index, set()),
+                                               now_ms))
                     self._check_answer(told.pop(request), given[request])
+                    del again[request]
             self.watches.applied(entry.index, now_ms, model)
             while at < len(reads) and reads[at].index == entry.index:
                 self._check_read(reads[at], model, now_ms)
@@ -144,6 +159,13 @@ class WorkHistory:
             self._check_answer(answer, given.get(request, []))
         self.watches.check(self._check_real_time(given))
         return model
+
+    def _is_told(self, answer: _Answer, results: list[tuple[int, bytes]]) -> bool:
+        """Whether the reply says just that."""
+        first = answer.reply.first_sequence
+        asked = [self._asked.get((answer.session, first + offset), (b"", 0))[0]
+                 for offset in range(answer.reply.count)]
+        return _results(answer.reply, asked) == results
 
     def _check_answer(self, answer: _Answer, given: list[tuple[Answered, int]]) -> None:
         """One of the replies that the log gave to that request, and not before it did."""
@@ -243,7 +265,8 @@ def _name_of(command: bytes, told: tuple[int, bytes], leased: set[int]) -> str:
             return _EXCLUSION
         return _CONSERVATION
     if operation in (Operation.SIZE, Operation.QUEUES, Operation.DESCRIBE, Operation.LEASES,
-                     Operation.PURGE, Operation.REDRIVE):
+                     Operation.PURGE, Operation.REDRIVE, Operation.PURGE_WITH,
+                     Operation.REDRIVE_WITH, Operation.DESCRIBE_WITH):
         return _CONSERVATION
     return _REFERENCE
 
@@ -251,7 +274,9 @@ def _name_of(command: bytes, told: tuple[int, bytes], leased: set[int]) -> str:
 def _ids_in(operation: int, payload: bytes) -> list[int]:
     decode: dict[int, Callable[[bytes], list]] = {
         Operation.LEASE: queueresults.decode_lease_result,
-        Operation.INSPECT: lambda data: queueresults.decode_inspect_result(data)[1]}
+        Operation.INSPECT: lambda data: queueresults.decode_inspect_result(data)[1],
+        Operation.LEASE_WITH: lambda data: queueresults.decode_lease_with_result(data)[1],
+        Operation.INSPECT_WITH: lambda data: queueresults.decode_inspect_with_result(data)[1]}
     return [found[0] for found in decode.get(operation, commands.decode_messages)(payload)]
 
 
