@@ -1,34 +1,90 @@
-"""The client library of raftnet (README.md): `from raftnet.client import Client`.
+"""The client library of raftnet: queues, keys and transactions of a cluster, exactly once.
 
-Here is whatever its public methods take, give and raise; each is explained where it is defined.
-Errors: MalformedError for arguments that are none; RefusedError (StateRefusedError: by what the
-queues or keys hold), surely not done, its `code` an ErrorCode; NoAnswerError, which says whether
-the outcome is known; StorageError for this machine's disk; all are a RaftnetError.
+    from raftnet.client import Client
 
-Watching keys and queues: watching.py.
+    with Client(["127.0.0.1:5001"]) as client:
+        client.queue("jobs").enqueue("hello")
+        for message in client.queue("jobs").consume():
+            print(message.text)
+
+help(Client) and help(Queue) say what their methods do. Those take and give these, and each has a
+help of its own:
+
+    messages        Message, LeasedMessage, Receipt, Outcome, Consumer, Enqueued, Purged, Moved
+    a queue         QueueSize, Description, Inspected, Event, Reason, LeaseUnderWay; its settings:
+                    Setting, Overflow, Expired
+    keys            KeyItem (a KvItem), KeyMapping, Condition, ConditionKind, NO_CONDITION
+    one at a time   Lock, Leadership; to be told of changes: Watching
+    the cluster     NodeStatus, MemberStatus, Changed, HeldSnapshot, Entry, EntryKind
+    numbers         Statistics, Limit, PeerStatistics, QueueStatistics, Table
+
+For asyncio: AsyncClient and AsyncQueue, with the same methods. These give AsyncLeasedMessage,
+AsyncConsumer, AsyncLock, AsyncLeadership and AsyncWatching.
+
+All errors are a RaftnetError, and say in one line what to do:
+
+    MalformedError      an argument is wrong
+    RefusedError        surely not done; its `code` is an ErrorCode
+    StateRefusedError   the same, because of what the queues or keys hold; its `status` is a Status
+    NoAnswerError       no answer in time; `known` says whether it was surely not done
+    LockError           a lock was not free in time, or was lost
+    StorageError        this machine's disk; DiskFullError where it is full
+
+To watch keys and queues: help("raftnet.client.watching"). Whatever else is in this package may
+change with any version.
 """
+
+from typing import TYPE_CHECKING
 
 from raftnet.client.backup import HeldSnapshot
 from raftnet.client.changes import Changed
 from raftnet.client.client import Client
-from raftnet.client.operations import Message, QueueSize
+from raftnet.client.consumer import Consumer
+from raftnet.client.keymapping import KeyMapping
+from raftnet.client.locks import Leadership, Lock
+from raftnet.client.operations import KeyItem, Message, QueueSize
 from raftnet.client.queue import Moved, Queue
-from raftnet.client.receipts import LeasedMessage, Receipt
+from raftnet.client.receipts import AsyncLeasedMessage, LeasedMessage, Receipt
 from raftnet.client.transactions import Enqueued, Purged
-from raftnet.errors import (DiskFullError, ErrorCode, MalformedError, NoAnswerError, RaftnetError,
-                            RefusedError, StateRefusedError, StorageError)
+from raftnet.client.watching import Watching
+from raftnet.errors import (DiskFullError, ErrorCode, LockError, MalformedError, NoAnswerError,
+                            RaftnetError, RefusedError, StateRefusedError, StorageError)
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
-from raftnet.wire.queuecommands import Overflow, Setting
+from raftnet.wire.queuecommands import Expired, Overflow, Setting
 from raftnet.wire.queueresults import (Description, Event, Inspected, LeaseUnderWay, Outcome,
                                        Reason)
 from raftnet.wire.requests import MemberStatus, NodeStatus
+from raftnet.wire.statistics import Limit, PeerStatistics, QueueStatistics, Statistics, Table
+
+if TYPE_CHECKING:
+    from raftnet.client.aio.client import AsyncClient
+    from raftnet.client.aio.consumer import AsyncConsumer
+    from raftnet.client.aio.locks import AsyncLeadership, AsyncLock
+    from raftnet.client.aio.queue import AsyncQueue
+    from raftnet.client.aio.watching import AsyncWatching
 
 __all__ = [
-    "Changed", "Client", "Condition", "ConditionKind", "Description", "DiskFullError",
-    "Enqueued", "Entry", "EntryKind", "ErrorCode", "Event", "HeldSnapshot", "Inspected",
-    "KvItem", "LeaseUnderWay", "LeasedMessage", "MalformedError", "MemberStatus", "Message",
-    "Moved", "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome", "Overflow", "Purged",
-    "Queue", "QueueSize", "RaftnetError", "Reason", "Receipt", "RefusedError", "Setting",
-    "StateRefusedError", "Status", "StorageError"]
+    "AsyncClient", "AsyncConsumer", "AsyncLeadership", "AsyncLeasedMessage", "AsyncLock",
+    "AsyncQueue", "AsyncWatching", "Changed", "Client", "Condition", "ConditionKind", "Consumer",
+    "Description", "DiskFullError", "Enqueued", "Entry", "EntryKind", "ErrorCode", "Event",
+    "Expired", "HeldSnapshot", "Inspected", "KeyItem", "KeyMapping", "KvItem", "Leadership",
+    "LeaseUnderWay", "LeasedMessage", "Limit", "Lock", "LockError", "MalformedError",
+    "MemberStatus", "Message", "Moved", "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome",
+    "Overflow", "PeerStatistics", "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError",
+    "Reason", "Receipt", "RefusedError", "Setting", "StateRefusedError", "Statistics", "Status",
+    "StorageError", "Table", "Watching"]
+
+
+def __getattr__(name: str) -> object:
+    """The asyncio face, which is loaded only where it is asked for."""
+    if not name.startswith("Async") or name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from raftnet.client.aio import client, consumer
+    return getattr(consumer if name == "AsyncConsumer" else client, name)
+
+
+def __dir__() -> list[str]:
+    """What help() shows in full: the values and errors would fill thousands of lines."""
+    return ["Client", "Queue"]

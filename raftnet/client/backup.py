@@ -15,10 +15,11 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 from zlib import crc32
 
-from raftnet.client.connection import clock
+from raftnet.client.clocks import clock
 from raftnet.client.link import Link, Read, ask_node
 from raftnet.client.partialfile import PartialFile
 from raftnet.client.session import Refusal
+from raftnet.client.timeouts import Timeouts
 from raftnet.client.units import size_text
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError, StorageError
 from raftnet.wire import frames, requests
@@ -62,8 +63,9 @@ class HeldSnapshot(NamedTuple):
 class _Watch:
     """When something moved last, and when somebody was told so. Times in seconds."""
 
-    def __init__(self, timeout_s: float, progress: Progress):
+    def __init__(self, timeout_s: float, timeouts: Timeouts, progress: Progress):
         self._timeout_s = timeout_s
+        self._timeouts = timeouts       # what a slow network may take more
         self._progress = progress
         self.moved = self._told = clock()
         self.working_s = min(WORKING_S, timeout_s / 4)
@@ -71,7 +73,7 @@ class _Watch:
     @property
     def deadline(self) -> float:
         """When it is given up, if nothing moves until then."""
-        return self.moved + self._timeout_s
+        return self.moved + self._timeout_s + self._timeouts.extra_s
 
     def tell(self, text: str) -> None:
         """Every now and then."""
@@ -216,7 +218,7 @@ class Backups:
         """Have a snapshot made; see Client.snapshot."""
         link = self._way(address)
         try:
-            return self._take(link, address is not None, _Watch(self._timeout_s, progress))
+            return self._take(link, address is not None, self._watch(progress))
         finally:
             link.close()
 
@@ -226,7 +228,7 @@ class Backups:
         with PartialFile(path, force) as file:
             link = self._way(local)
             try:
-                held = self._fill(file, link, local is not None, _Watch(self._timeout_s, progress))
+                held = self._fill(file, link, local is not None, self._watch(progress))
             except NoAnswerError as error:
                 raise NoAnswerError(f"no backup was made: {error}", True) from error
             finally:
@@ -239,6 +241,9 @@ class Backups:
                     "--local")
             file.finish()
             return held
+
+    def _watch(self, progress: Progress) -> _Watch:
+        return _Watch(self._timeout_s, self._link.timeouts, progress)
 
     def _way(self, address: str | None) -> Link:
         """A link to the leader, or to that node alone; raises NoAnswerError where none runs."""

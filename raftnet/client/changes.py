@@ -10,10 +10,11 @@ import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from raftnet.client.connection import clock
+from raftnet.client.clocks import clock
 from raftnet.client.link import Read, ask_node
 from raftnet.client.session import Refusal
 from raftnet.client.statusview import held_text, start_command, target_text
+from raftnet.client.timeouts import Timeouts
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import joining, requests
 from raftnet.wire.address import format_address, parse_address
@@ -87,12 +88,19 @@ class Change(Read):
 
 
 class Changes:
-    """The changes of one client. `run(exchange, deadline)` is its way to the leader."""
+    """The changes of one client. `run(exchange, deadline)` is its way to the leader; it may take
+    longer by what `timeouts` adds on a slow network, and so may all else here."""
 
-    def __init__(self, run: Callable, request_ids: Iterator[int], timeout_s: float):
+    def __init__(self, run: Callable, request_ids: Iterator[int], timeout_s: float,
+                 timeouts: Timeouts):
         self._run = run
         self._request_ids = request_ids
         self._timeout_s = timeout_s
+        self._timeouts = timeouts
+
+    def _clock(self) -> float:
+        """The time to compare with a deadline."""
+        return clock() - self._timeouts.extra_s
 
     # --- add
 
@@ -101,6 +109,7 @@ class Changes:
         address = format_address(*parse_address(address))
         deadline = clock() + self._timeout_s
         leader = self._leader(deadline)
+        deadline += self._timeouts.extra_s
         node = _ask_newcomer(address, leader, stays, deadline)
         asked, address = address, node.address      # the members know it by its own word
         member = _member(leader, node.node_id)
@@ -221,12 +230,12 @@ class Changes:
                 if _committed(status):
                     return (status.membership_index if sent else 0), ""
                 problem = "it is not committed yet"
-            elif clock() < deadline - last_look:
+            elif self._clock() < deadline - last_look:
                 change = Change(body, self._request_id(), doubtful)
                 try:
                     self._run(change, deadline - last_look)
                 except NoAnswerError as error:
-                    if clock() < deadline - last_look:
+                    if self._clock() < deadline - last_look:
                         raise               # refused for good, though an earlier one may be done
                     change.problem = change.problem or str(error)
                     change.doubtful = not error.known
@@ -234,7 +243,7 @@ class Changes:
                 if change.answer is not None:
                     return joining.decode_change_reply(change.answer)
                 doubtful, problem = change.doubtful, change.problem
-            if clock() + pause >= deadline:
+            if self._clock() + pause >= deadline:
                 raise _no_answer(what, doubtful, problem)
             time.sleep(pause)
             pause = min(LOOK_S_MAX, 2 * pause)
@@ -262,7 +271,7 @@ class Changes:
             if now - told >= PROGRESS_S:
                 told = now
                 progress(text)
-            if now + pause >= moved + self._timeout_s:
+            if self._clock() + pause >= moved + self._timeout_s:
                 raise NoAnswerError(f"{not_done}. For {self._timeout_s:g} s nothing moved: {text}",
                                     False)
             time.sleep(pause)

@@ -10,7 +10,9 @@ from typing import NamedTuple
 
 from raftnet.client.statusview import silence
 from raftnet.raft.membership import quorum
+from raftnet.wire.memory import MemoryUse
 from raftnet.wire.requests import NO_CLUSTER, UNKNOWN_AGE, MemberStatus, NodeStatus
+from raftnet.wire.statistics import Limit
 
 _OUTSIDE_ROLES = ("founding", "joining")
 
@@ -21,6 +23,8 @@ class Look(NamedTuple):
     servers: list[str]                          # given by whoever asks
     found: dict[str, NodeStatus | str]          # by address asked; a text: why it did not answer
     said: dict[str, str] = {}                   # what nodes without a cluster wait for, by address
+    memory: dict[str, MemoryUse] = {}           # of nodes that tell it, by the address asked
+    limits: dict[str, list[Limit]] = {}         # likewise
 
     @property
     def answered(self) -> dict[str, NodeStatus]:
@@ -140,6 +144,11 @@ class ClusterView:
     def contact(self) -> str:
         """A node to be named in a command."""
         return (self.leader or self.view).address
+
+    def contact_for(self, address: str) -> str:
+        """A node that the one at that address may join; "": no other answers."""
+        found = [self.contact, *(status.address for status in self.nodes.values())]
+        return next((a for a in found if a != address), "")
 
     @property
     def hidden_leader(self) -> MemberStatus | None:

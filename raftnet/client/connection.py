@@ -1,6 +1,6 @@
 """One blocking connection to one node: dial, greet, send, receive, each with a deadline.
 
-Rules: deadlines are absolute times of `clock`, in seconds. A lost or silent connection is an
+Rules: deadlines are absolute times of `clock` (clocks.py). A lost or silent connection is an
 OSError, damaged bytes a FrameError; after either the connection is of no use. Which node to ask,
 and what to do then, is link.py's affair.
 
@@ -8,15 +8,16 @@ After a fork the child closes its copies of all connections: they go on in the p
 must notice when the parent ends. `forks` tells the child's code that what it holds was begun there.
 """
 
-import functools
+import contextlib
 import math
 import os
 import select
 import socket
 import sys
-import time
 import weakref
+from collections.abc import Callable, Iterator
 
+from raftnet.client.clocks import clock
 from raftnet.errors import ErrorCode, FrameError, MalformedError, RefusedError
 from raftnet.wire import frames, requests
 from raftnet.wire.address import parse_address
@@ -25,24 +26,15 @@ from raftnet.wire.requests import NO_CLUSTER
 
 READ_BYTES = 256 * 1024
 _TCP_THIN_LINEAR_TIMEOUTS = 16      # linux/tcp.h: what is lost again is not sent ever later
-_GREETING_FACTOR = 4        # times what connecting took: a packet may be lost, and sent again
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", None)
+GREETING_FACTOR = 4         # times what connecting took: a packet may be lost, and sent again
 _OURS = ("raftnet", "socket", "encodings")      # packages whose errors tell of the network
 _POLL_MS_MAX = 2**31 - 1
+_HAS_POLL = hasattr(select, "poll")         # Windows has none
+GREETING = frames.encode_frame(Kind.HELLO, 0, requests.encode_hello(
+    requests.Hello(requests.ROLE_CLIENT)))
 
 forks = 0                           # how often this process came out of a fork
 _sockets: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
-
-
-# Seconds of a clock that never goes back and counts suspension where the system has one.
-clock = time.monotonic if _CLOCK is None else functools.partial(time.clock_gettime, _CLOCK)
-_WALL_CLOCK_AHEAD = time.time() - clock()
-
-
-def session_clock() -> float:
-    """As clock(), for the age of requests: also ahead by any suspension that only the wall clock
-    shows (of a virtual machine, or of a laptop whose system has no such clock)."""
-    return max(clock(), time.time() - _WALL_CLOCK_AHEAD)
 
 
 def _close_in_child() -> None:
@@ -54,6 +46,24 @@ def _close_in_child() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_close_in_child)
+
+
+def new_socket(family: int, kind: int, protocol: int) -> socket.socket:
+    """One that the child of a fork closes."""
+    sock = socket.socket(family, kind, protocol)
+    _sockets.add(sock)
+    return sock
+
+
+def send_promptly(sock: socket.socket) -> None:
+    """Frames leave at once, and soon again where a packet was lost."""
+    try:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if sys.platform == "linux":
+            sock.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
+    except OSError as error:        # WSL 1 and macOS may refuse what only helps
+        if error.errno is None:     # a signal handler's
+            raise
 
 
 def is_foreign(error: BaseException) -> bool:
@@ -85,6 +95,7 @@ class Connection:
         # Kept: the memory of a recv of that size would be mapped and unmapped by each.
         self._read_buffer = memoryview(bytearray(READ_BYTES))
         self._early: list[tuple[int, int, bytes]] = []  # frames that came with the greeting
+        self._wakes: list[socket.socket] = []           # see `woken_by`
         began = clock()
         limit = _remaining(deadline)
         try:
@@ -93,16 +104,13 @@ class Connection:
             raise MalformedError(f"{address} is not an address: {error}") from error
         try:
             self._socket.setblocking(False)
-            try:
-                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                if sys.platform == "linux":
-                    self._socket.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
-            except OSError as error:        # WSL 1 and macOS may refuse what only helps
-                if error.errno is None:     # a signal handler's
-                    raise
+            if _HAS_POLL:
+                self._poll = select.poll()      # not select(): descriptors may be above 1023
+                self._poll.register(self._socket, select.POLLIN)
+            send_promptly(self._socket)
             connected = clock()
             if dial_s is not None:
-                greet_s = max(dial_s, _GREETING_FACTOR * (connected - began))
+                greet_s = max(dial_s, GREETING_FACTOR * (connected - began))
                 deadline = min(deadline, connected + greet_s)
             self._greet(deadline)
             self.round_trip_s = clock() - connected
@@ -111,39 +119,31 @@ class Connection:
             raise
 
     def _greet(self, deadline: float) -> None:
-        hello = requests.encode_hello(requests.Hello(requests.ROLE_CLIENT))
-        self.send(frames.encode_frame(Kind.HELLO, 0, hello), deadline)
+        self.send(GREETING, deadline)
         received: list[tuple[int, int, bytes]] = []
         while not received:
             received = self.receive(deadline)
-        kind, _, body = received[0]
-        if kind == Kind.ERROR:
-            code, leader, text = requests.decode_error(body)
-            raise RefusedError(code, f"{self.address} refuses the greeting: {text}", leader or None)
-        if kind != Kind.HELLO_REPLY:
-            raise FrameError(f"{self.address} answers the greeting with a frame of kind {kind}")
-        try:
-            node = requests.decode_hello(body)
-        except MalformedError as error:
-            raise FrameError(f"{self.address}: {error}") from error
-        if not node.version_min <= frames.VERSION <= node.version_max:
-            raise RefusedError(
-                ErrorCode.WRONG_VERSION,
-                f"{self.address} speaks protocol versions {node.version_min} to "
-                f"{node.version_max}, this client {frames.VERSION}")
+        node = read_greeting(self.address, received[0])
         self.cluster_id, self.name = node.cluster_id, node.address
         self._early = received[1:]
 
-    def send(self, data: bytes, deadline: float, stall_s: float | None = None) -> None:
-        """Send all of it; raises OSError (TimeoutError after the deadline, or when `stall_s`
-        seconds have passed without a single byte taken by the other side's system or ours)."""
-        left = memoryview(data)
+    def send(self, data: bytes, deadline: float,
+             stall_s: Callable[[str], float] | None = None) -> None:
+        """Send all of it; raises OSError (TimeoutError after the deadline, or when as many seconds
+        as `stall_s` gives for the address have passed without a single byte taken by the other
+        side's system or ours)."""
+        left: bytes | memoryview = data
         while left:
             try:
-                left = left[self._socket.send(left):]
+                sent = self._socket.send(left)
+                if sent == len(left):
+                    return
+                left = memoryview(left)[sent:]
             except BlockingIOError:
                 limit = _remaining(deadline)
-                if not self._is_ready(limit if stall_s is None else min(limit, stall_s), True):
+                if stall_s is not None:
+                    limit = min(limit, stall_s(self.address))
+                if not self._is_ready(limit, True):
                     raise TimeoutError("no answer in time") from None
 
     def receive(self, deadline: float) -> list[tuple[int, int, bytes]]:
@@ -156,7 +156,8 @@ class Connection:
             return early
         if self._reader.error is not None:
             raise self._reader.error
-        if not self._is_ready(_remaining(deadline)):
+        left = deadline - clock()
+        if left <= 0 or not self._is_ready(left):
             raise TimeoutError("no answer in time")
         try:
             size = self._socket.recv_into(self._read_buffer)
@@ -169,6 +170,20 @@ class Connection:
             raise self._reader.error
         return received
 
+    def receive_bytes(self, seconds: float) -> bytes:
+        """What comes first within that time, for whoever knows it at sight; b"" where that is
+        nothing, or an earlier frame must be read first. What it is not goes to `take_back`."""
+        if self._early or self._reader.held or not self._is_ready(seconds):
+            return b""
+        try:
+            return bytes(self._read_buffer[:self._socket.recv_into(self._read_buffer)])
+        except BlockingIOError:         # what made it ready was no data
+            return b""
+
+    def take_back(self, data: bytes) -> None:
+        """Have receive() give it."""
+        self._early = self._reader.feed(data)
+
     @property
     def readable(self) -> bool:
         """Whether receive() would return at once."""
@@ -176,13 +191,28 @@ class Connection:
 
     def _is_ready(self, seconds: float, to_write: bool = False) -> bool:
         """Whether the socket can be read (or written) within that time."""
-        if not hasattr(select, "poll"):         # Windows
-            sockets = [self._socket]
+        if not _HAS_POLL:
+            sockets = [self._socket, *([] if to_write else self._wakes)]
             return any(select.select([] if to_write else sockets, sockets if to_write else [],
                                      [], min(seconds, _POLL_MS_MAX / 1000)))
-        poll = select.poll()        # not select(): descriptors may be above 1023
-        poll.register(self._socket, select.POLLOUT if to_write else select.POLLIN)
+        poll = self._poll
+        if to_write:
+            poll = select.poll()
+            poll.register(self._socket, select.POLLOUT)
         return bool(poll.poll(math.ceil(min(seconds * 1000, _POLL_MS_MAX))))
+
+    @contextlib.contextmanager
+    def woken_by(self, other: socket.socket) -> Iterator[None]:
+        """Within it, receive() also returns when `other` can be read, perhaps without a frame."""
+        self._wakes.append(other)
+        if _HAS_POLL:
+            self._poll.register(other, select.POLLIN)
+        try:
+            yield
+        finally:
+            self._wakes.remove(other)
+            if _HAS_POLL:
+                self._poll.unregister(other)
 
     @property
     def held(self) -> int:
@@ -198,6 +228,27 @@ class Connection:
         self._socket.close()
 
 
+def read_greeting(address: str, frame: tuple[int, int, bytes]) -> requests.Hello:
+    """What the node there answers to a GREETING. Raises FrameError where it is no node,
+    RefusedError where it speaks another protocol version."""
+    kind, _, body = frame
+    if kind == Kind.ERROR:
+        code, leader, text = requests.decode_error(body)
+        raise RefusedError(code, f"{address} refuses the greeting: {text}", leader or None)
+    if kind != Kind.HELLO_REPLY:
+        raise FrameError(f"{address} answers the greeting with a frame of kind {kind}")
+    try:
+        node = requests.decode_hello(body)
+    except MalformedError as error:
+        raise FrameError(f"{address}: {error}") from error
+    if not node.version_min <= frames.VERSION <= node.version_max:
+        raise RefusedError(
+            ErrorCode.WRONG_VERSION,
+            f"{address} speaks protocol versions {node.version_min} to {node.version_max}, this "
+            f"client {frames.VERSION}")
+    return node
+
+
 def _connect(address: str, limit_s: float) -> socket.socket:
     """A connected socket: the addresses of a name in turn, within that time for all of them. The
     system's look-up of a name has its own time limit."""
@@ -206,8 +257,7 @@ def _connect(address: str, limit_s: float) -> socket.socket:
     deadline = clock() + limit_s
     while True:
         family, kind, protocol, _, where = places.pop(0)
-        sock = socket.socket(family, kind, protocol)
-        _sockets.add(sock)
+        sock = new_socket(family, kind, protocol)
         try:
             sock.settimeout(_remaining(deadline) / (len(places) + 1))
             sock.connect(where)

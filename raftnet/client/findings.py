@@ -8,14 +8,18 @@ to the second look.
 
 from collections.abc import Iterator
 
+from raftnet import CLIENT_COMMAND
 from raftnet.client.clusterview import Finding, ClusterView
 from raftnet.client.statusview import (
-    duration, held_text, sending_text, silence, start_command, target_text)
+    duration, held_text, sending_text, share_text, silence, start_command, target_text)
+from raftnet.config import MemoryConfig
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
+from raftnet.wire.limits import is_shared, limit_advice, limit_text, near_limits
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
 
 NO_ANSWER = "no answer in time"     # what connection.py says of a node that neither answers nor
                                     # refuses
+WARN_PERCENT = MemoryConfig().warn_percent
 BEHIND_ENTRIES = 1_000      # a node that moves and is no further behind is not worth a line
 
 
@@ -78,8 +82,8 @@ def unheard(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
                      "reachable; if need be, end the process. ") if reason == NO_ANSWER else ""
             yield Finding("not_heard", f"{member.address} ({kind}) is {silent} ({reason}); {cost}",
                           f"{hangs}Start it again with the data directory it had: "
-                          f"{start_command(member.address)}; if it is gone for good: mqclient.py "
-                          f"remove {member.address}", address=member.address)
+                          f"{start_command(member.address)}; if it is gone for good: "
+                          f"{CLIENT_COMMAND} remove {member.address}", address=member.address)
 
 
 def heal(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -107,6 +111,40 @@ def full_disks(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                 now.leader is not None and status.node_id == now.leader.node_id)
             yield Finding("disk_full", f"the disk of {status.address} is full{leads}",
                           "Free space there; it goes on by itself", address=status.address)
+
+
+def short_memory(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Nodes that use nearly all of the memory that they may use."""
+    advice = ("Take or delete messages or keys, or start the nodes with more --memory; all that "
+              "makes room goes on")
+    for address, use in now.look.memory.items():
+        text = f"{address} uses {share_text(use.used, use.limit)} of memory"
+        if use.full:
+            yield Finding("memory_full", f"enqueues and puts are refused, as a node has no memory "
+                          f"left for more; the leader {text}", advice, address=address)
+        elif use.limit and 100 * use.used >= WARN_PERCENT * use.limit:
+            yield Finding("memory_short", f"{text}: enqueues and puts will soon be refused",
+                          advice, False, address)
+
+
+def limits(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """What is nearly used up. At a limit something is refused: that is wrong, unless it has passed
+    a look later."""
+    told = set()            # own addresses: a node may have been asked by two names
+    for address, status in now.look.answered.items():
+        if status.address in told:
+            continue
+        told.add(status.address)
+        leads = now.leader is not None and status.address == now.leader.address
+        earlier = {limit.name for limit in before.look.limits.get(address, ())
+                   if limit.used >= limit.maximum} if before is not None else None
+        for limit in near_limits(now.look.limits.get(address, ()), leads, status.disk_full):
+            where = "" if is_shared(limit.name) else f"{address}: "
+            advice = limit_advice(limit)
+            is_wrong = limit.used >= limit.maximum and (earlier is None or limit.name in earlier)
+            yield Finding("limit_reached" if is_wrong else "limit_near",
+                          where + limit_text(limit), advice[:1].upper() + advice[1:], is_wrong,
+                          address)
 
 
 def installs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -267,8 +305,8 @@ def outsiders(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
             said = now.look.said.get(address)
             if before is None or address in before.outside:
                 yield Finding("not_taken_in", f"{address} runs and is in no cluster yet"
-                              + (f": {said}" if said else ""), "Add it: mqclient.py add "
-                              f"{address}", address=address)
+                              + (f": {said}" if said else ""), f"Add it: {CLIENT_COMMAND} "
+                              f"add {address}", address=address)
         elif now.leader is not None:
             yield Finding("no_member", f"{address} (node {status.node_id:016x}) belongs to this "
                           "cluster and is not among its members: it was removed, or is being taken "
@@ -286,7 +324,7 @@ def tolerance(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
     if rule != QuorumRule.MAJORITY and count > 2:
         name += " (half of them, rounded up, plus one)"
     yield Finding("tolerates_nothing", f"{name}: if one fails, the cluster stops",
-                  f"With {enough} voters one may fail: mqclient.py add ADDRESS", False)
+                  f"With {enough} voters one may fail: {CLIENT_COMMAND} add ADDRESS", False)
 
 
 def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -312,5 +350,5 @@ def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                           "servers", False, address)
 
 
-RULES = (full_disks, heal, unheard, installs, stuck_change, target_not_reached, learners, behind,
-         slow_nodes, outsiders, tolerance, unanswered)
+RULES = (full_disks, short_memory, limits, heal, unheard, installs, stuck_change,
+         target_not_reached, learners, behind, slow_nodes, outsiders, tolerance, unanswered)

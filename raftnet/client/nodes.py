@@ -12,21 +12,25 @@ from collections.abc import Callable
 
 from raftnet.client.timeouts import Timeouts
 from raftnet.wire.address import parse_address
-from raftnet.wire.requests import NO_CLUSTER
+from raftnet.wire.requests import NO_CLUSTER, NodeStatus
 
 AVOID_S = 1.0               # a node that was silent is not gone to again that soon
 _LEARNED_MAX = 64           # members that are not among the given servers
 
 
 class Nodes:
-    """`servers`: the addresses given. `nobody` gets a line when no node at all can be reached."""
+    """`servers`: the addresses given. `nobody` gets a line when no node at all can be reached,
+    `redirected` when a node that does not lead has named the leader."""
 
-    def __init__(self, servers: list[str], nobody: Callable[[str], None] | None = None):
+    def __init__(self, servers: list[str], nobody: Callable[[str], None] | None = None,
+                 redirected: Callable[[str], None] | None = None):
         for server in servers:
             parse_address(server)
         self.servers = list(servers)
         self.nobody = nobody
+        self.redirected = redirected
         self.timeouts = Timeouts()
+        self.awaited: Callable[[], str] | None = None       # see Client.awaited
         self.learned: list[str] = []            # members that are not among the servers
         self._pinned: dict[str, bytes] = {}     # "cluster" -> the id that was seen first
         self._left: dict[str, float] = {}       # address -> when it failed or was left last
@@ -54,7 +58,17 @@ class Nodes:
         self.learned = [member for member in members
                         if self.way_to(member) not in self.servers][:_LEARNED_MAX]
 
+    def learn_from(self, status: NodeStatus) -> None:
+        """Know the members that a node names, where it is of this cluster."""
+        if status.members and self.cluster_id in (status.cluster_id, NO_CLUSTER):
+            self.learn([member.address for member in status.members])
+
     # --- where to go
+
+    @property
+    def only_one(self) -> bool:
+        """Whether there is one address to go to."""
+        return len(self.servers) == 1 and not self.learned
 
     def way_to(self, name: str) -> str:
         """Where the node that calls itself so is dialled: there, or where it was met if it cannot

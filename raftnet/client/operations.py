@@ -6,11 +6,14 @@ are given in seconds, fractions included, and travel as milliseconds. Lists of o
 """
 
 import math
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from raftnet.client.payloads import read_json
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError, StateRefusedError
+from raftnet.input.quantities import read_time
 from raftnet.wire import commands, kvcommands, queueresults, requests, transactions
 from raftnet.wire.commands import Operation, Status
 from raftnet.wire.describeresults import describe_status
@@ -18,14 +21,18 @@ from raftnet.wire.queueresults import Outcome
 
 _LIMITS = WireConfig()
 _MACHINE = MachineConfig()
+_BYTES_MAX = _LIMITS.message_bytes_max
 COUNT_MAX = 0xFFFFFFFF
 U64_MAX = 0xFFFF_FFFF_FFFF_FFFF
 _CUT = b"..."
 _SECONDS_MAX = 1e12             # the machine's own limits are far below
+_ZERO_TYPES = (float, int)
 
+TOO_OLD_MEANING = ("some node of the cluster is too old for that: update raftnet on all nodes "
+                   "(status shows their versions); nothing was done")
 _STATUS_MEANING = {
     Status.MALFORMED: (ErrorCode.BAD_REQUEST, "the node could not read the command"),
-    Status.UNKNOWN: (ErrorCode.UNKNOWN_KIND, "the node does not know that command, or not there"),
+    Status.UNKNOWN: (ErrorCode.UNKNOWN_KIND, TOO_OLD_MEANING),
     Status.LIMIT: (ErrorCode.TOO_LARGE, "over a limit"),
     Status.REPLY_FULL: (ErrorCode.TOO_LARGE, "the result is too large: ask for less at once"),
 }
@@ -78,6 +85,25 @@ class Message:
         """The message as UTF-8; bytes that are none become lone surrogates (surrogateescape)."""
         return self.data.decode("utf-8", "surrogateescape")
 
+    def json(self) -> Any:
+        """What the message says as JSON; raises MalformedError."""
+        return read_json(self.data, f"message {self.id}")
+
+
+class KeyItem(kvcommands.KvItem):
+    """A key's state: version, expiry (replicated ms, 0: never) and value, which is bytes."""
+
+    __slots__ = ()
+
+    @property
+    def text(self) -> str:
+        """The value as UTF-8, as that of a message."""
+        return self.value.decode("utf-8", "surrogateescape")
+
+    def json(self) -> Any:
+        """What the value says as JSON; raises MalformedError."""
+        return read_json(self.value, "the value")
+
 
 class QueueSize(NamedTuple):
     """How much waits in a queue."""
@@ -108,15 +134,20 @@ def to_bytes(text: str) -> bytes:
         raise MalformedError(f"no text: {error}") from error
 
 
-def message_data(message: str | bytes) -> bytes:
-    """A message as bytes, at most 1 MiB; raises RefusedError (TOO_LARGE) or MalformedError."""
+def message_data(message: str | bytes, noun: str = "message") -> bytes:
+    """A message or a value as bytes, at most 1 MiB; raises RefusedError (TOO_LARGE) or
+    MalformedError."""
+    if type(message) is bytes and len(message) <= _BYTES_MAX:
+        return message
     if isinstance(message, str):
         message = to_bytes(message)
     elif not isinstance(message, (bytes, bytearray, memoryview)):
-        raise MalformedError(f"a message is str or bytes, not {type(message).__name__}")
+        raise MalformedError(f"a {noun} is str or bytes, not {type(message).__name__}; json= "
+                             "takes lists, dicts, numbers")
     if len(message) > _LIMITS.message_bytes_max:
-        raise RefusedError(ErrorCode.TOO_LARGE, f"a message of {len(message)} bytes: "
-                           f"at most {_LIMITS.message_bytes_max} are allowed")
+        raise RefusedError(ErrorCode.TOO_LARGE, f"a {noun} of {len(message)} bytes: "
+                           f"at most {_LIMITS.message_bytes_max} are allowed",
+                           status=Status.LIMIT, limit="message_bytes_max")
     return bytes(message)
 
 
@@ -159,14 +190,22 @@ def reason_text(text: str | bytes) -> bytes:
 
 def milliseconds(seconds: float, what: str) -> int:
     """Seconds as whole milliseconds, at least 1 where there is anything; raises MalformedError."""
+    if not seconds and type(seconds) in _ZERO_TYPES:        # by far the most
+        return 0
     number = isinstance(seconds, (int, float)) and not isinstance(seconds, bool)
     if not number or not math.isfinite(seconds) or not 0 <= seconds <= _SECONDS_MAX:
         raise MalformedError(f"{what}: a number of seconds, at least 0, is needed, not {seconds!r}")
     return max(round(seconds * 1000), 1) if seconds else 0
 
 
-def bounded_milliseconds(seconds: float, what: str, limit: str) -> int:
-    """`milliseconds`, within the limit of that name in LIMIT_MEANING; raises MalformedError."""
+def bounded_milliseconds(seconds: float | str, what: str, limit: str) -> int:
+    """`milliseconds`, also of a text as people write it (`1h30m`), within the limit of that name in
+    LIMIT_MEANING; raises MalformedError."""
+    if isinstance(seconds, str):
+        try:
+            seconds = read_time(seconds)
+        except MalformedError as error:
+            raise MalformedError(f"{what}: {error}") from error
     found = milliseconds(seconds, what)
     # every delay and time to live may be 0, a lease not
     if found > getattr(_MACHINE, limit) or not found and limit == "lease_ms_max":
@@ -199,7 +238,19 @@ def check_request_bytes(command_bytes: int) -> None:
     bytes_max = _LIMITS.request_bytes_max - requests.REQUEST_HEAD_BYTES
     if command_bytes > bytes_max:
         raise RefusedError(ErrorCode.TOO_LARGE, f"{command_bytes} bytes at once: at most "
-                           f"{bytes_max} are allowed")
+                           f"{bytes_max} are allowed", status=Status.LIMIT,
+                           limit="request_bytes_max")
+
+
+def check_ids(ids: Iterable[int]) -> list[int]:
+    """The ids of messages, each once; raises MalformedError."""
+    found = list(dict.fromkeys([ids] if isinstance(ids, (int, str)) else ids))
+    for message_id in found:
+        if not isinstance(message_id, int) or isinstance(message_id, bool) \
+                or not 1 <= message_id <= U64_MAX:
+            raise MalformedError(f"{message_id!r} is no message's id, which is a whole number of "
+                                 "at least 1, as enqueue and inspect give it")
+    return found
 
 
 # --- results
@@ -216,21 +267,18 @@ def check_status(status: int, payload: bytes, operation: int | None = None) -> N
     if status == Status.REPLY_FULL and operation in _LISTS:
         meaning = _LIST_TOO_LARGE
     detail = payload.decode("utf-8", "backslashreplace") if payload else meaning
+    limit = None
     if status == Status.LIMIT:
-        detail = _limit_text(detail)
-    raise RefusedError(code, f"{describe_status(status)}: {detail}")
-
-
-def _limit_text(detail: str) -> str:
-    """In words, with the name of the limit behind them, as it stands in protocol.md; what a newer
-    node says comes as it is."""
-    name = detail.rpartition(" ")[2]
-    return f"{LIMIT_MEANING[name]} ({name})" if name in LIMIT_MEANING else detail
+        # with the name of the limit, as it stands in protocol.md; a newer node may say more
+        name = detail.rpartition(" ")[2]
+        if name in LIMIT_MEANING:
+            limit, detail = name, f"{LIMIT_MEANING[name]} ({name})"
+    raise RefusedError(code, f"{describe_status(status)}: {detail}", status=status, limit=limit)
 
 
 _STATE_REFUSALS = (Status.STALE, Status.FULL, Status.CONFLICT, Status.IN_USE, Status.ABORTED)
 _LISTS = (Operation.EXECUTE, Operation.TRANSACT)
-_MAXIMUM_OPTIONS = {"messages_max": "--max-messages", "bytes_max": "--max-bytes"}
+_MAXIMA = {"messages_max": "max_messages", "bytes_max": "max_bytes"}     # and how users call them
 _LIST_TOO_LARGE = (
     f"nothing of the list was done: it would remove, lease or send to the dead letters more than "
     f"{_MACHINE.purge_count_max} messages in all (what one purge removes counts up to its "
@@ -254,12 +302,14 @@ def _state_refusal(status: int, payload: bytes, operation: int | None) -> StateR
         cause = _state_refusal(inner_status, inner, None)
         return StateRefusedError(status, f"{name}: operation {position + 1}: {cause}; nothing of "
                                  "the list was done", position=position, version=cause.version,
-                                 value=cause.value)
+                                 value=cause.value, limit=cause.limit,
+                                 reason=inner_status)
     if status == Status.STALE:
         return StateRefusedError(status, f"{name}: {_stale_text(payload)}")
     detail = f" ({payload.decode('utf-8', 'backslashreplace')})" if payload else ""
     if status == Status.FULL:
-        return StateRefusedError(status, f"{name}: {_full_text(payload)}")
+        return StateRefusedError(status, f"{name}: {_full_text(payload)}",
+                                 limit=_MAXIMA.get(payload.decode("utf-8", "backslashreplace")))
     if status == Status.IN_USE:
         return StateRefusedError(status, f"{name}: the queue holds messages, or somebody waits at "
                                  f"it{detail}: purge it, or wait for the leases to end")
@@ -269,8 +319,9 @@ def _state_refusal(status: int, payload: bytes, operation: int | None) -> StateR
 def _full_text(payload: bytes) -> str:
     """The node names the first maximum that is passed, which may not be the only one."""
     maximum = payload.decode("utf-8", "backslashreplace")
-    option = _MAXIMUM_OPTIONS.get(maximum)
-    which = f" ({maximum}, configure {option})" if option else f" ({maximum})" if maximum else ""
+    option = _MAXIMA.get(maximum, "").replace("_", "-")
+    which = (f" ({maximum}, configure --{option})" if option else
+             f" ({maximum})" if maximum else "")
     return (f"the queue is full{which}: nothing was added; take messages out, or "
             "raise its limits (configure); an enqueue that alone is more than --max-messages or "
             "--max-bytes never fits (describe shows both)")

@@ -15,7 +15,7 @@ import weakref
 from collections import deque
 
 from raftnet.client import connection
-from raftnet.client.connection import clock, session_clock
+from raftnet.client.clocks import clock, session_clock
 from raftnet.client.link import Link
 from raftnet.client.session import ClientSession
 from raftnet.errors import RaftnetError
@@ -30,12 +30,13 @@ END_S = 1.0                 # spent at most on ending one of them
 class Channel:
     """`link`: the way to the leader; `session`: nothing in it is unanswered between calls."""
 
-    __slots__ = ("link", "session", "used")
+    __slots__ = ("link", "session", "session_used", "used")
 
     def __init__(self, link: Link, session: ClientSession, used: float):
         self.link = link
         self.session = session
-        self.used = used            # session_clock() when it was given back last
+        self.used = used            # session_clock() when it was taken or given back last
+        self.session_used = used    # when it was given back after a request of the session
 
     def end(self, deadline: float, wait: bool = True) -> None:
         """Close the session where a connection is there, and the connection. Without `wait` nobody
@@ -43,7 +44,7 @@ class Channel:
         link, session = self.link, self.session
         with contextlib.suppress(RaftnetError):
             if (link.connection is not None and session.acknowledged
-                    and session_clock() - self.used < SESSION_IDLE_S):
+                    and session_clock() - self.session_used < SESSION_IDLE_S):
                 session.submit(commands.encode_close())
                 link.turn(session, deadline, block=wait)
                 while wait and session.unanswered and link.connection is not None:
@@ -72,7 +73,8 @@ class Pool:
             channel = free.pop()
         except IndexError:
             return Channel(self._link.sibling(), self.new_session(), session_clock())
-        if session_clock() - channel.used >= SESSION_IDLE_S:
+        channel.used = session_clock()
+        if channel.used - channel.session_used >= SESSION_IDLE_S:
             channel.session = self.new_session()
         return channel
 
@@ -80,11 +82,14 @@ class Pool:
         """One that nobody has used."""
         return ClientSession(request_ids=self._request_ids)
 
-    def give_back(self, channel: Channel) -> None:
-        """Its call is over, and everything in its session is answered."""
+    def give_back(self, channel: Channel, in_session: bool = True) -> None:
+        """Its call is over, and everything in its session is answered. `in_session`: it used that,
+        which expires by itself where nothing does."""
         if channel.link.forks != connection.forks:
             return                      # the parent's
         channel.used = session_clock()
+        if in_session:
+            channel.session_used = channel.used
         self._free.append(channel)
         if self._closed:
             self.close(clock() + END_S)

@@ -1,43 +1,48 @@
-"""One queue of a cluster, as a client uses it: plain, with leases, and as a whole.
-
-Rules: those of client.py. A dequeue takes a message for good; a lease takes it for a time, within
-which it must be acknowledged (Client.ack) or it is delivered again.
-"""
+"""`Queue`, one queue of a cluster as a blocking client uses it; the rules are client.py's."""
 
 from collections.abc import Callable, Iterable, Iterator
 
 from raftnet.client import operations
-from raftnet.client.connection import clock
-from raftnet.client.operations import Message, QueueSize, milliseconds
-from raftnet.client.receipts import LeasedMessage, default_consumer, leased_message
-from raftnet.client.session import enqueue_encoder
+from raftnet.client.calls import dequeues, enqueues, leases, queues
+from raftnet.client.calls.queues import Moved
+from raftnet.client.consumer import Consumer
+from raftnet.client.operations import Message, QueueSize
+from raftnet.client.payloads import json_data, json_list
+from raftnet.client.receipts import LeasedMessage
 from raftnet.client.stream import Stream
-from raftnet.client.transactions import Enqueued, check_dedup_ids, check_priority
 from raftnet.config import MachineConfig
-from raftnet.errors import MalformedError, NoAnswerError, RefusedError
-from raftnet.wire import commands, queuecommands, queueresults
-from raftnet.wire.commands import Operation, Status
-from raftnet.wire.queuecommands import Setting
+from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire.queueresults import Description, Inspected, LeaseUnderWay
 
-LENGTH_BYTES = 4            # of a command, before its operation
-_LOOKED_AT_PER_MOVED = 10   # by a REDRIVE (protocol.md), and no more than purge_count_max
-_LIMITS = MachineConfig()
-WAIT_PIECE_S = _LIMITS.wait_ms_max / 1000   # longer waits are asked in pieces, each at the end
-_TIMES = (Setting.TTL_MS, Setting.DEDUP_WINDOW_MS, Setting.BACKOFF_MS, Setting.BACKOFF_MAX_MS)
+_SHOWN_MAX = MachineConfig().shown_count_max
 
 
 class Queue:
-    """A named queue of messages (bytes, at most 1 MiB each; str is sent as UTF-8)."""
+    """A named queue of messages (bytes, at most 1 MiB each; str is sent as UTF-8).
+
+    to put in           enqueue, enqueue_batch, enqueue_many, enqueue_stream
+    to take for good    dequeue, dequeue_many, dequeue_pieces
+    to take for a time  lease, lease_pieces; then ack, nack and extend of the message
+    loops of consumers  work (a function in several processes), consume (a loop of your own)
+    to look             peek, size, describe, leases, inspect
+    as a whole          configure, purge, redrive, delete
+
+    Client.queue gives one. It exists while it holds messages or settings. With `local`, the address
+    of a node, a look shows what that node alone has, however old that is.
+    """
 
     def __init__(self, client, name: str):
         self.name = name
         self._client = client
         self._name = operations.queue_name(name)
+        self._known = client._known
+        self._perform = client._perform
 
-    def enqueue(self, message: str | bytes, priority: int = 0, delay_s: float = 0.0,
-                ttl_s: float = 0.0, dedup: str | bytes | None = None) -> int:
-        """Append one message; returns its id. When it returns, a quorum has it on disk.
+    def enqueue(self, message: str | bytes | None = None, priority: int = 0, delay_s: float = 0.0,
+                ttl_s: float = 0.0, dedup: str | bytes | None = None, *,
+                json: object = ...) -> int:
+        """Append one message; returns its id. When it returns, a quorum has it on disk. `json`: a
+        message that is no text, but a dict, a list, a number; Message.json() gives it back.
 
         `priority` 0 to 7: higher ones are delivered first. It is there for consumers after
         `delay_s`, and vanishes (to the dead letters where some are configured) `ttl_s` after that;
@@ -45,54 +50,29 @@ class Queue:
         With `dedup`, an id of yours: the same id within the queue's window adds nothing, and
         gives the id of the earlier message.
         """
-        return self.enqueue_batch([message], priority, delay_s, ttl_s,
-                                  None if dedup is None else [dedup])[0]
+        if json is not ...:
+            message = json_data(message, json)
+        return self._perform(enqueues.enqueue(
+            self._name, message, priority, delay_s, ttl_s, dedup))
 
-    def enqueue_batch(self, messages: list[str | bytes], priority: int = 0, delay_s: float = 0.0,
-                      ttl_s: float = 0.0, dedup: list[str | bytes] | None = None) -> list[int]:
-        """Append all of the messages or none, next to each other; returns their ids. `dedup` has
-        an id for each message, "" for none; the result's `duplicates` then are the places of those
-        that were there before. Raises StateRefusedError where the queue is full."""
-        messages = list(messages)
-        if not messages:
-            return []
-        command = self.enqueue_command(messages, priority, delay_s, ttl_s, dedup)
-        plain = command[LENGTH_BYTES] == Operation.ENQUEUE
-
-        def read(_: int, payload: bytes) -> list[int]:
-            if plain:
-                return list(operations.read_ids(payload, len(messages)))
-            found = Enqueued(queueresults.decode_enqueue_with_result(payload))
-            if len(found) != len(messages):
-                raise MalformedError(f"{len(found)} ids for {len(messages)} messages")
-            return found
-
-        return self._client._call(command, read)
+    def enqueue_batch(self, messages: list[str | bytes] | None = None, priority: int = 0,
+                      delay_s: float = 0.0, ttl_s: float = 0.0,
+                      dedup: list[str | bytes] | None = None, *, json: object = ...) -> list[int]:
+        """Append all of the messages or none, next to each other; returns their ids. `json`: a list
+        of such ones. `dedup` has an id for each message, "" for none; the result's `duplicates`
+        then are the places of those that were there before. Raises StateRefusedError where the
+        queue is full."""
+        if json is not ...:
+            messages = json_list(messages, json)
+        elif messages is None:
+            raise MalformedError("a list of messages is needed, or json=")
+        return self._perform(enqueues.enqueue_batch(
+            self._name, messages, priority, delay_s, ttl_s, dedup))
 
     def enqueue_command(self, messages: list[str | bytes], priority: int = 0, delay_s: float = 0.0,
                         ttl_s: float = 0.0, dedup: list[str | bytes] | None = None) -> bytes:
         """What enqueue_batch sends, without its session; raises as that does."""
-        data = [operations.message_data(message) for message in messages]
-        encode = self._encoder(priority, delay_s, ttl_s)
-        ids = check_dedup_ids(dedup, len(data))
-        if encode is None and ids is None:
-            command = commands.encode_enqueue(self._name, data)
-        else:
-            command = queuecommands.encode_enqueue_with(
-                self._name, data, priority, milliseconds(delay_s, "delay"),
-                milliseconds(ttl_s, "ttl"), ids)
-        operations.check_request_bytes(len(command))
-        return command
-
-    def _encoder(self, priority: int, delay_s: float,
-                 ttl_s: float) -> Callable[[bytes], bytes] | None:
-        """What encodes an ENQUEUE_WITH of one message; None where a plain ENQUEUE does it."""
-        check_priority(priority)
-        delay_ms, ttl_ms = milliseconds(delay_s, "delay"), milliseconds(ttl_s, "ttl")
-        if not priority and not delay_ms and not ttl_ms:
-            return None
-        return lambda message: queuecommands.encode_enqueue_with(
-            self._name, [message], priority, delay_ms, ttl_ms)
+        return enqueues.encode_enqueue(self._name, messages, priority, delay_s, ttl_s, dedup)
 
     def enqueue_many(self, messages: Iterable[str | bytes]) -> list[int]:
         """Append the messages of any iterable, each by itself, pipelined; returns their ids."""
@@ -108,202 +88,144 @@ class Queue:
         place of the id; without, the first is raised, and messages behind it that were sent with it
         may be in the queue. Between two answers at most `timeout_s` pass.
         """
-        encode = self._encoder(priority, delay_s, ttl_s) or enqueue_encoder(self._name)
+        encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s)
         client = self._client
-        return Stream(client._pool, client._mine.streams, client.timeout_s, encode,
+        return Stream(client._pool, client._known.streams, client.timeout_s, encode,
                       refusals).ids(messages)
 
-    def dequeue(self, wait_s: float = 0.0) -> Message | None:
-        """Take the first message; None where none came within `wait_s` seconds."""
-        messages = self.dequeue_many(1, wait_s)
-        return messages[0] if messages else None
+    def dequeue(self, wait_s: float = 0.0, lease_s: float | None = None) -> Message | None:
+        """Take the first message; None where none came within `wait_s` seconds. With `lease_s` it
+        is a LeasedMessage, taken for that time only: acknowledge it."""
+        if lease_s is not None:
+            return self._perform(leases.lease_one(self._known, self._name, lease_s, wait_s))
+        return self._perform(dequeues.dequeue(self._name, wait_s))
 
     def dequeue_many(self, count: int, wait_s: float = 0.0) -> list[Message]:
-        """Take up to `count` messages from the head, at once; [] where there are none, or none
-        came within `wait_s` seconds."""
-        operations.check_count(count)
+        """Take up to `count` messages from the head, at once, by one request: at most 10,000, and
+        as many as fit into 4 MiB; [] where there are none, or none came within `wait_s` seconds."""
+        return self._perform(dequeues.dequeue_many(self._name, count, wait_s))
 
-        def encode(wait_ms: int) -> bytes:
-            return commands.encode_dequeue(self._name, count, wait_ms)
+    def dequeue_pieces(self, count: int | None = None,
+                       wait_s: float = 0.0) -> Iterator[list[Message]]:
+        """Take up to `count` messages, in as many requests as that needs; None: all that are there.
+        Yields what each request took. Only the first one waits.
 
-        return self._take(encode, encode(0), operations.read_messages, count, wait_s)
+        Whoever asks for the next piece says that the last one is in good hands. When a request
+        fails, what was yielded before is taken all the same; the outcome of that request alone can
+        be asked for, by a call for as many messages as were still wanted then."""
+        return self._client._iterate(dequeues.dequeue_pieces(self._name, count, wait_s))
 
     def lease(self, lease_s: float, count: int = 1, wait_s: float = 0.0,
               consumer: str | None = None) -> list[LeasedMessage]:
-        """Take up to `count` messages for `lease_s` seconds; [] where none came within `wait_s`.
+        """Take up to `count` messages for `lease_s` seconds, as many at once as `dequeue_many`; []
+        where none came within `wait_s`.
 
         What is not acknowledged (Client.ack) until then is delivered again, at its old place.
         `consumer`: a name that others are shown (default: host:pid).
         """
-        operations.check_count(count)
-        lease_ms = milliseconds(lease_s, "lease")
-        given = operations.short_text("" if consumer is None else consumer, "consumer")
-        name = default_consumer().encode() if consumer is None else given
+        return self._perform(leases.lease(
+            self._known, self._name, lease_s, count, wait_s, consumer))
 
-        def encode(wait_ms: int, name: bytes = name) -> bytes:
-            return queuecommands.encode_lease(self._name, lease_ms, count, wait_ms, name)
+    def lease_pieces(self, lease_s: float, count: int | None = None, wait_s: float = 0.0,
+                     consumer: str | None = None) -> Iterator[list[LeasedMessage]]:
+        """As `dequeue_pieces`, for `lease_s` seconds each."""
+        return self._client._iterate(leases.lease_pieces(
+            self._known, self._name, lease_s, count, wait_s, consumer))
 
-        def read(status: int, payload: bytes) -> list[LeasedMessage]:
-            if status != Status.OK:
-                return []
-            return [leased_message(leased) for leased in queueresults.decode_lease_result(payload)]
+    # --- loops of consumers
 
-        # another process that resumes it has another name by default
-        return self._take(encode, encode(0, given), read, count, wait_s)
+    def consume(self, lease_s: float = 30.0, prefetch: int = 10, wait_s: float | None = None,
+                consumer: str | None = None) -> Consumer:
+        """The messages one after the other, for a loop of your own:
 
-    def _take(self, encode: Callable[[int], bytes], marked: bytes,
-              read: Callable[[int, bytes], list], count: int, wait_s: float) -> list:
-        """Up to `count` messages by what `encode` makes of a wait in milliseconds. One request for
-        the whole wait keeps the place among those who wait."""
-        def read_some(status: int, payload: bytes) -> list:
-            found = read(status, payload)
-            if len(found) > count:
-                raise MalformedError(f"{len(found)} messages, and {count} were asked for")
-            return found
+            for message in queue.consume():
+                work(message.text)
 
-        end = clock() + wait_s
-        left = float(wait_s)
-        while True:
-            piece = min(max(left, 0.0), WAIT_PIECE_S)
-            found = self._client._call(encode(round(piece * 1000)), read_some, piece, marked)
-            left = end - clock()
-            # none: the connection broke for too long, or a piece of the wait is over
-            if found or left <= 0 or wait_s <= 0:
-                return found
+        The next turn acknowledges the message. Leaving the loop by `break`, `return` or an
+        exception gives it back, without a reason; `with message:` in the loop knows the exception,
+        and sends it. Or call the message's own ack, nack and extend.
+
+        `lease_s`: how soon others get the messages of a program that died. While it lives, leases
+        are extended in the background. `prefetch`: up to so many are taken at once; 1 for work that
+        takes long, so that other consumers have some too. `wait_s`: end when none came for so long.
+
+        The loop sets no signal handlers. It ends by stop() of what this gives, which another
+        thread or a handler of yours may call. Once a node has answered, it outlives any outage,
+        and logs that to `raftnet` (logging).
+        """
+        return Consumer(self._client, self._name, lease_s, prefetch, wait_s, consumer)
+
+    def work(self, function: Callable[[LeasedMessage], object] | str, processes: int = 4,
+             lease_s: float = 30.0, prefetch: int = 1, grace_s: float = 8.0) -> None:
+        """Call the function with each message, in so many processes, until Ctrl-C or SIGTERM:
+
+            def mail(message):
+                send(message.json())
+
+            if __name__ == "__main__":
+                client.queue("jobs").work(mail, processes=4)
+
+        When it returns, the message is acknowledged. When it raises, the message comes back after
+        the queue's back-off, and its history has the exception; so it does when a process dies,
+        which is replaced. Leases are extended however long the function takes, whatever it does.
+
+        The function is one of a module, or "module:function"; it may be `async`. The processes are
+        started anew and import that module, so the program itself needs the line with __main__.
+        `message.client` is a client there.
+
+        `lease_s` and `prefetch` (for each process) as for `consume`. At the end, what was not begun
+        goes back at once; what is under way has `grace_s`, then it is cut off and goes back. A
+        second Ctrl-C does not wait. In another thread than the first: WorkerPool
+        (raftnet.client.workers.pool), which has the same arguments, and `run` and `stop`.
+        """
+        from raftnet.client.workers.pool import WorkerPool      # slow to load, seldom needed
+        WorkerPool(self, function, processes, lease_s, prefetch, grace_s).run()
 
     # --- looking at it; with `local`, as that node alone knows it, however old that is; there the
     # replicated time stands still while nothing is written
 
     def peek(self, count: int = 1, local: str | None = None) -> list[Message]:
         """The first messages, left where they are; what is read is no older than the call."""
-        operations.check_count(count)
-        return operations.read_messages(
-            *self._client._read(commands.encode_peek(self._name, count), local))
+        return self._perform(queues.peek(self._name, count, local))
 
     def size(self, local: str | None = None) -> QueueSize:
         """How many messages are ready, and their bytes."""
-        status, payload = self._client._read(commands.encode_size(self._name), local)
-        if status == Status.EMPTY:
-            return QueueSize(0, 0)
-        return QueueSize(*commands.decode_size_result(payload))
+        return self._perform(queues.size(self._name, local))
 
     def describe(self, local: str | None = None) -> Description:
-        """How much is ready, delayed, leased, and all settings."""
-        _, payload = self._client._read(queuecommands.encode_describe(self._name), local)
-        return queueresults.decode_describe_result(payload)
+        """How much is ready, delayed, leased, and all settings, by the numbers of Setting."""
+        return self._perform(queues.describe(self._known, self._name, local))
 
-    def leases(self, limit: int = _LIMITS.shown_count_max,
+    def leases(self, limit: int = _SHOWN_MAX,
                local: str | None = None) -> tuple[int, list[LeaseUnderWay]]:
         """(replicated time now in ms, the oldest deliveries under way)."""
-        command = queuecommands.encode_leases(self._name, operations.check_count(limit))
-        status, payload = self._look_now(command, local)
-        return queueresults.decode_leases_result(payload) if status == Status.OK else (0, [])
+        return self._perform(queues.leases(self._known, self._name, limit, local))
 
     def inspect(self, limit: int = 10, local: str | None = None) -> tuple[int, list[Inspected]]:
         """(replicated time now in ms, the first messages with what is known of them)."""
-        command = queuecommands.encode_inspect(self._name, operations.check_count(limit))
-        status, payload = self._look_now(command, local)
-        return queueresults.decode_inspect_result(payload) if status == Status.OK else (0, [])
-
-    def _look_now(self, command: bytes, local: str | None) -> tuple[int, bytes]:
-        """(status, payload) of a command whose result tells the time: as an entry of its own, for
-        a READ has only that of the last one."""
-        if local is not None:
-            return self._client._read(command, local)
-        try:
-            return self._client._call(command, lambda status, payload: (status, payload))
-        except NoAnswerError as error:      # whatever became of it, it changed nothing
-            self._client.forget_token()
-            raise NoAnswerError(f"{error}; nothing was changed: ask again", True) from error
+        return self._perform(queues.inspect(self._known, self._name, limit, local))
 
     # --- the queue as a whole
 
     def configure(self, **settings: int | float | str) -> None:
-        """Change the settings that are given, by the names of wire/queuecommands.py, Setting, in
-        lower case: dead_letter="failed", delivery_limit=5, messages_max=1000, overflow=1; times in
-        seconds, as ttl_s, dedup_window_s, backoff_s, backoff_max_s."""
-        values = dict(setting_value(name, value) for name, value in settings.items())
-        if not values:
-            raise MalformedError("configure needs at least one setting")
-        self._client._call(queuecommands.encode_configure(self._name, values), _read_nothing)
+        """Change the settings that are given, by the names that `configure` of the command line
+        has: dead_letter="failed", delivery_limit=5, ttl="1h", max_messages=1000, max_bytes="64M",
+        overflow="dead-letter", dedup_window=300, backoff=1, backoff_max="10m", expired="drop"."""
+        return self._perform(queues.configure(self._name, settings))
 
     def delete(self) -> bool:
         """Forget the empty queue's settings; False where there was no such queue. Raises
         StateRefusedError where it holds messages, or somebody waits."""
-        return self._client._call(queuecommands.encode_delete_queue(self._name),
-                                  _read_nothing) == Status.OK
+        return self._perform(queues.delete(self._name))
 
-    def purge(self) -> int:
-        """Remove all messages that nobody holds under a lease; returns how many."""
-        return self._in_pieces(lambda limit: queuecommands.encode_purge(self._name, limit),
-                               _LIMITS.purge_count_max, None)
+    def purge(self, leased: bool = False) -> int:
+        """Remove all messages that nobody holds under a lease, and with `leased` also the others,
+        whose receipts are stale then; returns how many."""
+        return self._perform(queues.purge(self._known, self._name, leased))
 
-    def redrive(self, to: str = "", limit: int | None = None) -> "Moved":
-        """Send this queue's dead letters, the first `limit` of them, to the queue `to`, or each
-        back to where it came from; returns how many. What is no dead letter moves with `to` alone,
-        and so many of such in front may hide those behind: see Moved."""
-        target = operations.queue_name(to) if to else b""
-        return self._in_pieces(lambda limit: queuecommands.encode_redrive(self._name, target,
-                                                                          limit),
-                               _LIMITS.redrive_count_max, limit)
-
-    def _in_pieces(self, encode: Callable[[int], bytes], piece: int, limit: int | None) -> "Moved":
-        """What a command that has a limit does, up to `limit` or as many as there were first. Only
-        its first request can be resumed: those behind it depend on what came before."""
-        done = left = in_vain = 0
-        while limit is None or done < limit:
-            rest = piece if limit is None else min(piece, limit - done)
-            try:
-                moved, left = self._client._call(encode(rest), _read_moved)
-            except NoAnswerError as error:
-                if not done:
-                    raise
-                raise NoAnswerError(f"{done} messages were dealt with; the others: {error}",
-                                    error.known) from error
-            if done:
-                self._client.forget_token()
-            if not done:            # what comes meanwhile must not keep us here for ever
-                limit = moved + left if limit is None else min(limit, moved + left)
-            done += moved
-            if not moved:
-                in_vain = min(left, rest * _LOOKED_AT_PER_MOVED, _LIMITS.purge_count_max)
-                break
-        return Moved(done, left, in_vain)
-
-
-class Moved(int):
-    """How many messages were moved or removed. `left`: how many are in the queue now; `in_vain`: so
-    many of them, the first, were looked at and stay, and no more were looked at."""
-
-    def __new__(cls, moved: int, left: int = 0, in_vain: int = 0):
-        made = super().__new__(cls, moved)
-        made.left, made.in_vain = left, in_vain
-        return made
-
-
-def setting_value(name: str, value: int | float | str) -> tuple[int, int | bytes]:
-    """(setting, value) of a name and a value as Queue.configure takes them; raises
-    MalformedError."""
-    for setting in Setting:
-        is_time = setting in _TIMES
-        if name != (f"{setting.name[:-2]}S" if is_time else setting.name).lower():
-            continue
-        if setting == Setting.DEAD_LETTER:
-            return setting, operations.queue_name(value) if value else b""
-        if is_time:
-            return setting, milliseconds(value, name)
-        if not isinstance(value, int) or isinstance(value, bool) \
-                or not 0 <= value <= operations.U64_MAX:
-            raise MalformedError(f"{name}: a whole number is needed, not {value!r}")
-        return setting, value
-    raise MalformedError(f"{name!r} is not a setting")
-
-
-def _read_nothing(status: int, payload: bytes) -> int:
-    if payload:
-        raise MalformedError("a result where none was expected")
-    return status
-
-
-def _read_moved(status: int, payload: bytes) -> tuple[int, int]:
-    return queueresults.decode_moved_result(payload) if status == Status.OK else (0, 0)
+    def redrive(self, to: str = "", limit: int | None = None,
+                ids: Iterable[int] | None = None) -> Moved:
+        """Send this queue's dead letters, the first `limit` of them or those with these `ids`, to
+        the queue `to`, or each back to where it came from; returns how many. What is no dead letter
+        moves with `to` alone."""
+        return self._perform(queues.redrive(self._known, self._name, to, limit, ids))

@@ -4,7 +4,7 @@ A token is `session:sequence:number`. The number's last eight hexadecimal digits
 the request, so that no other one takes its place. Those before say when it was sent, in minutes of
 the wall clock; tokens of earlier versions have none. While the session surely lives, the request is
 sent as it was, and executed if it never was. Later it only asks: a session that has ended answers
-that, and nothing is executed a second time (protocol.md, Sessions).
+that, and nothing is executed a second time (protocol.md, To ask for an outcome later).
 """
 
 import time

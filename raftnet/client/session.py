@@ -1,13 +1,14 @@
 """One client session without I/O: commands in, frames out, replies in, results out.
 
-Purpose: exactly-once over any number of connections (protocol.md, Sessions). Rules:
+Purpose: exactly-once over any number of connections (protocol.md, Sessions and retries). Rules:
   - a command gets the next sequence; a retry repeats its frame's body byte for byte;
   - replies are given out in the order of the sequences, and `acknowledged` moves with them;
   - after a refusal that a retry can heal, and after a lost connection, everything unanswered is
     sent again in order, from the lowest sequence;
-  - nothing is sent again later than RESEND_S after it was first sent, nor under another session:
-    beyond the expiry of sessions a retry could be executed anew. What waits at a node that gives
-    signs of life counts from the newest of these: no session expires while it waits (heard()).
+  - what may have been executed is not sent again later than RESEND_S after it was first sent, nor
+    under another session: beyond the expiry of sessions it could be executed anew. What waits at a
+    node that gives signs of life counts from the newest of these: no session expires while it waits
+    (heard()).
 Sockets, back-off and choosing the node are elsewhere (connection.py, link.py). The packing and the
 reply path cost well under a microsecond a command: a load generator drives this class directly.
 """
@@ -26,10 +27,15 @@ from raftnet.wire.commands import Operation
 from raftnet.wire.requests import Reply
 
 FRAME_COMMANDS_MAX = 1_000
+# An ENQUEUE_WITH takes a node many times as long, and other clients wait for a whole request.
+FRAME_ENQUEUES_WITH_MAX = 200
 FRAME_COMMAND_BYTES_MAX = 256 * 1024    # a single larger command is a frame of its own
 IN_FLIGHT_FRAMES_MAX = 64
 IN_FLIGHT_BYTES_MAX = 4 * 1024 * 1024
 RESEND_S = 60.0                         # sessions expire after 600 s unused
+_REQUEST, _REPLY = int(frames.Kind.REQUEST), int(frames.Kind.REPLY)
+_ENQUEUE_WITH = bytes((Operation.ENQUEUE_WITH,))
+_LENGTH_BYTES = 4                       # before a command's operation
 
 # not executed, and worth another try: at the same node, or elsewhere
 RETRY_HERE = frozenset((ErrorCode.BUSY, ErrorCode.OUT_OF_ORDER, ErrorCode.NOT_READY,
@@ -129,6 +135,28 @@ class ClientSession:
         """How many frames are packed and not yet given out as answers."""
         return len(self._frames)
 
+    # --- one command by itself, where nothing else is under way: whoever sends it may leave the
+    # session out of it, as long as all goes well
+
+    def encode_single(self, command: bytes) -> tuple[int, bytes]:
+        """The request id and the frame of the next command. It is then either `single_answered` or
+        `single_unanswered`, or the session is given up."""
+        request_id = next(self._request_ids) & 0xFFFFFFFF
+        return request_id, requests.encode_single_request(
+            request_id, self.session, self.next_sequence, self.acknowledged, command)
+
+    def single_answered(self) -> None:
+        """Its reply is there."""
+        self.acknowledged = self.next_sequence
+        self.next_sequence += 1
+
+    def single_unanswered(self, command: bytes, request_id: int, now: float) -> None:
+        """It was sent at `now`, at least in part: from here on it is as any other."""
+        sequence = self.next_sequence
+        self.next_sequence = sequence + 1
+        body = requests.encode_request(self.session, sequence, self.acknowledged, [command])
+        self._sent_alone(sequence, body, request_id, now)
+
     # --- frames out
 
     def output(self, now: float) -> bytes:
@@ -137,6 +165,8 @@ class ClientSession:
         `now` in seconds, of a clock that counts suspension. Sets `overdue` where something ought
         to be sent again and may not.
         """
+        if len(self._waiting) == 1 and not (self._frames or self._late or self.overdue):
+            return self._output_alone(now)
         parts: list[bytes] = []
         if self._resend:
             self._resend = False
@@ -151,14 +181,37 @@ class ClientSession:
                 self._send(self._pack(), now, parts)
         return b"".join(parts) if len(parts) != 1 else parts[0]
 
+    def _output_alone(self, now: float) -> bytes:
+        """The frame of a single command with nothing before it, as calls send it one by one: what
+        _pack and _send do, in one step."""
+        waiting, sequence = self._waiting, self.next_sequence - 1
+        self._waiting, self._waiting_bytes = [], 0
+        body = requests.encode_request(self.session, sequence, self.acknowledged, waiting)
+        request_id = next(self._request_ids) & 0xFFFFFFFF
+        self._sent_alone(sequence, body, request_id, now)
+        return frames.encode_frame(_REQUEST, request_id, body)
+
+    def _sent_alone(self, sequence: int, body: bytes, request_id: int, now: float) -> None:
+        frame = _Frame(sequence, 1, body)
+        if self._resumed:
+            frame.unknown, self._resumed = True, False
+        frame.first_sent = frame.last_sent = now
+        frame.request_id, frame.open = request_id, 1
+        self._frames.append(frame)
+        self._frames_bytes += len(body)
+        self._sendings[request_id] = frame
+        self._resend = False
+
     def _pack(self) -> _Frame:
         waiting = self._waiting
-        if self._waiting_bytes <= FRAME_COMMAND_BYTES_MAX and len(waiting) <= FRAME_COMMANDS_MAX:
+        is_costly = waiting[0].startswith(_ENQUEUE_WITH, _LENGTH_BYTES)
+        most = FRAME_ENQUEUES_WITH_MAX if is_costly else FRAME_COMMANDS_MAX
+        if self._waiting_bytes <= FRAME_COMMAND_BYTES_MAX and len(waiting) <= most:
             chunk, size = waiting, self._waiting_bytes
             self._waiting = []
         else:
             size = count = 0
-            for command in itertools.islice(waiting, FRAME_COMMANDS_MAX):
+            for command in itertools.islice(waiting, most):
                 if count and size + len(command) > FRAME_COMMAND_BYTES_MAX:
                     break
                 size += len(command)
@@ -179,8 +232,8 @@ class ClientSession:
         return frame
 
     def _send(self, frame: _Frame, now: float, parts: list[bytes]) -> None:
-        if frame.first_sent is None:
-            frame.first_sent = now
+        if frame.first_sent is None or not (frame.unknown or frame.open):
+            frame.first_sent = now              # it was never sent, or always refused
         elif now - frame.first_sent > RESEND_S:
             self.overdue = True
             return
@@ -189,7 +242,7 @@ class ClientSession:
         request_id = frame.request_id = next(self._request_ids) & 0xFFFFFFFF
         frame.open += 1
         self._sendings[request_id] = frame
-        parts.append(frames.encode_frame(frames.Kind.REQUEST, request_id, frame.body))
+        parts.append(frames.encode_frame(_REQUEST, request_id, frame.body))
 
     def connection_lost(self) -> None:
         """The connection ended or is given up: what was sent on it may or may not be executed."""
@@ -219,27 +272,24 @@ class ClientSession:
         frame = self._sendings.pop(request_id, None)
         if frame is None or frame.answer is not None:
             return None                 # of somebody else on this connection, or answered already
-        if kind == frames.Kind.REPLY:
+        if kind == _REPLY:
             reply = requests.decode_reply(body)
             if reply.refusal is not None:
                 return self._refused(frame, request_id, Refusal(*reply.refusal, ""))
             if reply.first_sequence != frame.first_sequence or reply.count != frame.count:
                 raise MalformedError("REPLY: its sequences are not those of the request")
-            self._answered(frame, reply)
+            frame.answer = reply
+            frames_ = self._frames
+            while frames_ and frames_[0].answer is not None:
+                first = frames_.popleft()
+                self._frames_bytes -= len(first.body)
+                self.acknowledged = first.first_sequence + first.count - 1
+                self._answers.append(first.answer)
             return None
         if kind == frames.Kind.ERROR:
             code, leader, text = requests.decode_error(body)
             return self._refused(frame, request_id, Refusal(code, text, leader))
         raise MalformedError(f"a frame of kind {kind} answers no request")
-
-    def _answered(self, frame: _Frame, reply: Reply) -> None:
-        frame.answer = reply
-        frames_ = self._frames
-        while frames_ and frames_[0].answer is not None:
-            first = frames_.popleft()
-            self._frames_bytes -= len(first.body)
-            self.acknowledged = first.first_sequence + first.count - 1
-            self._answers.append(first.answer)
 
     def _refused(self, frame: _Frame, request_id: int, refusal: Refusal) -> Refusal | None:
         frame.open -= 1

@@ -7,10 +7,12 @@ for what only it knows.
 import math
 from collections.abc import Callable
 
-from raftnet.client.connection import clock
+from raftnet import NODE_COMMAND
+from raftnet.client.clocks import clock
 from raftnet.client.link import ask_node
 from raftnet.client.units import size_text
 from raftnet.errors import RaftnetError
+from raftnet.raft.membership import QUORUM_RULE_NAMES, quorum
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import (UNKNOWN_AGE, MemberStatus, NodeStatus, decode_status)
 
@@ -24,12 +26,21 @@ def ask_all(addresses: list[str], timeout_s: float, follow: bool,
             deadline: float = math.inf) -> dict[str, NodeStatus | str]:
     """Each node's status, or why there is none. With `follow`, also the nodes that they name:
     members, what `members --set` asked for, and whom nodes without a cluster come back to. Each has
-    that time, and no longer than until `deadline`."""
+    that time, or twice what others took, and no longer than until `deadline`."""
     found: dict[str, NodeStatus | str] = {}
     wanted = list(dict.fromkeys(addresses))
+    took_s = [0.0]
+
+    def ask(address: str) -> NodeStatus | str:
+        began = clock()
+        status = _ask(address, deadline, usual_s)
+        if isinstance(status, NodeStatus):
+            took_s.append(clock() - began)
+        return status
+
     while wanted:
-        until = min(clock() + timeout_s, deadline)
-        found |= ask_each(wanted, lambda address: _ask(address, until))
+        usual_s = max(timeout_s, 2 * max(took_s))
+        found |= ask_each(wanted, ask)
         answered = [status for status in found.values() if isinstance(status, NodeStatus)]
         named = [member.address for status in answered for member in status.members]
         named += [address for status in answered
@@ -45,9 +56,10 @@ def ask_each(addresses: list[str], ask: Callable[[str], object]) -> dict:
         return dict(zip(addresses, pool.map(ask, addresses)))
 
 
-def _ask(address: str, deadline: float) -> NodeStatus | str:
+def _ask(address: str, deadline: float, usual_s: float) -> NodeStatus | str:
     try:
-        return decode_status(ask_node(address, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline))
+        return decode_status(ask_node(address, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline,
+                                      usual_s))
     except RaftnetError as error:
         return str(error)
 
@@ -218,6 +230,13 @@ def members_lines(members: list[dict], leader: str) -> list[str]:
     return table(rows)
 
 
+def quorum_line(leader: NodeStatus) -> str:
+    """How many voters decide."""
+    voters = sum(member.voter for member in leader.members)
+    return (f"{quorum(voters, leader.quorum_rule)} of {voters} must acknowledge "
+            f"({QUORUM_RULE_NAMES.get(leader.quorum_rule, leader.quorum_rule)})")
+
+
 def changes_lines(leader: NodeStatus) -> list[str]:
     """What is going on with the members, a line each; [] where nothing is."""
     lines = []
@@ -264,7 +283,7 @@ def silence(silent_ms: int | None) -> str:
 
 def start_command(address: str, contact: str = "") -> str:
     """The command that starts a node, to be taken in by `contact` where one is given."""
-    return f"python3 node.py {address}" + (f" --join {contact}" if contact else "")
+    return f"{NODE_COMMAND} {address}" + (f" --join {contact}" if contact else "")
 
 
 def share_text(part: int, whole: int) -> str:

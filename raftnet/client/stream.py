@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 
 from raftnet.client import operations
-from raftnet.client.connection import clock
+from raftnet.client.clocks import clock
 from raftnet.client.pool import Pool
 from raftnet.client.transactions import Enqueued
 from raftnet.errors import RefusedError
@@ -36,6 +36,7 @@ class Stream:
         """The id of each message, in order."""
         encode, lock = self._encode, self._lock
         self._channel = channel = self._pool.take()
+        timeouts = channel.link.timeouts
         session = channel.session
         self._streams.append(self)
         try:
@@ -50,7 +51,7 @@ class Stream:
                     deadline = clock() + self._timeout_s
                     channel.link.turn(session, deadline, block=False)
                     while session.full:         # no room for more: wait for answers
-                        channel.link.turn(session, deadline)
+                        channel.link.turn(session, deadline + timeouts.extra_s)
                     answers = session.take_answers()
                 for reply in answers:
                     yield from _reply_ids(reply, self._refusals)
@@ -72,7 +73,7 @@ class Stream:
                 self._lock.release()
 
     def _drain(self) -> Iterator[int | RefusedError]:
-        session = self._channel.session
+        session, link = self._channel.session, self._channel.link
         while True:
             with self._lock:
                 answers = session.take_answers()
@@ -80,7 +81,7 @@ class Stream:
                 if not answers and session.unanswered:
                     before, deadline = session.acknowledged, clock() + self._timeout_s
                     while session.unanswered and session.acknowledged == before:
-                        self._channel.link.turn(session, deadline)
+                        link.turn(session, deadline + link.timeouts.extra_s)
                     continue
             if not answers:
                 return

@@ -7,8 +7,14 @@ anew whenever something took too long there. That doubles all waits, too, and wh
 in time halves them again: a first dial on a path of seconds succeeds after a few tries, and one
 node that is cut off does not make the client slow for good. Threads share one Timeouts, and a
 signal handler may interrupt any of its lines: nothing relies on what was there a line before.
+
+A whole call has a time limit too. Where nobody set one, it is longer on a slow network: whoever
+waits for an answer adds `extra_s` to the deadline in every turn, as greetings may come meanwhile.
 """
 
+CALL_S = 30.0               # for a call, where nobody set a limit
+EXTRA_S_MAX = 90.0          # on top of that
+CALL_ROUND_TRIPS = 60       # a call has time for so many: it may see an election, and losses
 DIAL_S_MIN = 1.0            # to connect; and for the greeting after it
 QUIET_S_MIN = 0.4           # silence after which a node is asked for a sign of life
 ANSWER_S_MIN = 0.6          # for that sign: what lives gives it at once
@@ -25,6 +31,16 @@ class Timeouts:
     def __init__(self):
         self._round_trips: dict[str, tuple[float, int]] = {}    # address -> smoothed, samples
         self._factor = 1.0
+        self._waits: dict[tuple[str, float], float] = {}        # worked out since the last change
+        self.follows = True         # nobody set a time limit for calls
+        self.extra_s = 0.0
+
+    def greeted(self, seconds: float) -> None:
+        """A greeting took so long. One that was late is remembered for some more."""
+        extra_s = min(EXTRA_S_MAX, max(0.0, CALL_ROUND_TRIPS * seconds - CALL_S))
+        old = self.extra_s
+        if self.follows:
+            self.extra_s = extra_s if extra_s > old else old + (extra_s - old) / 4
 
     def measured(self, address: str, seconds: float) -> None:
         """A round trip to that node. It rises at once with a longer one and falls slowly."""
@@ -36,6 +52,7 @@ class Timeouts:
             for oldest in list(self._round_trips)[:-_ADDRESSES_MAX]:    # measured longest ago
                 self._round_trips.pop(oldest, None)
         self._factor = max(1.0, self._factor / 2)
+        self._waits = {}
 
     def too_late(self, address: str) -> None:
         """A wait for that node was over before anything came."""
@@ -43,6 +60,7 @@ class Timeouts:
         if found is not None:
             self._round_trips[address] = found[0], 0
         self._factor = min(2 * self._factor, TIMEOUT_S_MAX / QUIET_S_MIN)
+        self._waits = {}
 
     def round_trip_s(self, address: str) -> float:
         """The smoothed one to that node; the longest of all, until that one is trusted."""
@@ -51,18 +69,29 @@ class Timeouts:
             return seconds
         return max(list(self._round_trips.values()), default=(0.0, 0))[0]
 
-    def dial_s(self, address: str) -> float:
-        """For connecting to that node."""
-        return self._wait(address, DIAL_S_MIN)
+    def dial_s(self, address: str, alone: bool = False) -> float:
+        """For connecting to that node; `alone`: there is no other to try meanwhile."""
+        return self._wait(address, ROUND_TRIPS * DIAL_S_MIN if alone else DIAL_S_MIN)
+
+    def is_long(self, dial_s: float) -> bool:
+        """Whether a path of seconds, which loses packets, would have shown itself in that time."""
+        return dial_s >= 2 * ROUND_TRIPS * DIAL_S_MIN
 
     def quiet_s(self, address: str) -> float:
         """For a word of that node, before it is asked for a sign of life."""
-        return self._wait(address, QUIET_S_MIN)
+        return self._waits.get((address, QUIET_S_MIN)) or self._wait(address, QUIET_S_MIN)
 
     def answer_s(self, address: str) -> float:
         """For that sign of life."""
         return self._wait(address, ANSWER_S_MIN)
 
+    def stall_s(self, address: str) -> float:
+        """For that node, or the path to it, to take a byte."""
+        return self.quiet_s(address) + self.answer_s(address)
+
     def _wait(self, address: str, least: float) -> float:
-        return min(TIMEOUT_S_MAX,
-                   max(least, ROUND_TRIPS * self.round_trip_s(address)) * self._factor)
+        waits, key = self._waits, (address, least)
+        if key not in waits:
+            waits[key] = min(TIMEOUT_S_MAX,
+                             max(least, ROUND_TRIPS * self.round_trip_s(address)) * self._factor)
+        return waits[key]

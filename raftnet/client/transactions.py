@@ -3,15 +3,17 @@
 An operation is a dict with one verb; texts are strings, times are seconds:
 
     {"enqueue": QUEUE, "messages": [TEXT, ...]}     more: "priority", "delay", "ttl",
-                                                    "dedup": [ID or "", ...], one a message
+                                                    "dedup": [ID or "", ...], one a message;
+                                                    "json": [VALUE, ...] instead of "messages"
     {"dequeue": QUEUE}                              more: "count"
     {"lease": QUEUE, "seconds": S}                  more: "count", "consumer"
     {"ack": RECEIPT}                                a receipt ("ID:DELIVERY"), or a list of them
     {"nack": RECEIPT}                               more: "delay" (S or "backoff"), "reason"
     {"extend": RECEIPT, "seconds": S}
-    {"put": KEY, "value": TEXT}                     more: "ttl"
+    {"put": KEY, "value": TEXT}                     more: "ttl"; "json": VALUE instead of "value"
     {"get": KEY}  {"delete": KEY}
-    {"peek": QUEUE}  {"size": QUEUE}  {"purge": QUEUE}      more: "count" (peek), "limit" (purge)
+    {"peek": QUEUE}  {"size": QUEUE}                more: "count" (peek)
+    {"purge": QUEUE}                                more: "limit", "leased": true
 
 A condition is one of:
 
@@ -25,11 +27,12 @@ so that a key that stands in an object twice is an error too.
 
 from collections.abc import Callable
 
-from raftnet.client.operations import (U64_MAX, QueueSize, bounded_count, bounded_milliseconds,
-                                       check_receipt_count, check_request_bytes, check_status,
-                                       key_name, message_data, queue_name, read_ids, read_messages,
-                                       reason_text, short_text)
-from raftnet.client.receipts import leased_message, parse_receipt, parse_receipts
+from raftnet.client.operations import (U64_MAX, KeyItem, Message, QueueSize, bounded_count,
+                                       bounded_milliseconds, check_receipt_count,
+                                       check_request_bytes, check_status, key_name, message_data,
+                                       queue_name, read_ids, read_messages, reason_text, short_text)
+from raftnet.client.payloads import json_data, json_list
+from raftnet.client.receipts import parse_receipt, parse_receipts, read_leased
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire import commands, kvcommands, queuecommands, queueresults, transactions
@@ -40,13 +43,14 @@ from raftnet.wire.transactions import (KeyCondition, LeasedCondition, QueueCondi
                                        TransactCondition)
 
 ABSENT = Condition(ConditionKind.ABSENT)
+_PRIORITY_MAX = MachineConfig().priorities - 1
 Reader = Callable[[int, bytes], object]     # (status, payload) -> the operation's outcome
 
 
-def encode_list(operations: list[dict],
-                when: list[dict] | None = None) -> tuple[bytes, list[Reader]]:
+def encode_list(operations: list[dict], when: list[dict] | None = None,
+                newest: bool = False) -> tuple[bytes, list[Reader]]:
     """(command, what decode_outcomes needs): an EXECUTE, or with `when` a TRANSACT; raises
-    MalformedError naming the place."""
+    MalformedError naming the place. `newest`: with the newest forms of the operations."""
     if not isinstance(operations, list) or not operations:
         raise MalformedError("execute takes a list with at least one operation")
     if when is not None and not isinstance(when, list):
@@ -55,7 +59,7 @@ def encode_list(operations: list[dict],
                   for place, condition in enumerate(when or [], 1)]
     found = [_placed("operation", place, _operation, operation)
              for place, operation in enumerate(operations, 1)]
-    pieces = [piece for piece, _ in found]
+    pieces = [queuecommands.newest_form(piece) if newest else piece for piece, _ in found]
     command = (commands.encode_execute(pieces) if when is None
                else transactions.encode_transact(conditions, pieces))
     check_request_bytes(len(command))
@@ -120,7 +124,8 @@ def _placed(noun: str, place: int, function, value: object):
     except MalformedError as error:
         raise MalformedError(f"{noun} {place}: {error}") from error
     except RefusedError as error:
-        raise RefusedError(error.code, f"{noun} {place}: {error}") from error
+        raise RefusedError(error.code, f"{noun} {place}: {error}", status=error.status,
+                           limit=error.limit) from error
 
 
 # --- operations: each gives (command, how to read its result)
@@ -134,7 +139,9 @@ def _operation(operation: dict) -> tuple[bytes, Reader]:
     encode, optional, needed = _VERBS[verb]
     strange = set(operation) - {verb} - set(optional) - set(needed)
     if strange:
-        raise MalformedError(f"{verb} takes no {', '.join(map(repr, sorted(strange, key=str)))}")
+        known = ", ".join((*needed, *optional)) or "nothing"
+        raise MalformedError(f"{verb} takes no {', '.join(map(repr, sorted(strange, key=str)))}; "
+                             f"beside its name or receipt it takes {known}")
     for name in needed:
         if name not in operation:
             raise MalformedError(f'{verb} needs "{name}"')
@@ -142,7 +149,10 @@ def _operation(operation: dict) -> tuple[bytes, Reader]:
     return encode(operation[verb], **rest)
 
 
-def _enqueue(queue, messages, priority=0, delay=0, ttl=0, dedup=None) -> tuple[bytes, Reader]:
+def _enqueue(queue, messages=None, priority=0, delay=0, ttl=0, dedup=None,
+             json=...) -> tuple[bytes, Reader]:
+    if json is not ...:
+        messages = json_list(messages, json)
     if not isinstance(messages, list) or not messages:
         raise MalformedError('"messages" is a list with at least one string')
     data = [message_data(message) for message in messages]
@@ -158,9 +168,9 @@ def _enqueue(queue, messages, priority=0, delay=0, ttl=0, dedup=None) -> tuple[b
 
 def check_priority(priority: int) -> int:
     """A priority, from 0 on; raises MalformedError."""
-    highest = MachineConfig().priorities - 1
-    if not isinstance(priority, int) or isinstance(priority, bool) or not 0 <= priority <= highest:
-        raise MalformedError(f"a priority is a number from 0 to {highest}, not {priority!r}")
+    if not isinstance(priority, int) or isinstance(priority, bool) \
+            or not 0 <= priority <= _PRIORITY_MAX:
+        raise MalformedError(f"a priority is a number from 0 to {_PRIORITY_MAX}, not {priority!r}")
     return priority
 
 
@@ -204,13 +214,7 @@ def _lease(queue, seconds, count=1, consumer="") -> tuple[bytes, Reader]:
     return (queuecommands.encode_lease(
         queue_name(queue), bounded_milliseconds(seconds, "seconds", "lease_ms_max"),
         bounded_count(count, "dequeue_count_max"), 0, short_text(consumer, "consumer")),
-        _read_leased)
-
-
-def _read_leased(status: int, result: bytes) -> list:
-    if status != Status.OK:
-        return []
-    return [leased_message(leased) for leased in queueresults.decode_lease_result(result)]
+        read_leased)
 
 
 def _ack(receipts) -> tuple[bytes, Reader]:
@@ -229,7 +233,7 @@ def _extend(receipts, seconds) -> tuple[bytes, Reader]:
 
 
 def _receipts(receipts) -> list[tuple[int, int]]:
-    if not isinstance(receipts, (str, tuple, list)):
+    if not isinstance(receipts, (str, tuple, list, Message)):
         raise MalformedError(f'a receipt "ID:DELIVERY", or a list of receipts, is needed, not '
                              f"{receipts!r}")
     found = parse_receipts(receipts)
@@ -241,15 +245,19 @@ def _read_outcomes(_: int, result: bytes) -> tuple[Outcome, ...]:
     return tuple(map(Outcome, queueresults.decode_outcomes_result(result)))
 
 
-def _put(key, value, ttl=0) -> tuple[bytes, Reader]:
+def _put(key, value=None, ttl=0, json=...) -> tuple[bytes, Reader]:
+    if json is not ...:
+        value = json_data(value, json)
+    if value is None:
+        raise MalformedError('put needs "value", a text, or "json"')
     ttl_ms = bounded_milliseconds(ttl, "ttl", "ttl_ms_max")
-    return (kvcommands.encode_kv_put(key_name(key), message_data(value), ttl_ms),
+    return (kvcommands.encode_kv_put(key_name(key), message_data(value, "value"), ttl_ms),
             lambda _, result: kvcommands.decode_version_result(result))
 
 
 def _get(key) -> tuple[bytes, Reader]:
     return (kvcommands.encode_kv_get(key_name(key)), lambda status, result:
-            kvcommands.decode_kv_get_result(result) if status == Status.OK else None)
+            KeyItem(*kvcommands.decode_kv_get_result(result)) if status == Status.OK else None)
 
 
 def _delete(key) -> tuple[bytes, Reader]:
@@ -257,14 +265,19 @@ def _delete(key) -> tuple[bytes, Reader]:
             kvcommands.decode_version_result(result) if status == Status.OK else None)
 
 
-def _purge(queue, limit=None) -> tuple[bytes, Reader]:
+def _purge(queue, limit=None, leased=False) -> tuple[bytes, Reader]:
     limit = MachineConfig().purge_count_max if limit is None else limit
-    return (queuecommands.encode_purge(queue_name(queue), bounded_count(limit, "purge_count_max")),
-            _read_purged)
+    if not isinstance(leased, bool):
+        raise MalformedError(f'"leased" is true or false, not {leased!r}')
+    arguments = queue_name(queue), bounded_count(limit, "purge_count_max")
+    return (queuecommands.encode_purge_with(*arguments, True) if leased
+            else queuecommands.encode_purge(*arguments)), _read_purged
 
 
 class Purged(int):
     """How many messages were removed. `left`: how many are there that one purge did not reach."""
+
+    left: int
 
     def __new__(cls, removed: int, left: int = 0):
         made = super().__new__(cls, removed)
@@ -278,18 +291,18 @@ def _read_purged(_: int, result: bytes) -> Purged:
 
 # verb -> what encodes it, what it may have beside it, what it must have
 _VERBS = {
-    "enqueue": (_enqueue, ("priority", "delay", "ttl", "dedup"), ("messages",)),
+    "enqueue": (_enqueue, ("messages", "json", "priority", "delay", "ttl", "dedup"), ()),
     "dequeue": (_dequeue, ("count",), ()),
     "lease": (_lease, ("count", "consumer"), ("seconds",)),
     "ack": (_ack, (), ()),
     "nack": (_nack, ("delay", "reason"), ()),
     "extend": (_extend, (), ("seconds",)),
-    "put": (_put, ("ttl",), ("value",)),
+    "put": (_put, ("value", "json", "ttl"), ()),
     "get": (_get, (), ()),
     "delete": (_delete, (), ()),
     "peek": (_peek, ("count",), ()),
     "size": (_size, (), ()),
-    "purge": (_purge, ("limit",), ()),
+    "purge": (_purge, ("limit", "leased"), ()),
 }
 
 
@@ -309,14 +322,27 @@ def _condition(condition: dict) -> TransactCondition:
     raise MalformedError("one of kv, queue, leased is needed")
 
 
+def key_condition(condition: dict | Condition, key: bytes) -> Condition:
+    """That of a put or a delete, as a dict like those above: it is about that key, so "kv" may be
+    left out. Raises MalformedError."""
+    if isinstance(condition, Condition):
+        return condition
+    if not isinstance(condition, dict):
+        raise MalformedError(f"a condition is a dict like {{'equals': 'blue'}}, not {condition!r}")
+    rest = dict(condition)
+    if key_name(rest.pop("kv", key)) != key:
+        raise MalformedError("that condition is about another key: `execute` takes such ones")
+    return _key_condition(rest)
+
+
 def _key_condition(rest: dict) -> Condition:
     tests = [name for name in ("equals", "absent", "present", "version") if name in rest]
     if len(tests) != 1 or len(rest) != 1:
-        raise MalformedError("kv needs exactly one of equals, absent, present, version beside it")
+        raise MalformedError("exactly one of equals, absent, present, version is needed for a key")
     (test,) = tests
     value = rest[test]
     if test == "equals":
-        return Condition(ConditionKind.EQUALS, message_data(value))
+        return Condition(ConditionKind.EQUALS, message_data(value, "value"))
     if test == "version":
         version = _number("version", value)     # no key has 0, which is shown where it is absent
         return Condition(ConditionKind.VERSION, version) if version else ABSENT

@@ -20,12 +20,12 @@ Elsewhere: the bodies (wire/watches.py), where to go and when again (link.py).
 import itertools
 import math
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from typing import NamedTuple
 
-from raftnet.client.connection import clock
+from raftnet.client.clocks import clock
 from raftnet.client.link import Link, Read
-from raftnet.client.operations import check_status
+from raftnet.client.operations import check_status, key_name, queue_name, short_text
 from raftnet.client.session import Refusal
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.wire import frames, kvcommands, requests
@@ -54,9 +54,20 @@ class Event(NamedTuple):
     listed: bool = False    # it is what a listing found, not a change
 
     @property
+    def text(self) -> str:
+        """The value as UTF-8, as that of a message."""
+        return self.value.decode("utf-8", "surrogateescape")
+
+    @property
     def sizes(self) -> tuple[int, int, int]:
         """Of a SIZE: messages leased, delayed, and the bytes of those that are ready."""
         return decode_sizes(self.value)
+
+
+class _Placed(Change):
+    """A change that is the `place`th of its entry, of those that the watch is told."""
+
+    place: int
 
 
 class WatchExchange:
@@ -70,9 +81,13 @@ class WatchExchange:
                  request_ids: Iterator[int]):
         self.told = from_index          # everything up to this entry has come; 0: nothing yet
         self.taken = from_index         # and up to this one nothing waits to be taken
+        # The entry of the change that was taken last, and that it was so many-eth one of it; 0, 0:
+        # that was of a listing.
+        self.place = (0, 0)
         self.begun = False              # the node that was asked last has answered
         self.gone = ""                  # why what follows `told` cannot be had
-        self.changes: deque[Change] = deque()
+        self.changes: deque[_Placed] = deque()
+        self.listing: deque[Event] = deque()    # what is left of one, behind `changes`
         self._what = what
         self._name = name
         self._local = local
@@ -80,6 +95,7 @@ class WatchExchange:
         self._request_id = 0            # of the newest sending
         self._send = True
         self._newest: Change | None = None      # that was told
+        self._counted = (0, 0)          # the entry of what came last, and how many changes of it
         self._listed: dict[bytes, int] = {}     # versions that a listing told ahead of the watch
         self._listed_until = 0          # the index of that listing's end
 
@@ -93,6 +109,7 @@ class WatchExchange:
         if not self._send or self.gone:
             return b""
         self._send = False
+        self._counted = (0, 0)          # an entry that was cut off is told again as a whole
         # another id each time: what an earlier sending brought is not taken for this one's
         self._request_id = next(self._request_ids) & 0xFFFFFFFF
         return frames.encode_frame(Kind.WATCH, self._request_id, encode_watch(
@@ -118,12 +135,12 @@ class WatchExchange:
         index, changes = decode_watch_event(body)
         if changes is None:
             raise MalformedError("WATCH_EVENT: it ends a watch that is wanted still")
-        found, newest = self._news(changes)
+        found, newest, counted = self._news(changes)
         told = max(self.told, index, 1)     # from 0 on would be from now on
         # Ctrl-C comes between calls: before all of this or behind it.
         self.begun = True
         self.changes += found
-        self._newest = newest
+        self._newest, self._counted = newest, counted
         self.told = told
         if not self.changes:
             self.taken = told
@@ -131,10 +148,13 @@ class WatchExchange:
             self._listed.clear()
         return None
 
-    def _news(self, changes: list[Change]) -> tuple[list[Change], Change | None]:
-        """Those that were not told before, and the newest that was told then."""
+    def _news(self, changes: list[Change],
+              ) -> tuple[list[_Placed], Change | None, tuple[int, int]]:
+        """Those that were not told before, the newest that was told then, and `_counted`."""
         found, newest = [], self._newest
+        entry, place = self._counted
         for change in changes:
+            entry, place = change.index, place + 1 if change.index == entry else 1
             if change.type == _SIZE:
                 is_new = newest is None or newest[2::2] != change[2::2]
             elif newest is not None and change.version <= newest.version:
@@ -143,20 +163,75 @@ class WatchExchange:
                 is_new = change.version > self._listed.get(change.name, 0)
             newest = change
             if is_new:
-                found.append(change)
-        return found, newest
+                found.append(_Placed(*change))
+                found[-1].place = place
+        return found, newest, (entry, place)
 
     def take(self) -> Event:
-        """The next of `changes`."""
-        changes = self.changes
+        """The next of `changes`, or else of `listing`."""
+        changes, listing = self.changes, self.listing
+        if not changes:
+            event = listing[0]
+            self.place = (0, 0)
+            del listing[0]      # no call from here on, see `receive`
+            self.taken = event.index
+            return event
         change = changes[0]
         # Of an entry with several changes, the last one alone completes it.
         taken = changes[1].index - 1 if len(changes) > 1 else self.told
         event = Event(_NAMES[change.type], change.name, change.version, min(change.index, taken),
                       change.value)
+        self.place = change.index, change.place
         del changes[0]          # no call from here on, see `receive`
         self.taken = taken
         return event
+
+    # --- after a gap
+
+    def list_again(self) -> Generator[bytes, tuple[int, int, bytes], str]:
+        """Where it is `gone`: put all that is there now into `listing`. Yields reading commands,
+        each to be asked as freshly as the watch, and is sent the (index, status, payload) of each.
+        Returns what to tell the user, or ""."""
+        if self._what == QUEUE:
+            self.go_on(self.told, {}, 0)               # its size is told at once
+            return ""
+        first = until = 0
+        items: list[tuple[bytes, int, bytes]] = []
+        ahead: dict[bytes, int] = {}
+        after, more = b"", True
+        while more:
+            until, status, payload = yield (
+                kvcommands.encode_kv_get(self._name) if self._what == KEY
+                else kvcommands.encode_kv_list(self._name, after, PAGE_KEYS))
+            more, page = self._page(status, payload)
+            first = first or until
+            items += page
+            if until > first:
+                ahead |= {name: version for name, version, _ in page}
+            after = page[-1][0] if page else b""
+        text = (f"changes after index {self.told} were missed ({self.gone}): listing all as of "
+                f"index {first}")
+        # Whoever ends within the listing needs all of it again: from before the gap. An index that
+        # the cluster has not reached would come to mean something; before entry 2 no key changes.
+        before = self.taken if 0 < self.taken <= first else 1
+        found = [Event(GONE, self._name, 0, before, b""),
+                 *(Event(PUT, name, version, before, value, True)
+                   for name, version, value in items)]
+        found[-1] = found[-1]._replace(index=first)
+        self.listing += found
+        self.taken = before
+        self.go_on(first, ahead, until)
+        return text
+
+    def _page(self, status: int, payload: bytes) -> tuple[bool, list[tuple[bytes, int, bytes]]]:
+        """(whether more follow, [(key, version, value)]) of one read."""
+        if status != Status.OK:
+            return False, []
+        if self._what == KEY:
+            found = kvcommands.decode_kv_get_result(payload)
+            return False, [(self._name, found.version, found.value)]
+        more, page = kvcommands.decode_kv_list_result(payload)
+        return more and bool(page), page
 
     def go_on(self, index: int, listed: dict[bytes, int], until: int) -> None:
         """After a listing: from `index` on. It was read page by page up to `until`: these versions
@@ -165,7 +240,42 @@ class WatchExchange:
         self._listed, self._listed_until = listed, until
 
 
-class Watching:
+class Outages:
+    """How far a watch is, and what it says of outages, on either face of the library."""
+
+    _exchange: WatchExchange
+    _say: Callable[[str], None]
+    _lost_at: float | None          # since when nothing is watched; None: told
+
+    @property
+    def index(self) -> int:
+        """Everything up to this entry has been given out."""
+        return self._exchange.taken
+
+    @property
+    def place(self) -> tuple[int, int] | None:
+        """(entry, N): the newest event was the Nth change of that entry of the log that this watch
+        is about. Whoever watches from the entry before, and leaves out N, goes on behind it. None:
+        it was of a listing."""
+        place = self._exchange.place
+        return place if place[0] else None
+
+    @property
+    def is_listing(self) -> bool:
+        """Whether more of a listing follows, without which the events of it are worth nothing."""
+        return bool(self._exchange.listing)
+
+    def _tell_outage(self) -> None:
+        now = clock()
+        if self._lost_at is None:
+            self._lost_at = now
+        elif now - self._lost_at > OUTAGE_S:
+            self._say(f"no node answers; the watch continues from index {self.index} when a leader "
+                      "is there")
+            self._lost_at = math.inf
+
+
+class Watching(Outages):
     """The events of one watch, without end: an iterator and a context manager. A new watch that
     begins at its `index` misses nothing, whenever that is read.
 
@@ -183,7 +293,6 @@ class Watching:
         self._say = say
         self._request_ids = itertools.count(1)
         self._exchange = WatchExchange(what, name, from_index, local, self._request_ids)
-        self._listing: deque[Event] = deque()       # what is left of one
         self._deadline = clock() + timeout_s        # until the first answer
         self._lost_at: float | None = None          # since when nothing is watched; None: told
 
@@ -197,32 +306,30 @@ class Watching:
         """End the watch, and its connection."""
         self._link.close()
 
-    @property
-    def index(self) -> int:
-        """Everything up to this entry has been given out."""
-        return self._exchange.taken
-
     def __iter__(self) -> "Watching":
         return self
 
     def __next__(self) -> Event:
-        exchange, listing = self._exchange, self._listing
-        while not exchange.changes and not listing:
+        event = self.take()
+        assert event is not None, "without a limit it waits for one"
+        return event
+
+    def take(self, wait_s: float = math.inf) -> Event | None:
+        """The next event; None where none came within that time. The watch goes on."""
+        exchange, end = self._exchange, clock() + wait_s
+        while not exchange.changes and not exchange.listing:
+            if clock() >= end:
+                return None
             if exchange.gone:
                 self._list_again()
             else:
-                self._turn()
-        if exchange.changes:        # they came before the gap
-            return exchange.take()
-        event = listing[0]
-        del listing[0]              # no call from here on, as in `take`
-        exchange.taken = event.index
-        return event
+                self._turn(end)
+        return exchange.take()
 
-    def _turn(self) -> None:
+    def _turn(self, end: float) -> None:
         exchange = self._exchange
         try:
-            self._link.turn(exchange, self._deadline)
+            self._link.turn(exchange, min(end, self._deadline + self._link.timeouts.extra_s))
         except BaseException:
             exchange.connection_lost()      # the link has ended it; whoever goes on asks again
             raise
@@ -233,59 +340,15 @@ class Watching:
         elif self._deadline == math.inf:
             self._tell_outage()
 
-    def _tell_outage(self) -> None:
-        now = clock()
-        if self._lost_at is None:
-            self._lost_at = now
-        elif now - self._lost_at > OUTAGE_S:
-            self._say(f"no node answers; the watch continues from index {self.index} when a leader "
-                      "is there")
-            self._lost_at = math.inf
-
-    # --- after a gap
-
     def _list_again(self) -> None:
-        exchange = self._exchange
-        if self._what == QUEUE:
-            exchange.go_on(exchange.told, {}, 0)        # its size is told at once
-            return
-        first = until = 0
-        items: list[tuple[bytes, int, bytes]] = []
-        ahead: dict[bytes, int] = {}
-        for until, page in self._pages():
-            first = first or until
-            items += page
-            if until > first:
-                ahead |= {name: version for name, version, _ in page}
-        self._say(f"changes after index {exchange.told} were missed ({exchange.gone}): listing all "
-                  f"as of index {first}")
-        # Whoever ends within the listing needs all of it again: from before the gap. An index that
-        # the cluster has not reached would come to mean something; before entry 2 no key changes.
-        before = exchange.taken if 0 < exchange.taken <= first else 1
-        found = [Event(GONE, self._name, 0, before, b""),
-                 *(Event(PUT, name, version, before, value, True)
-                   for name, version, value in items)]
-        found[-1] = found[-1]._replace(index=first)
-        self._listing += found
-        exchange.taken = before
-        exchange.go_on(first, ahead, until)
-
-    def _pages(self) -> Iterator[tuple[int, list[tuple[bytes, int, bytes]]]]:
-        """(index, [(key, version, value)]) of each read."""
-        if self._what == KEY:
-            index, status, payload = self._read(kvcommands.encode_kv_get(self._name))
-            found = kvcommands.decode_kv_get_result(payload) if status == Status.OK else None
-            yield index, [(self._name, found.version, found.value)] if found is not None else []
-            return
-        after, more = b"", True
-        while more:
-            index, status, payload = self._read(
-                kvcommands.encode_kv_list(self._name, after, PAGE_KEYS))
-            more, page = (kvcommands.decode_kv_list_result(payload) if status == Status.OK
-                          else (False, []))
-            yield index, page
-            more = more and bool(page)
-            after = page[-1][0] if page else b""
+        steps = self._exchange.list_again()
+        try:
+            command = next(steps)
+            while True:
+                command = steps.send(self._read(command))
+        except StopIteration as end:
+            if end.value:
+                self._say(end.value)
 
     def _read(self, command: bytes) -> tuple[int, int, bytes]:
         """(index, status, payload) of a reading command, as fresh as the watch is."""
@@ -295,6 +358,16 @@ class Watching:
         index, status, payload = requests.decode_read_reply(read.answer)
         check_status(status, payload)
         return index, status, payload
+
+
+def named(key: str | bytes | None, prefix: str | bytes | None,
+          queue: str | None) -> tuple[int, bytes]:
+    """(what, name) of the one that is given; raises MalformedError."""
+    if [key, prefix, queue].count(None) != 2:
+        raise MalformedError("watch takes one of key, prefix, queue")
+    if queue is not None:
+        return QUEUE, queue_name(queue)
+    return (KEY, key_name(key)) if key is not None else (PREFIX, short_text(prefix, "a prefix"))
 
 
 def watch(client, what: int, name: bytes, from_index: int = 0, local: str | None = None,

@@ -8,49 +8,91 @@ cluster as a whole; those about single nodes: findings.py. What a look shows: cl
 """
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
+from raftnet import CLIENT_COMMAND, NODE_COMMAND
 from raftnet.client import findings
 from raftnet.client.clusterview import Finding, Look, ClusterView
-from raftnet.client.connection import clock
 from raftnet.client.link import ask_node
 from raftnet.client.statusview import ask_all, ask_each, start_command
-from raftnet.errors import NoAnswerError, RefusedError
+from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
+from raftnet.wire.limits import MEMORY
+from raftnet.wire.memory import MemoryUse, decode_memory_reply
 from raftnet.wire.requests import MemberStatus, NodeStatus
+from raftnet.wire.statistics import (Limit, Statistics, decode_statistics_reply,
+                                     encode_statistics)
 
 PAIRS_SHOWN_MAX = 6
-_RESTORE = "node.py --restore, see README.md, Backup and restore"
+ANY_READ = requests.encode_read(False, commands.encode_size(b"default"))
+BEGINS_TO_SERVE = "it has just begun to serve"      # where that is not refused
+_RESTORE = (NODE_COMMAND.removeprefix("python3 ")
+            + " --restore, see raftnet/docs/operations.md, When a majority is lost")
 
 
 # --- looking
 
 
-def look_around(servers: list[str], timeout_s: float, deadline: float = math.inf) -> Look:
-    """Ask the servers, and every node that they name, each within that time, and no longer than
-    until `deadline`."""
-    found = ask_all(servers, timeout_s, True, deadline)
+def look_around(servers: list[str], timeout_s: float, deadline: float = math.inf,
+                known: Iterable[str] = ()) -> Look:
+    """Ask the servers, the members that are known, and every node that they name, each within that
+    time, and no longer than until `deadline`."""
+    found = ask_all([*servers, *known], timeout_s, True, deadline)
     outside = [address for address, status in found.items() if isinstance(status, NodeStatus)
                and status.role in ("founding", "joining")]
     said = {}
     if outside:
-        until = min(clock() + timeout_s, deadline)
-        said = ask_each(outside, lambda address: _ask_reason(address, until))
-    return Look(list(servers), found, said)
+        said = ask_each(outside, lambda address: _ask_reason(address, deadline, timeout_s))
+    answered = [address for address, status in found.items() if isinstance(status, NodeStatus)]
+    told = ask_each(answered, lambda address: _ask_limits(address, deadline, timeout_s)) \
+        if answered else {}
+    return Look(list(servers), found, said, {a: use for a, (use, _) in told.items() if use},
+                {a: limits for a, (_, limits) in told.items()})
 
 
-def _ask_reason(address: str, deadline: float) -> str:
-    """What a node that does not belong to a cluster yet waits for: it refuses reads with that."""
-    body = requests.encode_read(False, commands.encode_size(b"default"))
+def _ask_limits(address: str, deadline: float,
+                usual_s: float) -> tuple[MemoryUse | None, list[Limit]]:
+    """How near a node is to its limits, memory by itself; as far as its program knows that."""
     try:
-        ask_node(address, Kind.READ, body, Kind.READ_REPLY, deadline)
-    except RefusedError as error:
-        return str(error).removeprefix(f"{address}: NOT_LEADER: ")
-    except NoAnswerError as error:
-        return str(error)
-    return "it has just begun to serve"
+        told = decode_statistics_reply(ask_node(address, Kind.STATISTICS, encode_statistics(),
+                                                Kind.STATISTICS_REPLY, deadline, usual_s))
+    except RefusedError:
+        return _ask_memory(address, deadline, usual_s), []
+    except (MalformedError, NoAnswerError):
+        return None, []
+    return memory_of(told), told.limits
+
+
+def memory_of(told: Statistics) -> MemoryUse | None:
+    """What a node uses of its memory; None where it cannot tell."""
+    is_full = bool(told.numbers.get("memory_full"))
+    return next((MemoryUse(limit.used, limit.maximum, is_full) for limit in told.limits
+                 if limit.name == MEMORY), None)
+
+
+def _ask_memory(address: str, deadline: float, usual_s: float) -> MemoryUse | None:
+    """The same of memory alone; None also where its program is older than that question."""
+    try:
+        return decode_memory_reply(ask_node(address, Kind.MEMORY, b"", Kind.MEMORY_REPLY, deadline,
+                                            usual_s))
+    except (RefusedError, NoAnswerError):
+        return None
+
+
+def _ask_reason(address: str, deadline: float, usual_s: float) -> str:
+    """What a node that does not belong to a cluster yet waits for: it refuses reads with that."""
+    try:
+        ask_node(address, Kind.READ, ANY_READ, Kind.READ_REPLY, deadline, usual_s)
+    except (RefusedError, NoAnswerError) as error:
+        return reason_in(error, address)
+    return BEGINS_TO_SERVE
+
+
+def reason_in(error: RaftnetError, address: str) -> str:
+    """What that node waits for, out of the error that ANY_READ gave."""
+    return str(error).removeprefix(f"{address}: NOT_LEADER: ")
 
 
 # --- explaining
@@ -112,7 +154,7 @@ def _same_identity(now: ClusterView, before: ClusterView | None) -> Iterator[Fin
             yield Finding("one_node_twice", f"the processes at {' and '.join(addresses)} claim to "
                           f"be the same node {node_id:016x}: one has a copy of the other's data "
                           "directory", "Stop the copy, empty its data directory, and add it as a "
-                          f"new node: mqclient.py add {addresses[-1]}", address=addresses[-1])
+                          f"new node: {CLIENT_COMMAND} add {addresses[-1]}", address=addresses[-1])
 
 
 def _founding(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -196,7 +238,7 @@ def _no_leader(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                       "not answer this client: "
                       f"{now.reason(hidden.address)}", "Mend the network from "
                       "here to it, or hand the leadership to a node that can be reached: "
-                      "mqclient.py transfer ADDRESS", address=hidden.address)
+                      f"{CLIENT_COMMAND} transfer ADDRESS", address=hidden.address)
         return
     pairs = now.deaf_pairs
     terms = ", ".join(f"{node.address} in term {node.term}" for node in now.nodes.values())
@@ -248,7 +290,8 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
         yield Finding("moved", f"member {member.address} runs at {status.address} now (node "
                       f"{member.node_id:016x}), and the members do not say so yet",
                       "The leader learns it from the node itself: start it with "
-                      f"{start_command(status.address, now.contact)} if it stays so",
+                      f"{start_command(status.address, now.contact_for(status.address))} if it "
+                      "stays so",
                       address=status.address)
 
 

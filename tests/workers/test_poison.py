@@ -13,6 +13,7 @@ import unittest
 from raftnet.client import Client
 from raftnet.wire.queueresults import Reason
 from tests import forks
+from tests.thorough import only_thorough
 from tests.workers.consumer import POISON
 from tools.processes import ROOT, LocalCluster, die_with_parent, wait_until
 
@@ -27,6 +28,7 @@ WAITING_MIN = 50        # messages: a consumer takes not even that many between 
 WAIT_S = 30.0
 
 
+@only_thorough
 class PoisonTest(unittest.TestCase):
     """One run, looked at from all sides."""
 

@@ -16,6 +16,7 @@ from raftnet.cli import parsers, run
 from raftnet.cli.output import Output
 from raftnet.client import Client
 from raftnet.errors import MalformedError, RefusedError, StateRefusedError
+from raftnet.wire.commands import Status
 from tests import forks
 from tools.processes import LocalCluster
 
@@ -175,8 +176,11 @@ class SizesTest(unittest.TestCase):
                 ("execute_operations_max", lambda: self.client.execute([{"get": "k"}] * 1_001)),
                 ("conditions_max", lambda: self.client.execute(
                     [{"get": "k"}], [{"kv": "k", "absent": True}] * 1_001))):
-            with self.subTest(limit), self.assertRaisesRegex(RefusedError, limit):
-                do()
+            with self.subTest(limit):
+                with self.assertRaisesRegex(RefusedError, limit) as caught:
+                    do()
+                self.assertEqual((caught.exception.limit, caught.exception.status),
+                                 (limit, Status.LIMIT))
         with self.assertRaisesRegex(MalformedError, "from 0 to 7"):
             queue.enqueue("m", priority=8)
         self.assertEqual(queue.dequeue().text, "m")
@@ -186,8 +190,11 @@ class SizesTest(unittest.TestCase):
         queue.configure(messages_max=2, bytes_max=10)
         queue.enqueue_batch(["1234", "5678"])
         for message, limit in (("", "messages_max"), ("123", "messages_max")):
-            with self.assertRaisesRegex(StateRefusedError, f"the queue is full .*{limit}"):
+            with self.assertRaisesRegex(StateRefusedError,
+                                        f"the queue is full .*{limit}") as caught:
                 queue.enqueue(message)
+            self.assertEqual((caught.exception.limit, caught.exception.status),
+                             ("max_messages", Status.FULL))
         queue.dequeue()
         with self.assertRaisesRegex(StateRefusedError, "bytes_max"):
             queue.enqueue("1234567")

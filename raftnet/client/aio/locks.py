@@ -1,0 +1,127 @@
+"""AsyncLock and AsyncLeadership: a right that one program has at a time, for an AsyncClient. Their
+rules are in client/ownership.py. A task renews them."""
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING, Self
+
+from raftnet.client import connection
+from raftnet.client.aio.spares import Spares
+from raftnet.client.calls.locks import Hold
+from raftnet.client.clocks import clock
+from raftnet.client.ownership import FREES, Ownership
+from raftnet.errors import RaftnetError
+
+if TYPE_CHECKING:
+    from raftnet.client.aio.client import AsyncClient
+
+
+class AsyncLock(Ownership):
+    """What AsyncClient.lock gives, and says: an asynchronous context manager. One object may be
+    used again and again, by one task at a time.
+
+    `number`: the fencing number, higher than that of every earlier owner. Give it to a system that
+    remembers the highest one and refuses lower ones: then nothing that comes late does harm there.
+    `condition`: for `when` of AsyncClient.execute, which then only happens while the lock is held.
+    `lost`: an asyncio.Event; `held`: whether the lock is surely still ours.
+    """
+
+    lost: asyncio.Event
+    _client: "AsyncClient"
+
+    def __init__(self, client: "AsyncClient", key: str | bytes, ttl_s: float,
+                 wait_s: float | None) -> None:
+        super().__init__(client, key, ttl_s, wait_s)
+        self.lost = asyncio.Event()
+
+    async def acquire(self) -> bool:
+        """Wait for it; False where `wait_s` is over before. Nobody has it after a call that was
+        cancelled."""
+        hold, end = self._wanted()
+        spares = self._spares = self._client._here
+        try:
+            while not await self._client._perform(hold.take()):
+                if not await self._wait_until_free(end):
+                    return False
+        except BaseException:
+            spares.finish(hold.release())       # it may have been ours all the same
+            raise
+        self._taken(hold)
+        self._renewing = _Renewing(self, spares, hold)
+        return True
+
+    async def release(self) -> None:
+        """Let others have it, also where this call is cancelled. Where nobody answers, they get it
+        when its time is over."""
+        renewing, self._renewing = self._renewing, None
+        if renewing is None or self._forks != connection.forks:
+            return
+        renewing.end()
+        try:
+            with contextlib.suppress(RaftnetError):     # who has begun that is told
+                await self._client._settle()
+        finally:
+            await asyncio.wait([self._spares.finish(self._hold.release())])
+
+    async def __aenter__(self) -> Self:
+        if not await self.acquire():
+            raise self._not_free()
+        return self
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        held = self.held or self._forks != connection.forks
+        await self.release()
+        if not held and error is None:
+            self._tell_loss()
+
+    async def _wait_until_free(self, end: float) -> bool:
+        """False where that takes too long."""
+        client, key = self._client, self._key
+        if self._is_free(await client.kv_get(key)):
+            return True
+        if clock() >= end:
+            return False
+        async with client.watch(key, from_index=client.read_index or 0) as events:
+            while (event := await events.take(max(end - clock(), 0.0))) is not None:
+                if event.type in FREES:
+                    return True
+        return False
+
+
+class _Renewing:
+    """The task that renews a lock, until `end`."""
+
+    def __init__(self, lock: AsyncLock, spares: Spares, hold: Hold) -> None:
+        self._lock = lock
+        self._spares = spares
+        self._hold = hold
+        self._task = asyncio.create_task(self._run(), name="raftnet lock")
+
+    def end(self) -> None:
+        """It renews no more."""
+        self._task.cancel()
+
+    async def _run(self) -> None:
+        hold, every_s = self._hold, self._lock._renew_every_s
+        while True:
+            await asyncio.sleep(every_s)
+            left_s, problem = hold.sure_until - clock(), None
+            if left_s > 0:
+                try:
+                    await self._spares.perform(hold.renew(), min(left_s, every_s))
+                except RaftnetError as error:       # the next time, perhaps
+                    problem = error
+            self._lock._renewed(hold, problem)
+
+
+class AsyncLeadership(AsyncLock):
+    """What AsyncClient.leadership gives, and says: as an AsyncLock, but for long, so that its end
+    is no error:
+
+        async with client.leadership("scheduler") as leader:
+            while not leader.lost.is_set():
+                ...
+    """
+
+    def _tell_loss(self) -> None:
+        """The block has seen it, and ended."""

@@ -1,0 +1,119 @@
+"""`AsyncQueue`, one queue of a cluster as an AsyncClient uses it."""
+
+from collections.abc import AsyncIterable, AsyncIterator, Iterable
+from typing import TYPE_CHECKING
+
+from raftnet.client import operations
+from raftnet.client.aio.consumer import AsyncConsumer
+from raftnet.client.aio.methods import absent, awaited, iterated
+from raftnet.client.aio.stream import Stream
+from raftnet.client.calls import enqueues
+from raftnet.client.calls.known import Known
+from raftnet.client.queue import Queue
+from raftnet.client.receipts import AsyncLeasedMessage
+from raftnet.errors import RefusedError
+
+if TYPE_CHECKING:
+    from raftnet.client.aio.client import AsyncClient
+
+Messages = Iterable[str | bytes] | AsyncIterable[str | bytes]
+MessagesAndNone = Iterable[str | bytes | None] | AsyncIterable[str | bytes | None]
+
+
+class AsyncQueue:
+    """A named queue of messages (bytes, at most 1 MiB each; str is sent as UTF-8).
+
+    to put in           enqueue, enqueue_batch, enqueue_many, enqueue_stream
+    to take for good    dequeue, dequeue_many, dequeue_pieces
+    to take for a time  lease, lease_pieces; then ack, nack and extend of the message
+    a loop of your own  consume
+    to look             peek, size, describe, leases, inspect
+    as a whole          configure, purge, redrive, delete
+
+    AsyncClient.queue gives one. What returns an Awaitable is awaited, and what returns an
+    AsyncIterator is for `async for`; all else is as with Queue. What is a LeasedMessage there is an
+    AsyncLeasedMessage here, whose methods are awaited too.
+
+    A dequeue or lease that is cancelled ends at once, and loses no message: what arrives meanwhile
+    goes to the client's next call for the same, or back to the queue.
+    """
+
+    def __init__(self, client: "AsyncClient", name: str) -> None:
+        self.name = name
+        self._client = client
+        self._name = operations.queue_name(name)
+        self._perform = client._perform
+
+    @property
+    def _known(self) -> Known:
+        return self._client._known
+
+    # --- in
+
+    enqueue = awaited(Queue.enqueue)
+    enqueue_batch = awaited(Queue.enqueue_batch)
+    enqueue_command = Queue.enqueue_command
+
+    async def enqueue_many(self, messages: Messages) -> list[int]:
+        """Append the messages of any iterable, also an asynchronous one, each by itself, pipelined;
+        returns their ids."""
+        return [found async for found in self.enqueue_stream(messages)
+                if not isinstance(found, RefusedError)]
+
+    def enqueue_stream(self, messages: MessagesAndNone, priority: int = 0, delay_s: float = 0.0,
+                       ttl_s: float = 0.0,
+                       refusals: bool = False) -> AsyncIterator[int | RefusedError]:
+        """As Queue.enqueue_stream; the messages may come from an asynchronous iterable."""
+        encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s)
+        return Stream(self._client, encode, refusals).ids(messages)
+
+    # --- out
+
+    dequeue = awaited(Queue.dequeue)
+    dequeue_many = awaited(Queue.dequeue_many)
+    dequeue_pieces = iterated(Queue.dequeue_pieces)
+    lease = awaited(Queue.lease, list[AsyncLeasedMessage])
+    lease_pieces = iterated(Queue.lease_pieces, list[AsyncLeasedMessage])
+
+    # --- loops of consumers
+
+    def consume(self, lease_s: float = 30.0, prefetch: int = 10, wait_s: float | None = None,
+                consumer: str | None = None) -> AsyncConsumer:
+        """The messages one after the other, for a loop of your own:
+
+            async for message in queue.consume():
+                await work(message.text)
+
+        The next turn acknowledges the message. Leaving the loop by `break`, `return` or an
+        exception gives it back, without a reason, and so does cancelling the task. `async with
+        message:` in the loop knows the exception, and sends it. Or await the message's own ack,
+        nack and extend.
+
+        `lease_s`: how soon others get the messages of a program that died. While it lives, leases
+        are extended by the event loop, which nothing may hold up for that long. `prefetch`: up to
+        so many are taken at once; 1 for work that takes long, so that other consumers have some
+        too. `wait_s`: end when none came for so long.
+
+        The loop ends by stop() of what this gives, which any thread or signal handler may call.
+        Once a node has answered, it outlives any outage, and logs that to `raftnet` (logging).
+        """
+        return AsyncConsumer(self._client, self._name, lease_s, prefetch, wait_s, consumer)
+
+    if not TYPE_CHECKING:
+        work = absent("only a blocking client has pools of processes: use work() of a queue of "
+                      "client.blocking(), or consume() here")
+
+    # --- looking at it
+
+    peek = awaited(Queue.peek)
+    size = awaited(Queue.size)
+    describe = awaited(Queue.describe)
+    leases = awaited(Queue.leases)
+    inspect = awaited(Queue.inspect)
+
+    # --- as a whole
+
+    configure = awaited(Queue.configure)
+    delete = awaited(Queue.delete)
+    purge = awaited(Queue.purge)
+    redrive = awaited(Queue.redrive)

@@ -1,0 +1,181 @@
+"""Watching a key, a prefix or a queue from asyncio: client/watching.py explains it, and has the
+exchange.
+
+Rules: a watch has a lane of the line that all calls share, and waits without a timer; one of a
+single node has a line of its own. Where events come faster than they are taken, the watch is ended
+at the node, and goes on later from the index that was told last: so little is held here.
+"""
+
+import asyncio
+import contextlib
+import math
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Self
+
+from raftnet.client import connection
+from raftnet.client.aio.line import Line
+from raftnet.client.clocks import clock
+from raftnet.client.link import Read
+from raftnet.client.operations import check_status
+from raftnet.client.session import Refusal
+from raftnet.client.watching import OUTAGE_S, Event, Outages, WatchExchange
+from raftnet.errors import NoAnswerError, RaftnetError
+from raftnet.wire import frames, requests
+from raftnet.wire.frames import Kind
+from raftnet.wire.watches import encode_unwatch
+
+if TYPE_CHECKING:
+    from raftnet.client.aio.client import AsyncClient
+
+HELD_BYTES = 1024 * 1024        # of events that nobody has taken
+
+
+class _Exchange(WatchExchange):
+    """One that knows what it holds, and its line."""
+
+    def __init__(self, line: Line, what: int, name: bytes, from_index: int, local: bool) -> None:
+        self._line = line
+        self.lane = line.take()
+        super().__init__(what, name, from_index, local, self.lane.ids)
+        self.held_bytes = 0
+
+    def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
+        """Take one frame from the node."""
+        refusal = super().receive(kind, request_id, body)
+        self.held_bytes += len(body)
+        if self.held_bytes > HELD_BYTES and self.begun and not self.gone:
+            self.end()
+        return refusal
+
+    def end(self) -> None:
+        """Have the node tell no more, until it is asked again."""
+        line, lane = self._line, self.lane
+        if line.under_way.pop(lane.slot, None) is not None and self.begun and line.is_connected:
+            line.write(frames.encode_frame(Kind.UNWATCH, lane.next_id(),
+                                           encode_unwatch(self._request_id)))
+        self.connection_lost()
+
+    def close(self) -> None:
+        """Nobody wants more of it."""
+        self.end()
+        self._line.give_back(self.lane)
+
+
+class AsyncWatching(Outages):
+    """The events of one watch, without end: an asynchronous iterator and context manager. A new
+    watch that begins at its `index` misses nothing, whenever that is read. What it raises, and what
+    `say` gets, is as for the blocking one."""
+
+    _exchange: _Exchange
+
+    def __init__(self, client: "AsyncClient", what: int, name: bytes, from_index: int,
+                 local: str | None, say: Callable[[str], None]) -> None:
+        self._client = client           # which would end the connection with itself
+        self._say = say
+        self._timeout_s = client.timeout_s
+        self._local = local is not None
+        nodes = client._nodes
+        self._own = None if local is None else Line(nodes.only(nodes.way_to(local)), False)
+        self._line = self._own or client._here.line
+        self._exchange = _Exchange(self._line, what, name, from_index, self._local)
+        self._until = clock() + self._timeout_s     # for the first answer
+        self._lost_at: float | None = None          # since when nothing is watched; None: told
+        self._is_closed = False
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    def __del__(self) -> None:
+        if not self.__dict__.get("_is_closed", True) and self._line.forks == connection.forks:
+            with contextlib.suppress(RuntimeError):     # the loop is closed
+                self._line.loop.call_soon_threadsafe(_end, self._exchange, self._own)
+
+    def close(self) -> None:
+        """End the watch."""
+        if not self._is_closed:
+            self._is_closed = True
+            _end(self._exchange, self._own)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Event:
+        exchange = self._exchange
+        while not exchange.changes and not exchange.listing:
+            exchange.held_bytes = 0
+            if exchange.gone:
+                await self._list_again()
+            else:
+                await self._progress()
+        return exchange.take()
+
+    async def take(self, wait_s: float = math.inf) -> Event | None:
+        """The next event; None where none came within that time. The watch goes on."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(None if wait_s == math.inf else wait_s):
+                return await anext(self)
+        return None
+
+    async def _progress(self) -> None:
+        """Until something came, or the connection is lost."""
+        line, exchange = self._line, self._exchange
+        lane = exchange.lane
+        line.check()
+        if self._is_closed:
+            raise NoAnswerError("this watch was closed", True)
+        limit_s = math.inf if exchange.begun else self._until - clock()
+        if lane.slot in line.under_way:
+            caller = line.expect(lane, limit_s)
+            line.send(lane)                     # after a listing it is asked for again
+        else:
+            caller = line.begin(lane, exchange, limit_s, has_many=True)
+        try:
+            if exchange.begun or self._until < math.inf:
+                await caller
+            else:
+                await asyncio.wait([caller], timeout=OUTAGE_S / 10)
+                if caller.done():
+                    caller.result()
+        except RaftnetError:
+            exchange.connection_lost()          # whoever goes on asks again
+            raise
+        if exchange.begun:
+            self._until, self._lost_at = math.inf, None
+        elif exchange.gone:
+            self._until = math.inf
+        elif self._until == math.inf:
+            self._tell_outage()
+
+    async def _list_again(self) -> None:
+        steps = self._exchange.list_again()
+        try:
+            command = next(steps)
+            while True:
+                command = steps.send(await self._read(command))
+        except StopIteration as end:
+            if end.value:
+                self._say(end.value)
+
+    async def _read(self, command: bytes) -> tuple[int, int, bytes]:
+        """(index, status, payload) of a reading command, as fresh as the watch is."""
+        line = self._line
+        lane = line.take()
+        read = Read(Kind.READ, requests.encode_read(self._local, command), Kind.READ_REPLY,
+                    lane.next_id())
+        try:
+            await line.begin(lane, read, math.inf)
+        finally:
+            line.under_way.pop(lane.slot, None)
+            line.give_back(lane)
+        index, status, payload = requests.decode_read_reply(read.answer)    # type: ignore[arg-type]
+        check_status(status, payload)
+        return index, status, payload
+
+
+def _end(exchange: _Exchange, own: Line | None) -> None:
+    exchange.close()
+    if own is not None:
+        own.close()

@@ -1,0 +1,72 @@
+"""The cluster: its nodes, its members, its log."""
+
+from raftnet.client import numbers
+from raftnet.client.calls.known import Known
+from raftnet.client.calls.steps import Given, Items, Question, Steps
+from raftnet.errors import RefusedError
+from raftnet.raft.entry import Entry, decode_entries
+from raftnet.wire import requests
+from raftnet.wire.frames import Kind
+from raftnet.wire.requests import NodeStatus
+from raftnet.wire.statistics import QueueStatistics, Statistics, decode_statistics_reply
+
+LOG_PAGE = 10_000
+
+
+def status(address: str) -> Question[NodeStatus]:
+    """Of that node."""
+    def read(known: Known, body: bytes) -> NodeStatus:
+        found = requests.decode_status(body)
+        nodes = known.shared.nodes
+        nodes.reached(nodes.way_to(address), found.address)
+        nodes.learn_from(found)
+        return found
+
+    return Question(Kind.STATUS, b"", Kind.STATUS_REPLY, read, address)
+
+
+def leader_status() -> Question[NodeStatus]:
+    """Of the node that leads."""
+    return Question(Kind.STATUS, b"", Kind.STATUS_REPLY, _read_leader_status, of_leader=True)
+
+
+def _read_leader_status(known: Known, body: bytes) -> NodeStatus:
+    found = requests.decode_status(body)
+    known.learn_members(found)
+    return found
+
+
+def statistics(address: str | None, queues: int, order: str, prefix: str | bytes,
+               part: str | bytes, has_ready: bool,
+               after: QueueStatistics | None) -> Steps[Statistics]:
+    """Of that node, or of the leader."""
+    question = numbers.encode_question(queues, order, prefix, part, has_ready, after)
+    if address is None:
+        address = (yield leader_status()).address
+    try:
+        return (yield Question(Kind.STATISTICS, question, Kind.STATISTICS_REPLY,
+                               lambda _, body: decode_statistics_reply(body), address))
+    except RefusedError as error:
+        raise numbers.in_words(error, address) from error
+
+
+def log(from_index: int, limit: int | None, local: str | None) -> Given:
+    """The committed entries, up to the commit index of the beginning: Items, a page at a time."""
+    end = None
+    while limit is None or limit > 0:
+        body = requests.encode_log(local is not None, from_index,
+                                   LOG_PAGE if limit is None else min(limit, LOG_PAGE))
+        commit_index, next_index, entries = yield Question(Kind.LOG, body, Kind.LOG_REPLY,
+                                                           read_log, local)
+        end = commit_index if end is None else end
+        yield Items([entry for entry in entries if entry.index <= end])
+        if next_index > end or next_index <= from_index:
+            return
+        from_index = next_index
+        limit = None if limit is None else limit - len(entries)
+
+
+def read_log(known: Known, body: bytes) -> tuple[int, int, list[Entry]]:
+    """(commit index, next index, entries)."""
+    _, commit_index, next_index, count, offset = requests.decode_log_reply(body)
+    return commit_index, next_index, decode_entries(body, offset, count)

@@ -1,0 +1,82 @@
+"""Messages into a queue. `queue` is always its name as bytes."""
+
+import functools
+from collections.abc import Callable
+
+from raftnet.client import operations
+from raftnet.client.calls.steps import OPERATION_AT, Command, Steps, read_id
+from raftnet.client.operations import milliseconds
+from raftnet.client.session import enqueue_encoder
+from raftnet.client.transactions import Enqueued, check_dedup_ids, check_priority
+from raftnet.errors import MalformedError
+from raftnet.wire import commands, queuecommands, queueresults
+from raftnet.wire.commands import Operation
+
+_encoder = functools.lru_cache(enqueue_encoder)     # single calls in a loop have the same queue
+
+
+def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: float, ttl_s: float,
+            dedup: str | bytes | None) -> Command[int]:
+    """One message; gives its id."""
+    data = operations.message_data(message)
+    if _is_plain(priority, delay_s, ttl_s) and dedup is None:
+        return Command(_encoder(queue)(data), read_id)
+    command = encode_enqueue(queue, [data], priority, delay_s, ttl_s,
+                             None if dedup is None else [dedup])
+    return Command(command, lambda _, payload: _read_enqueued(payload, 1)[0])
+
+
+def enqueue_batch(queue: bytes, messages: list[str | bytes], priority: int, delay_s: float,
+                  ttl_s: float, dedup: list[str | bytes] | None) -> Steps[list[int]]:
+    """All of the messages or none; gives their ids."""
+    messages = list(messages)
+    if not messages:
+        return []
+    command = encode_enqueue(queue, messages, priority, delay_s, ttl_s, dedup)
+    count = len(messages)
+    if command[OPERATION_AT] == Operation.ENQUEUE:
+        return (yield Command(command,
+                              lambda _, payload: list(operations.read_ids(payload, count))))
+    return (yield Command(command, lambda _, payload: _read_enqueued(payload, count)))
+
+
+def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
+                   delay_s: float = 0.0, ttl_s: float = 0.0,
+                   dedup: list[str | bytes] | None = None) -> bytes:
+    """The command: a plain ENQUEUE where that does it, else an ENQUEUE_WITH."""
+    data = [operations.message_data(message) for message in messages]
+    is_plain = _is_plain(priority, delay_s, ttl_s)
+    ids = check_dedup_ids(dedup, len(data))
+    if is_plain and ids is None:
+        command = commands.encode_enqueue(queue, data)
+    else:
+        command = queuecommands.encode_enqueue_with(
+            queue, data, priority, milliseconds(delay_s, "delay"), milliseconds(ttl_s, "ttl"), ids)
+    operations.check_request_bytes(len(command))
+    return command
+
+
+def stream_encoder(queue: bytes, priority: int, delay_s: float,
+                   ttl_s: float) -> Callable[[bytes], bytes]:
+    """What makes the command of each message of a stream."""
+    if _is_plain(priority, delay_s, ttl_s):
+        return enqueue_encoder(queue)
+    delay_ms, ttl_ms = milliseconds(delay_s, "delay"), milliseconds(ttl_s, "ttl")
+    return lambda message: queuecommands.encode_enqueue_with(
+        queue, [message], priority, delay_ms, ttl_ms)
+
+
+def _is_plain(priority: int, delay_s: float, ttl_s: float) -> bool:
+    """Whether a plain ENQUEUE does it; raises MalformedError for what is none of these."""
+    if (not (priority or delay_s or ttl_s) and type(priority) is int
+            and type(delay_s) is type(ttl_s) is float):         # the defaults
+        return True
+    delay_ms, ttl_ms = milliseconds(delay_s, "delay"), milliseconds(ttl_s, "ttl")
+    return not (check_priority(priority) or delay_ms or ttl_ms)
+
+
+def _read_enqueued(payload: bytes, count: int) -> Enqueued:
+    found = Enqueued(queueresults.decode_enqueue_with_result(payload))
+    if len(found) != count:
+        raise MalformedError(f"{len(found)} ids for {count} messages")
+    return found

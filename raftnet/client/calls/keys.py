@@ -1,0 +1,88 @@
+"""Keys and their values."""
+
+from raftnet.client import operations
+from raftnet.client.calls.cluster import read_log
+from raftnet.client.calls.steps import Command, Given, Items, Question, Steps, read
+from raftnet.client.operations import KeyItem, key_name
+from raftnet.client.transactions import ABSENT, key_condition
+from raftnet.raft.entry import EntryKind
+from raftnet.wire import kvcommands, requests
+from raftnet.wire.commands import Status, batch_stamp
+from raftnet.wire.frames import Kind
+from raftnet.wire.kvcommands import Condition, ConditionKind
+
+KEYS_PAGE = 1_000
+_LOG_PAGE = 100             # entries, of which the first would do
+
+
+def get(key: str | bytes, local: str | None) -> Question[KeyItem | None]:
+    """What the key has; None where it is absent."""
+    return read(kvcommands.encode_kv_get(key_name(key)), _read_item, local)
+
+
+def put(key: str | bytes, value: str | bytes, ttl_s: float,
+        condition: Condition | dict) -> Command[int]:
+    """Set it; gives its new version."""
+    name = key_name(key)
+    if condition.__class__ is not Condition:
+        condition = key_condition(condition, name)
+    command = kvcommands.encode_kv_put(
+        name, operations.message_data(value, "value"), operations.milliseconds(ttl_s, "ttl"),
+        condition)
+    return Command(command, _read_version)
+
+
+def cas(key: str | bytes, old: str | bytes | None, new: str | bytes, ttl_s: float) -> Command[int]:
+    """Set it where its value is `old`, or where it is absent (None); gives its new version."""
+    condition = ABSENT if old is None else Condition(ConditionKind.EQUALS,
+                                                     operations.message_data(old, "value"))
+    return put(key, new, ttl_s, condition)
+
+
+def delete(key: str | bytes, condition: Condition | dict) -> Command[int | None]:
+    """Remove it; gives the deletion's version, None where it was absent."""
+    name = key_name(key)
+    return Command(kvcommands.encode_kv_delete(name, key_condition(condition, name)), _read_deleted)
+
+
+def pages(prefix: str | bytes, local: str | None) -> Given:
+    """(key, version, value) of every key that begins so: Items, a page at a time."""
+    prefix, after, more = operations.short_text(prefix, "prefix"), b"", True
+    while more:
+        more, items = yield page(prefix, after, KEYS_PAGE, local)
+        if items:
+            yield Items(items)
+            after = items[-1][0]
+        more = more and bool(items)
+
+
+def page(prefix: bytes, after: bytes, limit: int,
+         local: str | None) -> Question[tuple[bool, list[tuple[bytes, int, bytes]]]]:
+    """(whether more follow, up to `limit` of these behind that key)."""
+    return read(kvcommands.encode_kv_list(prefix, after, limit), _read_page, local)
+
+
+def time_left_ms(key: bytes, expires_ms: int, index: int) -> Steps[int | None]:
+    """How long a key stays that was read at that index. The time of a read stands still in an idle
+    cluster. That of a request does not, and is in the log."""
+    yield Command(kvcommands.encode_kv_get(key), lambda status, _: status)
+    _, _, entries = yield Question(Kind.LOG, requests.encode_log(False, index + 1, _LOG_PAGE),
+                                   Kind.LOG_REPLY, read_log)
+    stamps = [batch_stamp(entry.payload) for entry in entries if entry.kind == EntryKind.BATCH]
+    return max(expires_ms - stamps[-1], 0) if stamps else None
+
+
+def _read_item(status: int, payload: bytes) -> KeyItem | None:
+    return KeyItem(*kvcommands.decode_kv_get_result(payload)) if status == Status.OK else None
+
+
+def _read_version(_: int, payload: bytes) -> int:
+    return kvcommands.decode_version_result(payload)
+
+
+def _read_deleted(status: int, payload: bytes) -> int | None:
+    return kvcommands.decode_version_result(payload) if status == Status.OK else None
+
+
+def _read_page(status: int, payload: bytes) -> tuple[bool, list[tuple[bytes, int, bytes]]]:
+    return kvcommands.decode_kv_list_result(payload) if status == Status.OK else (False, [])

@@ -1,0 +1,110 @@
+"""Messages for a time: lease, and ack, nack and extend, which give an outcome for each receipt."""
+
+import functools
+
+from raftnet.client import operations
+from raftnet.client.calls import dequeues
+from raftnet.client.calls.known import Known
+from raftnet.client.calls.steps import Command, Given, Steps, in_newest_form
+from raftnet.client.operations import milliseconds
+from raftnet.client.receipts import (
+    LeasedMessage,
+    Receipts,
+    default_consumer,
+    note_outcomes,
+    parse_receipts,
+    read_leased,
+)
+from raftnet.errors import MalformedError
+from raftnet.wire import queuecommands, queueresults
+from raftnet.wire.queueresults import Outcome
+
+_Leasing = Steps[list[LeasedMessage]]       # made once, not in each call
+
+
+def lease(known: Known, queue: bytes, lease_s: float, count: int, wait_s: float,
+          consumer: str | None) -> Steps[list[LeasedMessage]]:
+    """Up to `count` messages by one request."""
+    operations.check_count(count)
+    return _taking(known, queue, lease_s, consumer)(count, wait_s, count)
+
+
+def lease_one(known: Known, queue: bytes, lease_s: float,
+              wait_s: float) -> Steps[LeasedMessage | None]:
+    """The first message; None where none came."""
+    found = yield from lease(known, queue, lease_s, 1, wait_s, None)
+    return found[0] if found else None
+
+
+def lease_once(known: Known, queue: bytes, lease_s: float, count: int, wait_s: float,
+               consumer: str | None) -> Steps[list[LeasedMessage]]:
+    """The same, [] whatever ended the wait, which is WAIT_PIECE_S at most: for a loop that asks
+    again by itself."""
+    name, lease_ms = _consumer(consumer), milliseconds(lease_s, "lease")
+    command = queuecommands.encode_lease(queue, lease_ms, count, round(wait_s * 1000), name)
+    read = functools.partial(read_leased, client=known.shared.client(), lease_s=lease_s)
+    return in_newest_form(known, command, lambda form: Command(form, read, wait_s, command))
+
+
+def lease_pieces(known: Known, queue: bytes, lease_s: float, count: int | None, wait_s: float,
+                 consumer: str | None) -> Given:
+    """Up to `count` messages, or all, by as many requests as that needs: Items of lists."""
+    return dequeues.pieces(queue, _taking(known, queue, lease_s, consumer), count, wait_s)
+
+
+def _taking(known: Known, queue: bytes, lease_s: float, consumer: str | None) -> dequeues.Take:
+    lease_ms = milliseconds(lease_s, "lease")
+    name = _consumer(consumer)
+    given = b"" if consumer is None else name
+
+    def take(count: int, wait_s: float, wanted: int) -> _Leasing:
+        def encode(wait_ms: int) -> bytes:
+            return queuecommands.encode_lease(queue, lease_ms, count, wait_ms, name)
+
+        # another process that resumes it has another name by default
+        marked = queuecommands.encode_lease(queue, lease_ms, wanted, 0, given)
+        read = functools.partial(read_leased, client=known.shared.client(), lease_s=lease_s)
+        return dequeues.take(encode, marked, read, count, wait_s, known)
+
+    return take
+
+
+def _consumer(name: str | None) -> bytes:
+    return default_consumer().encode() if name is None else operations.short_text(name, "consumer")
+
+
+def ack(receipts: Receipts) -> Command[list[Outcome]]:
+    """The messages are done with."""
+    return _settle(queuecommands.encode_ack(parse_receipts(receipts)), receipts)
+
+
+def nack(receipts: Receipts, delay_s: float | None,
+         reason: str) -> Command[list[Outcome]]:
+    """The messages are to come back."""
+    delay_ms = None if delay_s is None else milliseconds(delay_s, "delay")
+    pairs = parse_receipts(receipts)
+    return _settle(queuecommands.encode_nack(pairs, delay_ms, operations.reason_text(reason)),
+                   receipts)
+
+
+def extend(receipts: Receipts, lease_s: float) -> Command[list[Outcome]]:
+    """The leases are to end at another time."""
+    pairs = parse_receipts(receipts)
+    return _settle(queuecommands.encode_extend(pairs, milliseconds(lease_s, "lease")), receipts,
+                   ends=False)
+
+
+def _settle(command: bytes, receipts: Receipts,
+            ends: bool = True) -> Command[list[Outcome]]:
+    operations.check_request_bytes(len(command))
+    return Command(command, functools.partial(_read_outcomes, receipts, ends))
+
+
+def _read_outcomes(receipts: Receipts, ends: bool, _: int,
+                   payload: bytes) -> list[Outcome]:
+    found = queueresults.decode_outcomes_result(payload)
+    count = len(receipts) if isinstance(receipts, list) else 1
+    if len(found) != count or max(found) > max(Outcome):
+        raise MalformedError(f"{len(found)} outcomes for {count} receipts")
+    note_outcomes(receipts, found, ends)
+    return list(map(Outcome, found))

@@ -1,0 +1,65 @@
+"""A right that one owner has at a time: a lock, or a leadership. It is a key with a time to live
+and a value that no other owner has.
+
+Rules: the owner renews it, and is only sure of it until the time to live since it sent its newest
+renewal is over, by its own clock. The cluster's time may stand still, so the key may live longer,
+never shorter. The fencing number is the key's version when it was taken: it is higher with each
+owner, for ever. Renewals change the version, so what asks for the owner compares the value.
+"""
+
+from raftnet.client.calls import keys
+from raftnet.client.calls.steps import Command, Steps
+from raftnet.client.clocks import clock
+from raftnet.client.operations import bounded_milliseconds
+from raftnet.client.transactions import ABSENT
+from raftnet.errors import MalformedError, StateRefusedError
+from raftnet.wire.commands import Status
+from raftnet.wire.kvcommands import Condition, ConditionKind
+
+
+class Hold:
+    """What one owner knows. `number`: for fencing; `sure_until`: by the client's clock."""
+
+    def __init__(self, key: str | bytes, owner: str, ttl_s: float) -> None:
+        if not bounded_milliseconds(ttl_s, "ttl_s", "ttl_ms_max"):
+            raise MalformedError("ttl_s: a time above 0 is needed, or a dead owner would have it "
+                                 "for ever")
+        self.key = key
+        self.owner = owner
+        self.number = 0
+        self.sure_until = 0.0
+        self._ttl_s = ttl_s
+        self._ours = Condition(ConditionKind.EQUALS, owner.encode())
+
+    def take(self) -> Steps[bool]:
+        """Whether it is ours now; else somebody has it."""
+        sent = clock()
+        try:
+            self.number = yield keys.put(self.key, self.owner, self._ttl_s, ABSENT)
+        except StateRefusedError as error:
+            if error.status != Status.CONFLICT or error.value != self._ours.value:
+                if error.status == Status.CONFLICT:
+                    return False
+                raise
+            # An earlier request took it, and its answer was lost.
+            self.number = error.version or 0
+            yield self.renew()
+        else:
+            self.sure_until = sent + self._ttl_s
+        return True
+
+    def renew(self) -> Command[int]:
+        """Keep it; a StateRefusedError means that it is lost."""
+        sent = clock()
+        put = keys.put(self.key, self.owner, self._ttl_s, self._ours)
+
+        def read(status: int, payload: bytes) -> int:
+            version = put.read(status, payload)
+            self.sure_until = sent + self._ttl_s
+            return version
+
+        return put._replace(read=read)
+
+    def release(self) -> Command[int | None]:
+        """Others may have it."""
+        return keys.delete(self.key, self._ours)

@@ -1,0 +1,280 @@
+"""Queues as a whole: which there are, what is in them, their settings, purge and redrive."""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Self
+
+from raftnet.client import operations
+from raftnet.client.calls.known import Known
+from raftnet.client.calls.steps import Command, Question, Steps, in_newest_form, read
+from raftnet.client.operations import Message, QueueSize, check_ids
+from raftnet.client.settings import setting_value, setting_values
+from raftnet.config import MachineConfig
+from raftnet.errors import (
+    ErrorCode,
+    MalformedError,
+    NoAnswerError,
+    RefusedError,
+    StateRefusedError,
+)
+from raftnet.wire import commands, queuecommands, queueresults
+from raftnet.wire.commands import Status
+from raftnet.wire.queueresults import Description, Inspected, LeaseUnderWay
+
+QUEUES_PAGE = 1_000
+Names = list[tuple[bytes, int]]     # and how many messages are ready
+_LIMITS = MachineConfig()
+_LOOKED_AT_PER_MOVED = 10   # by a REDRIVE (protocol.md), and no more than purge_count_max
+
+
+class Moved(int):
+    """How many messages were moved or removed. `left`: how many are in the queue now; `in_vain`: so
+    many of them, the first, were looked at and stay, and no more were looked at."""
+
+    left: int
+    in_vain: int
+
+    def __new__(cls, moved: int, left: int = 0, in_vain: int = 0) -> Self:
+        """All three numbers."""
+        made = super().__new__(cls, moved)
+        made.left, made.in_vain = left, in_vain
+        return made
+
+
+# --- which there are
+
+
+def names(local: str | None) -> Steps[list[tuple[str, int]]]:
+    """(name, ready messages) of each that holds messages or was configured, in order."""
+    found: Names = []
+    last = b""
+    while True:
+        some, last = yield from page(last, QUEUES_PAGE, local)
+        if not last:
+            return [(name.decode("utf-8", "surrogateescape"), size) for name, size in found]
+        found += some
+
+
+def page(after: bytes, limit: int, local: str | None) -> Steps[tuple[Names, bytes]]:
+    """Up to `limit` of these behind that name, perhaps none; and the name to go on behind, which is
+    empty at the end."""
+    found = yield read(commands.encode_queues(after, limit), _read_names, local)
+    if not found:               # a page may end early: only one without any is the last
+        return [], b""
+    last = found[-1][0]
+    # One without ready messages that comes alone may be there only to be read on from.
+    if len(found) == 1 and not found[0][1] and not (yield _is_listed(last, local)):
+        found = []
+    return found, last
+
+
+def _read_names(status: int, payload: bytes) -> list[tuple[bytes, int]]:
+    return commands.decode_queue_list(payload) if status == Status.OK else []
+
+
+def _is_listed(queue: bytes, local: str | None) -> Question[bool]:
+    def is_listed(_: int, payload: bytes) -> bool:
+        found = queueresults.decode_describe_result(payload)
+        return bool(found.configured or found.ready or found.leased or found.delayed)
+
+    return read(queuecommands.encode_describe(queue), is_listed, local)
+
+
+# --- what is in one
+
+
+def peek(queue: bytes, count: int, local: str | None) -> Question[list[Message]]:
+    """The first messages."""
+    return read(commands.encode_peek(queue, operations.check_count(count)),
+                operations.read_messages, local)
+
+
+def size(queue: bytes, local: str | None = None) -> Question[QueueSize]:
+    """How many messages are ready, and their bytes."""
+    return read(commands.encode_size(queue), _read_size, local)
+
+
+def _read_size(status: int, payload: bytes) -> QueueSize:
+    if status == Status.EMPTY:
+        return QueueSize(0, 0)
+    return QueueSize(*commands.decode_size_result(payload))
+
+
+def describe(known: Known, queue: bytes, local: str | None) -> Steps[Description]:
+    """How much is ready, delayed, leased, and all settings."""
+    command = queuecommands.encode_describe(queue)
+
+    def ask(form: bytes) -> Question[Description]:
+        decode = (queueresults.decode_describe_result if form == command
+                  else queueresults.decode_describe_with_result)
+        return read(form, lambda _, payload: decode(payload), local)
+
+    return in_newest_form(known, command, ask)
+
+
+def leases(known: Known, queue: bytes, limit: int,
+           local: str | None) -> Steps[tuple[int, list[LeaseUnderWay]]]:
+    """(replicated time now in ms, the oldest deliveries under way)."""
+    return _look_now(known, queuecommands.encode_leases(queue, operations.check_count(limit)),
+                     _read_leases, local)
+
+
+def _read_leases(status: int, payload: bytes) -> tuple[int, list[LeaseUnderWay]]:
+    return queueresults.decode_leases_result(payload) if status == Status.OK else (0, [])
+
+
+def inspect(known: Known, queue: bytes, limit: int,
+            local: str | None) -> Steps[tuple[int, list[Inspected]]]:
+    """(replicated time now in ms, the first messages with what is known of them)."""
+    return _look_now(known, queuecommands.encode_inspect(queue, operations.check_count(limit)),
+                     _read_inspected, local)
+
+
+def _read_inspected(status: int, payload: bytes) -> tuple[int, Sequence[Inspected]]:
+    if status != Status.OK:
+        return 0, []
+    try:
+        return queueresults.decode_inspect_with_result(payload)
+    except MalformedError:          # the older form
+        return queueresults.decode_inspect_result(payload)
+
+
+def _look_now(known: Known, command: bytes, result: Callable[[int, bytes], tuple],
+              local: str | None) -> Steps[tuple]:
+    """A command whose result tells the time: as an entry of its own, for a READ has only that of
+    the last one."""
+    if local is not None:
+        return (yield from in_newest_form(known, command, lambda form: read(form, result, local)))
+    try:
+        return (yield from in_newest_form(known, command, lambda form: Command(form, result)))
+    except NoAnswerError as error:      # whatever became of it, it changed nothing
+        known.newest = None
+        raise NoAnswerError(f"{error}; nothing was changed: ask again", True) from error
+
+
+# --- settings
+
+
+def configure(queue: bytes, settings: dict[str, int | float | str]) -> Steps[None]:
+    """Change the settings that are given."""
+    values = setting_values(settings)
+    try:
+        yield Command(queuecommands.encode_configure(queue, values), _read_nothing)
+    except StateRefusedError:
+        raise
+    except RefusedError as error:
+        newer = [name for name in settings
+                 if queuecommands.SETTING_SINCE.get(setting_value(name, settings[name])[0])]
+        if error.code != ErrorCode.BAD_REQUEST or not newer:
+            raise
+        # a setting that a node does not know is malformed to it
+        raise RefusedError(ErrorCode.UNKNOWN_KIND, f"{', '.join(newer)}: "
+                           f"{operations.TOO_OLD_MEANING}") from error
+
+
+def delete(queue: bytes) -> Command[bool]:
+    """Forget the empty queue's settings; gives whether there was such a queue."""
+    return Command(queuecommands.encode_delete_queue(queue), _read_nothing)
+
+
+def _read_nothing(status: int, payload: bytes) -> bool:
+    if payload:
+        raise MalformedError("a result where none was expected")
+    return status == Status.OK
+
+
+# --- purge and redrive, in as many requests as they need
+
+
+def purge(known: Known, queue: bytes, leased: bool) -> Steps[Moved]:
+    """Remove all messages that nobody holds under a lease; with `leased` the others too."""
+    def encode(limit: int) -> bytes:
+        return (queuecommands.encode_purge_with(queue, limit, True) if leased
+                else queuecommands.encode_purge(queue, limit))
+
+    return _in_pieces(known, encode, _LIMITS.purge_count_max, None)
+
+
+def redrive(known: Known, queue: bytes, to: str, limit: int | None,
+            ids: Iterable[int] | None) -> Steps[Moved]:
+    """Send dead letters to the queue `to`, or each back to where it came from."""
+    target = operations.queue_name(to) if to else b""
+    if ids is not None:
+        return (yield from _redrive_chosen(known, queue, target, check_ids(ids)))
+    moved = yield from _in_pieces(
+        known, lambda limit: queuecommands.encode_redrive(queue, target, limit),
+        _LIMITS.redrive_count_max, limit)
+    if not moved.in_vain or moved.in_vain == moved.left:
+        return moved
+    # Too many other messages are in front of those that are left.
+    most = moved + moved.left if limit is None else limit
+    try:
+        return (yield from _redrive_on(known, queue, b"", (), most, moved))
+    except RefusedError as error:
+        if error.code != ErrorCode.UNKNOWN_KIND:
+            raise
+        return moved            # some node is too old
+
+
+def _redrive_chosen(known: Known, queue: bytes, to: bytes, ids: list[int]) -> Steps[Moved]:
+    moved = Moved(0)
+    for at in range(0, len(ids), _LIMITS.redrive_count_max):
+        some = ids[at:at + _LIMITS.redrive_count_max]
+        moved = yield from _redrive_on(known, queue, to, some, moved + len(some), moved)
+    return moved
+
+
+def _redrive_on(known: Known, queue: bytes, to: bytes, ids: Sequence[int], most: int,
+                before: int) -> Steps[Moved]:
+    """Go on with those of `ids`, or with all dead letters, until `most` are moved or all was looked
+    at."""
+    done, left, after = int(before), 0, b""
+    while done < most:
+        rest = len(ids) or min(most - done, _LIMITS.redrive_count_max)
+        command = queuecommands.encode_redrive_with(queue, to, rest, after, ids)
+        moved, left, after = yield from _piece(known, command, _read_moved_on, done,
+                                               bool(done or after))
+        done += moved
+        if not after:
+            break
+    return Moved(done, left, left)
+
+
+def _in_pieces(known: Known, encode: Callable[[int], bytes], piece: int,
+               limit: int | None) -> Steps[Moved]:
+    """What a command that has a limit does, up to `limit` or as many as there were first. Only its
+    first request can be resumed: those behind it depend on what came before."""
+    done = left = in_vain = 0
+    while limit is None or done < limit:
+        rest = piece if limit is None else min(piece, limit - done)
+        moved, left = yield from _piece(known, encode(rest), _read_moved, done, done > 0)
+        if not done:            # what comes meanwhile must not keep us here for ever
+            limit = moved + left if limit is None else min(limit, moved + left)
+        done += moved
+        if not moved:
+            in_vain = min(left, rest * _LOOKED_AT_PER_MOVED, _LIMITS.purge_count_max)
+            break
+    return Moved(done, left, in_vain)
+
+
+def _piece(known: Known, command: bytes, result: Callable[[int, bytes], tuple], done: int,
+           goes_on: bool) -> Steps[tuple]:
+    """One request of several; `goes_on`: it is not the first."""
+    try:
+        found = yield Command(command, result)
+    except NoAnswerError as error:
+        if not goes_on:
+            raise
+        raise NoAnswerError(f"{done} messages were dealt with; the others: {error}",
+                            error.known) from error
+    if goes_on:
+        known.newest = None
+    return found
+
+
+def _read_moved(status: int, payload: bytes) -> tuple[int, int]:
+    return queueresults.decode_moved_result(payload) if status == Status.OK else (0, 0)
+
+
+def _read_moved_on(status: int, payload: bytes) -> tuple[int, int, bytes]:
+    return (queueresults.decode_redrive_with_result(payload) if status == Status.OK
+            else (0, 0, b""))

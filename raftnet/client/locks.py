@@ -1,0 +1,93 @@
+"""Lock and Leadership: a right that one program has at a time, for a blocking client. Their rules
+are in ownership.py. A thread renews them."""
+
+import contextlib
+import threading
+from typing import Any, Self
+
+from raftnet.client import connection
+from raftnet.client.calls.locks import Hold
+from raftnet.client.clocks import clock
+from raftnet.client.ownership import FREES, Ownership
+from raftnet.client.repeating import Repeating
+from raftnet.client.stopping import END_S
+from raftnet.errors import RaftnetError
+
+
+class Lock(Ownership):
+    """What Client.lock gives, and says: a context manager. One object may be used again and again,
+    by one thread at a time.
+
+    `number`: the fencing number, higher than that of every earlier owner. Give it to a system that
+    remembers the highest one and refuses lower ones: then nothing that comes late does harm there.
+    `condition`: for `when` of Client.execute, which then only happens while the lock is held.
+    `lost`: a threading.Event; `held`: whether the lock is surely still ours.
+    """
+
+    lost: threading.Event
+
+    def __init__(self, client: Any, key: str | bytes, ttl_s: float, wait_s: float | None) -> None:
+        super().__init__(client, key, ttl_s, wait_s)
+        self.lost = threading.Event()
+
+    def acquire(self) -> bool:
+        """Wait for it; False where `wait_s` is over before."""
+        hold, end = self._wanted()
+        while not self._client._perform(hold.take()):
+            if not self._wait_until_free(end):
+                return False
+        self._taken(hold)
+        self._renewing = Repeating(lambda: self._renew(hold), self._renew_every_s, "raftnet lock")
+        return True
+
+    def release(self) -> None:
+        """Let others have it. Where nobody answers, they get it when its time is over."""
+        renewing, self._renewing = self._renewing, None
+        if renewing is not None and self._forks == connection.forks:
+            renewing.end()
+            with contextlib.suppress(RaftnetError):
+                self._client._perform_within(self._hold.release(), END_S)
+
+    def __enter__(self) -> Self:
+        if not self.acquire():
+            raise self._not_free()
+        return self
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        held = self.held or self._forks != connection.forks
+        self.release()
+        if not held and error is None:
+            self._tell_loss()
+
+    def _wait_until_free(self, end: float) -> bool:
+        """False where that takes too long."""
+        if self._is_free(self._client.kv_get(self._key)):
+            return True
+        if clock() >= end:
+            return False
+        with self._client.watch(self._key, from_index=self._client.read_index) as events:
+            while (event := events.take(max(end - clock(), 0.0))) is not None:
+                if event.type in FREES:
+                    return True
+        return False
+
+    def _renew(self, hold: Hold) -> None:
+        left_s, problem = hold.sure_until - clock(), None
+        if left_s > 0:
+            try:
+                self._client._perform_within(hold.renew(), min(left_s, self._renew_every_s))
+            except RaftnetError as error:       # the next time, perhaps
+                problem = error
+        self._renewed(hold, problem)
+
+
+class Leadership(Lock):
+    """What Client.leadership gives, and says: as a Lock, but for long, so that its end is no error:
+
+        with client.leadership("scheduler") as leader:
+            while not leader.lost.wait(1):
+                ...
+    """
+
+    def _tell_loss(self) -> None:
+        """The block has seen it, and ended."""

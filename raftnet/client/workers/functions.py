@@ -1,0 +1,98 @@
+"""The function of a worker pool, on its way into the worker processes.
+
+It travels by its name, as `module:function` or as pickle has it. So it must stand in a module that
+these processes can import as well. All errors are a MalformedError that says what to do.
+"""
+
+import importlib
+import inspect
+import os
+import pickle
+import sys
+import traceback
+from collections.abc import Callable
+from types import ModuleType
+from typing import Any
+
+from raftnet.client.receipts import reason_of
+from raftnet.errors import MalformedError
+
+Function = Callable[[Any], Any]
+_FORM = "a function is given as module:function, as in tasks:send_mail"
+_SHOWN_MAX = 20             # names of functions in a text
+
+
+def pack(function: Function | str) -> str | bytes:
+    """What travels."""
+    if isinstance(function, str):
+        module, _, name = function.partition(":")
+        if module.endswith(".py"):
+            raise MalformedError(f"{function!r}: {_FORM}, without .py")
+        if not all(part.isidentifier() for part in (*module.split("."), *name.split("."))):
+            raise MalformedError(f"{function!r}: {_FORM}")
+        return function
+    _check(function)
+    try:
+        return pickle.dumps(function)
+    except Exception as error:  # an object decides itself how it is pickled
+        raise MalformedError(f"{_name(function)} cannot be sent to worker processes: define it "
+                             f"with def at the top level of a module ({error})") from error
+
+
+def unpack(packed: str | bytes) -> Function:
+    """The function, in a worker process."""
+    if isinstance(packed, str):
+        return _find(packed)
+    try:
+        function: Function = pickle.loads(packed)   # the pool's own
+    except Exception as error:
+        raise MalformedError("a worker process does not find the function: it must stand in a file "
+                             f"(what is typed at Python's prompt does not): {reason_of(error)}"
+                             ) from error
+    return function
+
+
+def _find(text: str) -> Function:
+    module_name, _, path = text.partition(":")
+    folder = os.getcwd()
+    if folder not in sys.path:
+        sys.path.insert(0, folder)
+    module = _import(module_name, folder)
+    found: Any = module
+    for part in path.split("."):
+        found = getattr(found, part, None)
+    if found is None:
+        known = [name for name, value in vars(module).items()
+                 if inspect.isfunction(value) and value.__module__ == module_name]
+        raise MalformedError(f"the module {module_name} has no function {path}; it has "
+                             + (", ".join(known[:_SHOWN_MAX]) or "none"))
+    _check(found)
+    return found
+
+
+def _import(name: str, folder: str) -> ModuleType:
+    try:
+        return importlib.import_module(name)
+    except BaseException as error:
+        missing = error.name if isinstance(error, ModuleNotFoundError) else None
+        if missing is not None and f"{name}.".startswith(f"{missing}."):
+            raise MalformedError(f"there is no module {missing}: it is looked for in {folder}, and "
+                                 "where Python looks for all") from error
+        place = traceback.extract_tb(error.__traceback__)[-1]
+        where = f" ({place.filename}, line {place.lineno})"
+        if isinstance(error, SyntaxError):
+            where = ""                      # its text has the place
+        raise MalformedError(f"the module {name} cannot be imported: {reason_of(error)}{where}"
+                             ) from error
+
+
+def _check(function: object) -> None:
+    if not callable(function):
+        raise MalformedError(f"{function!r} is no function")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise MalformedError(f"{_name(function)} is a generator: nothing of it would run (it has a "
+                             "yield)")
+
+
+def _name(function: object) -> str:
+    return getattr(function, "__qualname__", None) or repr(function)

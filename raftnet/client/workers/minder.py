@@ -1,0 +1,133 @@
+"""Minder: a thread of the pool for each worker process.
+
+Rules: it leases and extends as a Consumer does, gives one message after the other to its process,
+and settles each by what came of it. A process that dies is replaced; its message comes back after
+the queue's back-off, as one that has failed. What was not begun when the end is asked for goes back
+at once, and so does what the end has cut off.
+"""
+
+import signal
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from raftnet.client.calls import leases
+from raftnet.client.calls.steps import Operation
+from raftnet.client.clocks import clock
+from raftnet.client.consumer import Consumer
+from raftnet.client.logs import warn
+from raftnet.client.receipts import LeasedMessage
+from raftnet.client.stopping import Stop
+from raftnet.client.workers.child import SIGNALS, Result
+from raftnet.client.workers.process import (
+    WorkerDiedError,
+    WorkerKilledError,
+    WorkerProcess,
+)
+from raftnet.errors import MalformedError, RaftnetError
+from raftnet.wire.queueresults import Outcome
+
+Ending = Callable[[LeasedMessage], Operation[list[Outcome]]]
+READY = "ready"
+_PAUSE_S_MIN = 0.5          # after something that may heal, doubling
+_PAUSE_S_MAX = 30.0
+_STARTS_MAX = 5             # of a first process that is killed each time
+
+
+class Minder:
+    """`start_process` makes a WorkerProcess; `consumer` a Consumer, of how a message ends. `tell`
+    is called with READY when there is a process, and at the end of the thread with the error that
+    ended it, or None."""
+
+    def __init__(self, start_process: Callable[[], WorkerProcess],
+                 consumer: Callable[[Ending], Consumer],
+                 stop: Stop, tell: Callable[[BaseException | str | None], None]) -> None:
+        self.thread = threading.Thread(target=self._run, name="raftnet minder", daemon=True)
+        self.done = 0                       # messages
+        self.process: WorkerProcess | None = None
+        self.cut_off = ""                   # why the process is killed, if it is
+        self._start_process = start_process
+        self._consumer = consumer(self._ending)
+        self._stop = stop
+        self._tell = tell
+        self._result = Result(None)         # of the message of now
+        self._pause_s = _PAUSE_S_MIN
+
+    def _run(self) -> None:
+        if hasattr(signal, "pthread_sigmask"):
+            # The processes inherit it: until they have left the terminal, Ctrl-C is not for them.
+            signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
+        error: BaseException | None = None
+        try:
+            self.process = self._first_process()
+            self._tell(READY)
+            self._work()
+        except BaseException as found:  # noqa: BLE001  # the pool raises it
+            error = found
+        finally:
+            if self.process is not None:
+                self.process.end()
+            self._tell(error)
+
+    def _first_process(self) -> WorkerProcess:
+        """One that is killed while it starts is replaced too. Any other fault ends the pool."""
+        for _ in range(_STARTS_MAX - 1):
+            try:
+                return self._start_process()
+            except WorkerKilledError as error:
+                if self._stop.asked:
+                    raise
+                warn(f"{error} while it started; trying again")
+        return self._start_process()
+
+    def _work(self) -> None:
+        while not self._stop.asked:
+            try:
+                for message in self._consumer:
+                    if self._stop.asked or not self._has_process():
+                        break                   # it goes back
+                    self._call(message)
+            except RaftnetError as error:       # too many leases, a full disk
+                warn(f"{error}; trying again")
+                self._pause()
+
+    def _has_process(self) -> bool:
+        """Have one that lives; False where the end is asked for before."""
+        while self.process is None or not self.process.lives:
+            try:
+                self.process = self._start_process()
+            except (WorkerDiedError, MalformedError) as error:
+                warn(f"a worker process cannot be replaced: {error}; trying again")
+                self._pause()
+            if self._stop.asked:
+                return False
+        return True
+
+    def _call(self, message: LeasedMessage) -> None:
+        assert self.process is not None, "there is one"
+        try:
+            self._result = self.process.call(message)
+            self._pause_s = _PAUSE_S_MIN
+        except WorkerDiedError as error:
+            self.process, self._result = None, Result(self.cut_off or str(error))
+        if self._result.settled:
+            message.note_end()
+        if self._result.reason is None:
+            self.done += 1
+            return
+        trace = f"\n{self._result.trace.rstrip()}" if self._result.trace else ""
+        warn(f"message {message.id}, delivery {message.deliveries}: {self._result.reason}{trace}")
+
+    def _ending(self, message: LeasedMessage) -> Any:
+        """How the message of now ends."""
+        reason = self._result.reason
+        if reason is None:
+            return leases.ack(message)
+        return leases.nack(message, 0.0 if self.cut_off else None, reason)
+
+    def _pause(self) -> None:
+        end = clock() + self._pause_s
+        self._pause_s = min(2 * self._pause_s, _PAUSE_S_MAX)
+        while not self._stop.asked and clock() < end:
+            time.sleep(_PAUSE_S_MIN / 10)

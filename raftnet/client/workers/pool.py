@@ -1,0 +1,150 @@
+"""WorkerPool: processes that call a function for each message of a queue, until a signal."""
+
+import contextlib
+import multiprocessing
+import queue
+import signal
+from typing import TYPE_CHECKING
+
+from raftnet.client.clocks import clock
+from raftnet.client.consumer import Consumer
+from raftnet.client.logs import tell
+from raftnet.client.stopping import END_S, Stop
+from raftnet.client.workers.functions import Function, pack
+from raftnet.client.workers.minder import READY, Ending, Minder
+from raftnet.client.workers.orphans import Orphans
+from raftnet.client.workers.process import WorkerDiedError, WorkerProcess
+from raftnet.client.workers.signals import Signals
+from raftnet.errors import MalformedError, RaftnetError
+
+if TYPE_CHECKING:
+    from raftnet.client.queue import Queue
+
+PROCESSES_MAX = 1_000
+_TICK_S = 1.0
+_STOPPED = "stopped"        # an event, as READY
+_GUARD = ("worker processes import the program: it must be a file, with `if __name__ == "
+          '"__main__":` before all that they must not do again')
+
+
+class WorkerPool:
+    """What Queue.work runs, and says. `run` returns when the end was asked for, by a signal or by
+    `stop`, which any thread may call. `signal`: the number of the first one, 0 for none."""
+
+    def __init__(self, messages: "Queue", function: Function | str, processes: int = 4,
+                 lease_s: float = 30.0, prefetch: int = 1, grace_s: float = 8.0) -> None:
+        if not isinstance(processes, int) or not 1 <= processes <= PROCESSES_MAX:
+            raise MalformedError(f"processes: a number from 1 to {PROCESSES_MAX} is needed, not "
+                                 f"{processes!r}")
+        if not isinstance(grace_s, (int, float)) or not grace_s >= 0:
+            raise MalformedError(f"grace_s: a number of seconds, at least 0, is needed, not "
+                                 f"{grace_s!r}")
+        self.signal = 0
+        self._queue = messages
+        self._packed = pack(function)
+        self._grace_s = grace_s
+        self._stop = Stop()
+        self._hurry = False             # a second signal
+        self._events: queue.SimpleQueue[BaseException | str | None] = queue.SimpleQueue()
+        self._ready = 0                 # processes that have begun
+        self._running = 1               # minders
+        self._error: BaseException | None = None        # the first one that ended a minder
+        self._orphans = Orphans()
+
+        def consumer(ending: Ending) -> Consumer:
+            return Consumer(messages._client, messages._name, lease_s, prefetch, None, None,
+                            self._stop, ending)
+        self._minders = [Minder(self._start_process, consumer, self._stop, self._events.put)
+                         for _ in range(processes)]
+
+    def stop(self) -> None:
+        """Begin no message any more. Also from a signal handler."""
+        self._stop.ask()
+        self._events.put(_STOPPED)
+
+    def run(self) -> None:
+        """Until the end; once. Raises RaftnetError where no node answers at first, and where the
+        function cannot be had in a worker process."""
+        if getattr(multiprocessing.current_process(), "_inheriting", False):
+            raise RaftnetError(f"a worker process came to work() itself: {_GUARD}")
+        self._queue.size()              # so that nothing is started in vain
+        _start_tracker()
+        with Signals(self._heard):
+            # One first: what is wrong with the function is said once.
+            self._minders[0].thread.start()
+            try:
+                self._supervise()
+            except BaseException:       # of somebody else's signal handler
+                self.stop()
+                self._supervise()
+                raise
+        if self._error is not None:
+            raise _explained(self._error)
+        tell(f"messages done: {sum(minder.done for minder in self._minders)}")
+
+    def _heard(self, number: int) -> None:
+        self._hurry = self.signal != 0
+        self.signal = self.signal or number
+        self.stop()
+
+    def _start_process(self) -> WorkerProcess:
+        client = self._queue._client
+        timeout_s = None if client._nodes.timeouts.follows else client.timeout_s
+        return WorkerProcess(self._packed, client.known_nodes, timeout_s)
+
+    def _supervise(self) -> None:
+        """Until all minders have ended, or will not."""
+        end = 0.0                       # when what is under way is cut off
+        while self._running:
+            with contextlib.suppress(queue.Empty):
+                self._take(self._events.get(
+                    timeout=min(_TICK_S, max(end - clock(), 0.0)) if end else _TICK_S))
+            self._orphans.reap([minder.process.pid for minder in self._minders if minder.process])
+            if not self._stop.asked:
+                continue
+            if not end:
+                end = clock() + self._grace_s
+                if self._error is None:
+                    tell(f"stopping: what is under way has {self._grace_s:g} s")
+            if self._hurry or clock() >= end:
+                self._cut_off()
+                break
+        last = clock() + END_S
+        for minder in self._minders:
+            if minder.thread.is_alive():
+                minder.thread.join(max(last - clock(), 0.0))
+
+    def _take(self, event: BaseException | str | None) -> None:
+        if event == READY:
+            self._ready += 1
+            if self._ready == 1 and not self._stop.asked:
+                self._running = len(self._minders)
+                for minder in self._minders[1:]:
+                    minder.thread.start()
+            if self._ready == len(self._minders):
+                tell(f"processes at work on the queue {self._queue.name}: {self._ready}")
+        elif event != _STOPPED:
+            self._running -= 1
+            if isinstance(event, BaseException):
+                self._error = self._error or event
+                self._stop.ask()
+
+    def _cut_off(self) -> None:
+        for minder in self._minders:
+            minder.cut_off = "its workers were stopped before it was done"
+            if minder.process is not None and minder.thread.is_alive():
+                minder.process.kill()
+
+
+def _explained(error: BaseException) -> BaseException:
+    if not isinstance(error, WorkerDiedError):
+        return error
+    return RaftnetError(f"{error} before it could begin, and may have said why on stderr; {_GUARD}")
+
+
+def _start_tracker() -> None:
+    """The helper process of multiprocessing: started here, it leaves the signals of the minders'
+    threads alone."""
+    if hasattr(signal, "pthread_sigmask"):
+        from multiprocessing import resource_tracker
+        resource_tracker.ensure_running()
