@@ -6,19 +6,28 @@ itself: memberactions.py; enqueue from stdin: lineactions.py.
 """
 
 import argparse
+import itertools
 import json
+import os
+from collections.abc import Callable
 
 from raftnet.cli import queueactions
 from raftnet.cli.arguments import means_stdin
-from raftnet.cli.entries import entry_commands, entry_lines
+from raftnet.client.entries import entry_commands, entry_lines
+from raftnet.cli.following import follow
 from raftnet.cli.lineactions import enqueue_lines
 from raftnet.cli.lineinput import read_all
-from raftnet.cli.output import Output, outcome_object
+from raftnet.cli.lineplace import LinePlace
+from raftnet.cli.output import Output
 from raftnet.client.client import Client
+from raftnet.client.jsonforms import (
+    enqueued_object, listed_object, message_object, outcome_object)
 from raftnet.client.operations import message_data, to_bytes
 from raftnet.client.resume import is_of
 from raftnet.client.transactions import Enqueued, json_object, split_document
 from raftnet.errors import MalformedError
+from raftnet.input.jsontext import read_json
+from raftnet.input.names import describe_name, is_padded
 from raftnet.raft.entry import EntryKind
 
 DONE, REFUSED, WRONG_ARGUMENTS, NOTHING_THERE, NO_ANSWER = 0, 1, 2, 3, 4
@@ -27,6 +36,8 @@ DONE, REFUSED, WRONG_ARGUMENTS, NOTHING_THERE, NO_ANSWER = 0, 1, 2, 3, 4
 REQUEST_MESSAGES_MAX = 1_000
 REQUEST_MESSAGE_BYTES_MAX = 256 * 1024
 EXECUTE_FILE_BYTES_MAX = 16 * 1024 * 1024
+_NAMED = ("enqueue", "dequeue", "lease", "put", "get", "delete", "peek", "size", "purge", "kv",
+          "queue")          # what an operation or a condition has beside the name of a queue or key
 
 
 def enqueue(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -36,11 +47,13 @@ def enqueue(client: Client, arguments: argparse.Namespace, output: Output) -> in
         if len(arguments.message) > 1:
             raise MalformedError("- reads messages from stdin and must be the only argument; to "
                                  "send the text -, put it after --: enqueue -- - ...")
-        if arguments.resume is not None:
-            raise MalformedError("--resume needs the messages as arguments, not -")
+        if isinstance(arguments.resume, tuple):
+            raise MalformedError("that --resume is of messages that were arguments, not -")
         if arguments.dedup is not None:
             raise MalformedError("--dedup needs its message as an argument, not -")
-        return enqueue_lines(queue, arguments, output)
+        return enqueue_lines(client, arguments, output)
+    if isinstance(arguments.resume, LinePlace):
+        raise MalformedError("that --resume is of lines: give - and the same input")
     if arguments.dedup is not None and len(arguments.message) > 1:
         raise MalformedError("--dedup is for one message: enqueue them one by one")
     requests = _cut([message_data(to_bytes(message)) for message in arguments.message])
@@ -59,7 +72,7 @@ def enqueue(client: Client, arguments: argparse.Namespace, output: Output) -> in
         if not output.as_json:
             output.ids(ids)
     if output.as_json:
-        output.document({"ids": found} | ({"duplicates": duplicates} if duplicates else {}))
+        output.document(enqueued_object(found, duplicates))
     elif duplicates:
         output.say("nothing was added: that id was enqueued before, as the message printed")
     return DONE
@@ -96,13 +109,15 @@ def _resumed_place(resume: tuple[bytes, int, int | None], commands: list[bytes])
 
 def dequeue(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Take messages from the head, with --lease for a time."""
+    if arguments.follow:
+        return follow(client, arguments, output)
     if arguments.lease is not None:
         return queueactions.lease(client, arguments, output)
     if arguments.consumer is not None:
         raise MalformedError("--consumer needs --lease")
-    messages = client.queue(arguments.queue).dequeue_many(arguments.count, arguments.wait)
-    output.messages(messages)
-    return DONE if messages else NOTHING_THERE
+    pieces = client.queue(arguments.queue).dequeue_pieces(arguments.count, arguments.wait)
+    return queueactions.tell_taken(pieces, arguments, output, lambda message: message.data,
+                                   message_object)
 
 
 def peek(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -110,7 +125,10 @@ def peek(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     messages = client.queue(arguments.queue).peek(arguments.count, arguments.local)
     output.read_at(arguments.local, client.read_index)
     output.messages(messages)
-    return DONE if messages else NOTHING_THERE
+    if messages:
+        return DONE
+    output.nothing_in(arguments.queue)
+    return NOTHING_THERE
 
 
 def size(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -129,16 +147,20 @@ def queues(client: Client, arguments: argparse.Namespace, output: Output) -> int
     found = client.queues(arguments.local)
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
-        output.document([{"queue": to_bytes(name).decode("utf-8", "backslashreplace"),
-                          "messages": count} for name, count in found])
+        output.document([listed_object(name, count) for name, count in found])
     else:
-        output.lines([f"{name}\t{count}" for name, count in found])
+        output.rows([(name, str(count)) for name, count in found])
     return DONE
 
 
 def execute(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Perform a list of operations atomically; a JSON object a line, or one list with --json."""
-    operations, when = split_document(read_document(arguments.file))
+    name = arguments.file
+    if name != "-" and not _is_json(name) and not os.path.lexists(name):
+        raise MalformedError(f"{name!r}: there is no such file, and no such command (execute takes "
+                             "a file of operations, or a command with its words)")
+    operations, when = split_document(read_document(name, output.say))
+    _tell_names([operations, when], output)
     found = [outcome_object(outcome) for outcome in client.execute(operations, when)]
     if output.as_json:
         output.document(found)
@@ -147,15 +169,29 @@ def execute(client: Client, arguments: argparse.Namespace, output: Output) -> in
     return DONE
 
 
-def read_document(name: str) -> object:
-    """The JSON in a file, `-` for stdin; raises MalformedError."""
-    data = _read_file(name)
+def _tell_names(lists: list, output: Output) -> None:
+    """Which queues and keys have something in their names that came with copying, perhaps."""
+    for each in itertools.chain(*(found for found in lists if isinstance(found, list))):
+        for field in _NAMED if isinstance(each, dict) else ():
+            name = each.get(field)
+            if isinstance(name, str) and (describe_name(name) or is_padded(name)):
+                strange = describe_name(name) or "blanks around it"
+                output.say_once(f"{json.dumps(name)} has {strange} in its name")
+
+
+def read_document(name: str, say: Callable[[str], None]) -> object:
+    """The JSON in a file, `-` for stdin, or `name` itself where it is JSON; raises MalformedError.
+    `say` gets a line for bytes that are no UTF-8."""
+    inline = _is_json(name)
     try:
-        return json.loads(data, object_pairs_hook=json_object)
-    except UnicodeDecodeError as error:
-        raise MalformedError(f"{name}: save it as UTF-8: byte {error.start} is not") from error
-    except (ValueError, RecursionError) as error:
-        raise MalformedError(f"{name}: not JSON: {error}") from error
+        return read_json(to_bytes(name) if inline else _read_file(name), say, json_object)
+    except MalformedError as error:
+        raise MalformedError(str(error) if inline else f"{name}: {error}") from error
+
+
+def _is_json(name: str) -> bool:
+    """Whether the operations themselves stand where a file may be named."""
+    return name.lstrip()[:1] in ("[", "{") and not os.path.lexists(name)
 
 
 def _read_file(name: str) -> bytes:
@@ -166,14 +202,16 @@ def _read_file(name: str) -> bytes:
             with open(name, "rb") as file:
                 data = file.read(EXECUTE_FILE_BYTES_MAX + 1)
     except OSError as error:
-        raise MalformedError(f"{name}: {error.strerror}") from error
+        raise MalformedError(str(error.strerror)) from error
     if len(data) > EXECUTE_FILE_BYTES_MAX:
-        raise MalformedError(f"{name}: longer than {EXECUTE_FILE_BYTES_MAX} bytes")
+        raise MalformedError(f"longer than {EXECUTE_FILE_BYTES_MAX} bytes")
     return data
 
 
 def log(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print committed entries, a line for each command in them."""
+    if arguments.for_people and not output.as_json:
+        return _log_for_people(client, arguments, output)
     first = True
     for entry in client.log(arguments.first, arguments.limit, arguments.local):
         if first and entry.index > arguments.first:
@@ -185,4 +223,34 @@ def log(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         for offset, text in enumerate(entry_commands(entry)):
             output.document({"index": entry.index, "offset": offset, "term": entry.term,
                              "kind": EntryKind(entry.kind).name.lower(), "command": text})
+    return DONE
+
+
+def _log_for_people(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """The same with results, which need all entries from the first on."""
+    from raftnet.cli import readablelog, replayed   # slow to load, seldom needed
+    first, limit = arguments.first, arguments.limit
+    readable, replay = readablelog.ReadableLog(), replayed.Replay()
+    begins = 1 if first <= replayed.ENTRIES_MAX else first
+    shown = unseen = 0
+    heading = [readablelog.HEADING]
+    for entry in client.log(begins, limit and limit + first - begins, arguments.local):
+        told = replay.over
+        done = replay.apply(entry)
+        if replay.over != told:
+            output.say(f"no results are shown from entry {max(entry.index, first)} on: "
+                       f"{replay.over}")
+        lines = readable.lines(entry, done)
+        if entry.index < first:
+            continue
+        output.lines(heading + lines)
+        heading = []
+        shown, unseen = shown + 1, unseen + (not lines)
+        if shown == limit:
+            break
+    if not shown:
+        output.say(f"the log has no entry from {first} on")
+    if unseen:
+        output.say(f"entries without a line: {unseen}, which end clients' sessions or let time "
+                   "pass; log prints them too")
     return DONE

@@ -4,17 +4,22 @@ Rules: each takes the text and gives the value, or raises ArgumentTypeError, who
 """
 
 import argparse
+import sys
 
+from raftnet import CLIENT_NAME
 from raftnet.client.changes import is_node_id
-from raftnet.client.operations import LIMIT_MEANING, bounded_milliseconds, reason_text
+from raftnet.client.operations import COUNT_MAX, LIMIT_MEANING, bounded_milliseconds, reason_text
 from raftnet.client.receipts import format_receipt, parse_receipt
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError
-from raftnet.wire.address import format_address, parse_address
+from raftnet.input.addresses import INVISIBLE, QUOTES, read_address, read_addresses
+from raftnet.input.paths import read_path
+from raftnet.input.quantities import read_size, read_time, read_whole
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, SESSION_BYTES
 
 SEQUENCE_MAX = 2 ** 64 - 1
 CHECKSUM_DIGITS = 8
+_COPIED = str.maketrans("", "", QUOTES + INVISIBLE)
 
 
 class Literal(str):
@@ -36,13 +41,16 @@ def means_stdin(word: str) -> bool:
 
 def server_list(text: str) -> list[str]:
     """Addresses with commas between them."""
-    return [node_address(part) for part in text.split(",") if part.strip()] or [node_address(text)]
+    try:
+        return read_addresses(text)
+    except MalformedError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
 
 
 def node_address(text: str) -> str:
     """host:port."""
     try:
-        return format_address(*parse_address(text))
+        return read_address(text)
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
 
@@ -58,6 +66,24 @@ def member_list(text: str) -> list[str]:
 def member(text: str) -> str:
     """An address, or a node id."""
     return text.lower() if is_node_id(text) else node_address(text)
+
+
+def member_in_words(words: list[str]) -> str:
+    """The same, where host and port may be two words."""
+    if len(words) > 2:
+        raise argparse.ArgumentTypeError("one member at a time: host:port, or host and port")
+    if len(words) == 2:
+        host, port = words
+        words = [f"[{host}]:{port}" if ":" in host and "[" not in host else f"{host}:{port}"]
+    return member(words[0])
+
+
+def path(text: str) -> str:
+    """The name of a file or folder; ~ is the home folder, also behind =, where no shell sees it."""
+    try:
+        return read_path(text)
+    except MalformedError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
 
 
 def file_name(text: str) -> str:
@@ -84,7 +110,7 @@ def key(text: str) -> str:
 def receipt(text: str) -> str:
     """ID:DELIVERY."""
     try:
-        return format_receipt(*parse_receipt(text))
+        return format_receipt(*parse_receipt(text.strip()))
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
 
@@ -97,22 +123,35 @@ def dedup_id(text: str) -> str:
 
 
 def duration(text: str) -> float:
-    """Seconds above 0, fractions included."""
+    """A time above 0, in seconds."""
     seconds = wait(text)
     if not seconds:
-        raise argparse.ArgumentTypeError("a number of seconds above 0 is needed")
+        raise argparse.ArgumentTypeError("a time above 0 is needed")
     return seconds
 
 
 def wait(text: str) -> float:
-    """Seconds from 0 on, fractions included."""
+    """A time from 0 on, in seconds."""
     try:
-        seconds = float(text)
-    except ValueError:
-        seconds = -1.0
-    if not 0 <= seconds <= 1e9:             # refuses nan too
-        raise argparse.ArgumentTypeError(f"{text!r} is not a number of seconds")
-    return seconds
+        return read_time(text, _tell)
+    except MalformedError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+
+
+def _tell(line: str) -> None:
+    """Of what is taken all the same."""
+    print(f"{CLIENT_NAME}: {line}", file=sys.stderr)
+
+
+def size(text: str) -> int:
+    """A number of bytes from 0 on."""
+    try:
+        found = read_size(text)
+    except MalformedError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+    if found > SEQUENCE_MAX:
+        raise argparse.ArgumentTypeError(f"{text!r} is too much: at most {SEQUENCE_MAX} bytes")
+    return found
 
 
 def reason(text: str) -> str:
@@ -121,17 +160,17 @@ def reason(text: str) -> str:
 
 
 def lease(text: str) -> float:
-    """Seconds that a lease may last, above 0."""
+    """How long a lease may last, in seconds above 0."""
     return _bounded(text, "lease_ms_max")
 
 
 def delay(text: str) -> float:
-    """Seconds that a message may be delayed, from 0 on."""
+    """How long a message may be delayed, in seconds from 0 on."""
     return _bounded(text, "delay_ms_max")
 
 
 def ttl(text: str) -> float:
-    """Seconds that a message, a key or a deduplication id may live, from 0 on."""
+    """How long a message, a key or a deduplication id may live, in seconds from 0 on."""
     return _bounded(text, "ttl_ms_max")
 
 
@@ -160,6 +199,11 @@ def message_count(text: str) -> int:
     return _whole(text, 1, count_max, f"from 1 to {count_max}")
 
 
+def taken_count(text: str) -> int | None:
+    """So many messages, in as many requests as that needs; None: all."""
+    return None if text == "all" else _whole(text, 1, COUNT_MAX, "from 1 on, or all,")
+
+
 def shown_count(text: str) -> int:
     """So many leases or messages shown at once."""
     count_max = MachineConfig().shown_count_max
@@ -173,13 +217,19 @@ def priority(text: str) -> int:
 
 
 def _whole(text: str, least: int, most: int, words: str) -> int:
-    if not (text.isascii() and text.isdigit()) or not least <= int(text[:21]) <= most:
+    try:
+        found = read_whole(text)
+    except MalformedError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+    if found is None or not least <= found <= most:
         raise argparse.ArgumentTypeError(f"{text!r}: a whole number {words} is needed")
-    return int(text[:21])
+    return found
 
 
 def resumed(text: str) -> tuple[bytes, int, int | None]:
-    """SESSION:SEQUENCE:CHECKSUM, or without the last; a checksum tells other requests apart."""
+    """SESSION:SEQUENCE:CHECKSUM, or without the last; a checksum tells other requests apart. Blanks
+    and line ends within it came with copying."""
+    text = "".join(text.translate(_COPIED).split()).lower()
     session, _, sequence = text.partition(":")
     sequence, colon, checksum = sequence.partition(":")
     try:

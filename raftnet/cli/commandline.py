@@ -8,31 +8,37 @@ import argparse
 import os
 import sys
 
-from raftnet.cli import actions, arguments as kinds
+from raftnet import CLIENT_NAME
+from raftnet.cli import actions, arguments as kinds, slips
+from raftnet.cli.interrupts import INTERRUPTED
+from raftnet.cli.notation import split_arguments, without_execute
 from raftnet.cli.output import Output
-from raftnet.cli.parsers import SERVERS_DEFAULT, SERVERS_VARIABLE, build_parser
-from raftnet.cli.run import open_client, run
-
-INTERRUPTED = 130           # what shells report for SIGINT
+from raftnet.cli.parsers import build_parser, commands_of
+from raftnet.cli.run import open_client, run, run_steps
+from raftnet.client.servers import default_servers
+from raftnet.errors import MalformedError
 
 
 def main(argv: list[str]) -> int:
     """Run one command, or the prompt where there is none and stdin is a terminal."""
-    parser = build_parser(argv)
     if sys.stderr is None:          # closed: nobody is told anything, the exit status stays
         sys.stderr = open(os.devnull, "w", encoding="utf-8")
+    parser, steps, parsed = _parse(argv)
+    arguments = parsed[0]           # what is general is the same in all
+    arguments.typed = argv
     try:
-        arguments = parser.parse_args(kinds.mark_literals(argv))
         if arguments.servers is None:
-            named = os.environ.get(SERVERS_VARIABLE) or SERVERS_DEFAULT
-            arguments.servers = kinds.server_list(named)
-    except argparse.ArgumentTypeError as error:
-        parser.error(f"{SERVERS_VARIABLE}: {error}")
+            arguments.servers = default_servers()
+    except MalformedError as error:
+        parser.error(str(error))
     if sys.stdout is None:
-        sys.stderr.write("mqclient: stdout is closed: nothing was sent to any node\n")
+        sys.stderr.write(f"{CLIENT_NAME}: stdout is closed: nothing was sent to any node\n")
         return actions.REFUSED
     output = Output(sys.stdout.buffer, sys.stderr, arguments.json)
     try:
+        if len(steps) > 1:
+            with open_client(arguments, output) as client:
+                return run_steps(parsed, steps, arguments, output, client)
         if arguments.action is not None:
             return run(arguments, arguments, output)
         if sys.stdin is None or not sys.stdin.isatty():
@@ -41,4 +47,21 @@ def main(argv: list[str]) -> int:
         with open_client(arguments, output) as client:
             return Prompt(client, arguments, output).loop()
     except KeyboardInterrupt:
+        if sys.stderr.isatty():
+            sys.stderr.write("\n")         # behind ^C
         return INTERRUPTED
+
+
+def _parse(argv: list[str]) -> tuple[argparse.ArgumentParser, list[list[str]],
+                                     list[argparse.Namespace]]:
+    """(parser, words of each command, what they are parsed to)."""
+    words = argv
+    try:
+        argv = slips.meant(argv, lambda: build_parser(argv))
+        general, steps = split_arguments(argv)
+        words = [word for step in steps for word in step]
+        parser = build_parser(words)
+        steps = [without_execute(step, commands_of(parser)) for step in steps]
+    except ValueError as error:
+        build_parser(words).error(str(error))
+    return parser, steps, [parser.parse_args(kinds.mark_literals(general + step)) for step in steps]

@@ -5,23 +5,25 @@ A value of the arguments that is `-` stands for all of stdin.
 """
 
 import argparse
+import itertools
 from collections.abc import Callable
 
 from raftnet.cli.arguments import means_stdin
 from raftnet.cli.lineinput import read_all
-from raftnet.cli.output import Output, text_object
+from raftnet.cli.output import Output
+from raftnet.client.calls.keys import time_left_ms
 from raftnet.client.client import Client
+from raftnet.client.jsonforms import item_object, key_object
 from raftnet.client.operations import key_name, message_data, to_bytes
 from raftnet.client.units import seconds_text
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError, StateRefusedError
-from raftnet.raft.entry import EntryKind
-from raftnet.wire.commands import Status, batch_stamp
-from raftnet.wire.kvcommands import Condition, ConditionKind, KvItem, encode_kv_get
+from raftnet.wire.commands import Status
+from raftnet.wire.kvcommands import Condition, ConditionKind, KvItem
 
 DONE, REFUSED, NOTHING_THERE = 0, 1, 3
 TIME_WAIT_S = 5.0               # for the time that is left: no more, where nothing can be written
-_ABSENT = KvItem(0, 0, b"")     # of no key
+KEYS_AT_ONCE = 100              # listed: they are written before more are asked for
 
 
 def get(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -35,10 +37,10 @@ def get(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         left_ms = _time_left_ms(client, key, found, arguments.local, output)
     if output.as_json:
         told = found is not None or arguments.verbose
-        output.document(_item_object(key, found, left_ms, index) if told else None)
+        output.document(item_object(key, found, left_ms, index) if told else None)
     elif found is not None and arguments.verbose:
-        output.lines([f"version\t{found.version}", f"expires-in\t{_left_text(found, left_ms)}",
-                      b"value\t" + found.value])
+        output.rows([("version", str(found.version)), ("expires-in", _left_text(found, left_ms)),
+                     ("value", found.value)])
     elif found is not None:
         output.line(found.value)
     return NOTHING_THERE if found is None else DONE
@@ -80,32 +82,29 @@ def cas(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 def list_keys(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print keys and values in byte order."""
-    count, found, index = 0, [], None
-    for key, version, value in client.kv_list(to_bytes(arguments.prefix), arguments.local):
-        if index is None:
-            index = client.read_index   # of the first page: a watch from there misses nothing
-        count += 1
+    items = client.kv_list(to_bytes(arguments.prefix), arguments.local)
+    first = list(itertools.islice(items, 1))
+    index = client.read_index       # of the first page: a watch from there misses nothing
+    listed = (output.json_list(f'{{"index": {index}, "keys": ', "}") if arguments.verbose
+              else output.json_list())
+    some = first + list(itertools.islice(items, KEYS_AT_ONCE - 1))
+    while some:
         if output.as_json:
-            found.append(key_object(key, version, value) | {"index": index})
+            listed.add([key_object(*item) | {"index": index} for item in some])
         else:
-            output.line(key + b"\t" + value)
-    index = client.read_index if index is None else index
+            output.rows([(key, value) for key, _, value in some])
+        some = list(itertools.islice(items, KEYS_AT_ONCE))
     _tell_index(arguments, index, output)
     if output.as_json:
-        output.document({"index": index, "keys": found} if arguments.verbose else found)
-    return DONE if count else NOTHING_THERE
-
-
-def key_object(key: bytes, version: int, value: bytes) -> dict:
-    """A key for JSON."""
-    return text_object("key", key) | {"version": version} | text_object("value", value)
+        listed.end()
+    return DONE if first else NOTHING_THERE
 
 
 def value_given(text: str) -> bytes:
     """A value of the arguments; `-`: all of stdin, at most as much as a value may have."""
     if not means_stdin(text):
-        return message_data(to_bytes(text))
-    return message_data(read_all(WireConfig().message_bytes_max))
+        return message_data(to_bytes(text), "value")
+    return message_data(read_all(WireConfig().message_bytes_max), "value")
 
 
 def condition_given(arguments: argparse.Namespace) -> Condition:
@@ -153,13 +152,6 @@ def _tell_index(arguments: argparse.Namespace, index: int, output: Output) -> No
         output.say(f"at index {index}")
 
 
-def _item_object(key: bytes, found: KvItem | None, left_ms: int | None, index: int) -> dict:
-    item = found or _ABSENT
-    return key_object(key, item.version, item.value) | ({} if found else {"value": None}) | {
-        "expires_ms": item.expires_ms or None,
-        "expires_in_s": None if left_ms is None else left_ms / 1000, "index": index}
-
-
 def _left_text(found: KvItem, left_ms: int | None) -> str:
     if not found.expires_ms:
         return "never"
@@ -172,17 +164,12 @@ def _time_left_ms(client: Client, key: bytes, found: KvItem, local: str | None,
     may be old, and where nothing can be written."""
     if local is not None:
         return None
-    left_ms, index, timeout_s = None, client.read_index, client.timeout_s
-    client.timeout_s = min(timeout_s, TIME_WAIT_S)
+    left_ms, index, timeout_s = None, client.read_index, client._timeout_s
+    client._timeout_s = min(timeout_s, TIME_WAIT_S)
     try:
-        # The time of a read stands still in an idle cluster. That of a request does not, and is in
-        # the log.
-        client._call(encode_kv_get(key_name(key)), lambda status, _: status)
-        for entry in client.log(index + 1):
-            if entry.kind == EntryKind.BATCH:
-                left_ms = max(found.expires_ms - batch_stamp(entry.payload), 0)
+        left_ms = client._perform(time_left_ms(key_name(key), found.expires_ms, index))
     except (RefusedError, NoAnswerError) as error:
         output.say(f"the time that is left is not known: {error}")
     finally:
-        client.timeout_s = timeout_s
+        client._timeout_s = timeout_s
     return left_ms

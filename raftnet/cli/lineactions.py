@@ -2,95 +2,236 @@
 
 Rules: each line is enqueued or refused by itself. The ids of those that are enqueued are printed in
 their order, those that are refused are named on stderr, and make the exit status 1. Wherever it
-ends early, the line says up to where the outcome is known, and what is known of the rest.
+ends early, the line says up to where the outcome is known, and what is known of the rest; and the
+last line is the command that goes on there, with the same input (lineplace.py).
 """
 
 import argparse
-import time
+import sys
 from collections import deque
 from collections.abc import Iterator
+from dataclasses import replace
+from zlib import crc32
 
+from raftnet.cli.again import command_again
+from raftnet.cli.interrupts import INTERRUPTED, Interrupts
 from raftnet.cli.lineinput import read_lines, stdin_descriptor
+from raftnet.cli.lineplace import LinePlace
+from raftnet.cli.linestream import OVER, LineStream, OpenLines, Outcome, ask_for_lines
 from raftnet.cli.output import Output
-from raftnet.client.queue import Queue
+from raftnet.client.calls.enqueues import stream_encoder
+from raftnet.client.client import Client
+from raftnet.client.session import FRAME_COMMAND_BYTES_MAX, FRAME_COMMANDS_MAX
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
 
-PROGRESS_S = 1.0
 IDS_HELD_MAX = 1_000            # until they are printed
 _DONE, _REFUSED = 0, 1
+_END = object()
 
 
-def enqueue_lines(queue: Queue, arguments: argparse.Namespace, output: Output) -> int:
+def enqueue_lines(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Gives the exit status; raises OSError where the ids could not be written."""
-    return _Lines(queue, arguments, output).run()
+    return _Lines(client, arguments, output).run()
 
 
 class _Lines:
-    def __init__(self, queue: Queue, arguments: argparse.Namespace, output: Output):
-        self._queue = queue
+    def __init__(self, client: Client, arguments: argparse.Namespace, output: Output):
+        self._client = client
         self._arguments = arguments
         self._output = output
+        queue = client.queue(arguments.queue)
+        self._encode = stream_encoder(queue._name, arguments.priority, arguments.delay,
+                                      arguments.ttl)
+        place = arguments.resume or LinePlace()
+        self._begin = place.line            # the first line that this command deals with
+        self._earlier = place               # lines whose outcome another command left open
+        self._nobody_knows = False          # it stays open
         self._read = 0                      # lines that stdin gave
-        self._known = 0                     # up to this line the outcome is known
-        self._refused = 0                   # lines among these
+        self._ended = False                 # it gave all
+        self._known = place.line - 1        # up to this line the outcome is known
+        self._refused = 0                   # lines among these, from `_begin` on
         self._untold: tuple[int, int, str] | None = None    # refused: first, last, why
         self._too_long: deque[int] = deque()    # numbers of lines behind that were not sent
         self._ids: list[str] = []           # not printed yet
         self._unread: MalformedError | None = None
-        self._shown = output.stderr.isatty() and not output.stdout.isatty()
-        self._told = time.monotonic()
+        # Of the options and of the lines: of all that were read, of each without an outcome, and
+        # up to the last with one.
+        self._check = crc32(self._encode(b""))
+        self._checks: deque[int] = deque()
+        self._known_check = place.check if place.line > 1 else self._check
+        self._interrupts = Interrupts()
+        self._stream: LineStream | None = None
 
     def run(self) -> int:
         """Until stdin ends, cannot be read, or nobody takes the ids."""
-        descriptor = stdin_descriptor()
-        arguments = self._arguments
+        lines = read_lines(stdin_descriptor(), self._pass_over,
+                           None if self._arguments.raw else self._output.say)
+        if not sys.stdin.isatty():          # else somebody types there
+            self._output.count("lines enqueued", lambda: self._known - self._refused)
+        error = None
         try:
-            for result in self._queue.enqueue_stream(
-                    self._lines(descriptor), arguments.priority, arguments.delay, arguments.ttl,
-                    refusals=True):
-                self._take(result)
-        except NoAnswerError as error:
-            # the requests were cut by what stdin gave when, which cannot be repeated: no resume
-            rest = "not enqueued" if error.known else "possibly enqueued"
-            raise NoAnswerError(f"{error}; {self._told_so_far(rest)}", error.known) from error
-        except RefusedError as error:
-            raise RefusedError(error.code, f"{error}; {self._told_so_far('not enqueued')}",
-                               error.leader) from error
-        finally:
-            self._pass_too_long()
-            self._tell_all()
+            with self._interrupts:
+                self._perform(lines)
+        except KeyboardInterrupt:
+            self._interrupts.count += 1
+        except (NoAnswerError, RefusedError) as raised:
+            error = raised
+        place = self._place()
+        told = self._told_so_far(place)
+        self._tell_all()
+        interrupted = self._interrupts.count and not (self._ended and self._known >= self._read)
+        if error or interrupted or self._output.failed or self._unread:
+            self._say_how_to_go_on(place)
+        if error is not None:
+            error.args = (f"{error}; {told}",)
+            if isinstance(error, NoAnswerError):
+                error.resume = None         # our last line says more
+            raise error
+        if interrupted:
+            self._output.interrupted()
+            self._output.say(f"interrupted: {told}")
+            return INTERRUPTED
         if self._output.failed is not None:
-            self._output.say(f"{self._told_so_far('')}, no more was read, and not all ids could be "
-                             f"written: {self._output.failed.strerror}")
+            self._output.say(f"{told}, no more was read, and not all ids could be written: "
+                             f"{self._output.failed.strerror}")
             raise self._output.failed
         if self._unread is not None:
-            raise MalformedError(f"{self._unread}; {self._told_so_far('')}")
+            raise MalformedError(f"{self._unread}; {told}")
         return _REFUSED if self._refused else _DONE
 
-    def _lines(self, descriptor: int) -> Iterator[bytes | None]:
-        """Stdin's lines; prints the ids that came before input is waited for, or when many."""
-        try:
-            for line in read_lines(descriptor, self._pass_over):
-                self._read += line is not None
-                yield line
-                if line is None or len(self._ids) >= IDS_HELD_MAX:
-                    self._tell_all()
-                if self._output.failed is not None:
+    def _perform(self, lines: Iterator[bytes | None]) -> None:
+        given = self._lines(lines)
+        self._pass_known(given)
+        self._ask_for_earlier(given)
+        if self._interrupts.count:
+            return
+        self._stream = stream = LineStream(self._client, self._encode, self._take,
+                                           self._interrupts)
+        for line in given:
+            if line is None:
+                stream.settle()             # the ids so far, before input is waited for
+            else:
+                stream.send(line)
+            if line is None or len(self._ids) >= IDS_HELD_MAX:
+                self._tell_all()
+            if self._output.failed is not None:
+                break
+        stream.settle()
+        stream.close()
+
+    def _lines(self, lines: Iterator[bytes | None]) -> Iterator[bytes | None]:
+        """Stdin's lines, up to its end or Ctrl-C; a None each time when nothing has come yet."""
+        interrupts = self._interrupts
+        while True:
+            try:
+                interrupts.allowed = True
+                if interrupts.count:
                     return
-        except MalformedError as error:
-            self._unread = error            # what was read before is enqueued all the same
+                line = next(lines, _END)
+            except KeyboardInterrupt:
+                return
+            except MalformedError as error:
+                self._unread = error        # what was read before is enqueued all the same
+                return
+            finally:
+                interrupts.allowed = False
+            if line is _END:
+                self._ended = True
+                return
+            if line is not None:
+                self._read += 1
+                self._check = crc32(line, self._check ^ 1)
+                if self._read >= self._begin:
+                    self._checks.append(self._check)
+            yield line
 
     def _pass_over(self, number: int) -> None:
         self._read = number
+        if number < self._begin:
+            return
         self._too_long.append(number)       # told at once: its place among the answers may be far
         self._output.say(f"line {number} is not enqueued: it is longer than the "
                          f"{WireConfig().message_bytes_max} bytes that a message may have")
 
-    def _take(self, result: int | RefusedError) -> None:
-        """The outcome of the next line that was sent."""
+    # --- what an earlier command did
+
+    def _pass_known(self, given: Iterator[bytes | None]) -> None:
+        """Read what it dealt with. Nothing is sent where that was another input."""
+        last = self._begin - 1
+        while self._read < last and next(given, _END) is not _END:
+            pass
+        if self._interrupts.count or self._unread is not None:
+            return
+        if self._read < last:
+            raise MalformedError(f"--resume: this input has {self._read} lines, and the earlier "
+                                 f"command dealt with {last}: give the same input")
+        if self._earlier.check not in (None, self._check):
+            raise MalformedError("--resume: that is another input than that of the earlier "
+                                 "command, or the options are others: nothing was sent")
+        self._known_check = self._check
+
+    def _ask_for_earlier(self, given: Iterator[bytes | None]) -> None:
+        """Learn what became of the lines whose outcome it left open, and enqueue those that were
+        not: a request at a time, as each says how many lines the next one is behind."""
+        waiting: deque[bytes] = deque()
+        while self._earlier.session:
+            place = self._earlier
+            size = sum(map(len, waiting))
+            while (len(waiting) < min(place.count, FRAME_COMMANDS_MAX)
+                   and size < FRAME_COMMAND_BYTES_MAX):
+                line = next(given, _END)
+                if line is _END or line is None and waiting:
+                    break
+                if line is not None:
+                    waiting.append(line)
+                    size += len(line)
+            if not waiting:
+                self._check_more_came()
+                return
+            outcomes = self._outcomes(place, [self._encode(line) for line in waiting])
+            while len(waiting) < len(outcomes):     # it had more lines than were read by now
+                line = next(given, _END)
+                if line is _END:
+                    self._check_more_came()
+                    return                  # as if nobody had asked
+                if line is not None:
+                    waiting.append(line)
+            for outcome in outcomes:
+                waiting.popleft()
+                self._take(outcome)
+            self._tell_all()
+            left = place.count - len(outcomes)
+            self._earlier = LinePlace(
+                self._known + 1, self._known_check, place.session, place.sequence + len(outcomes),
+                left).sent_now() if left > 0 else LinePlace()
+
+    def _check_more_came(self) -> None:
+        if not self._interrupts.count and self._unread is None:
+            raise MalformedError(f"--resume: this input ends with line {self._read}, and the "
+                                 "earlier command enqueued more: give the same input")
+
+    def _outcomes(self, place: LinePlace, commands: list[bytes]) -> list[Outcome]:
+        lines = OpenLines(place.session, place.sequence, place.count)
+        try:
+            return ask_for_lines(self._client, lines, place.late, commands)
+        except RefusedError as error:
+            if error.code not in OVER:
+                raise
+            self._nobody_knows = True
+            last = place.line + place.count - 1
+            raise RefusedError(
+                error.code, f"{error}: nobody can tell any more whether lines {place.line} to "
+                f"{last} are enqueued. Look into the queue: --resume {last + 1} takes them for "
+                f"enqueued, --resume {place.line} for not", error.leader) from error
+
+    # --- outcomes
+
+    def _take(self, result: Outcome) -> None:
+        """That of the next line that was sent."""
         self._pass_too_long()
         self._known += 1
+        self._known_check = self._checks.popleft()
         if isinstance(result, RefusedError):
             self._refused += 1
             first, last, why = self._untold or (0, 0, "")
@@ -102,30 +243,48 @@ class _Lines:
         if self._untold is not None:        # a terminal shows all in the order of the lines
             self._tell_all()
         self._ids.append(str(result))
-        if (self._shown and self._known % IDS_HELD_MAX == 0
-                and time.monotonic() - self._told > PROGRESS_S):
-            self._told = time.monotonic()
-            self._output.say(f"{self._known - self._refused} messages enqueued")
 
     def _pass_too_long(self) -> None:
         while self._too_long and self._too_long[0] == self._known + 1:
             self._known = self._too_long.popleft()
             self._refused += 1
 
-    def _told_so_far(self, rest: str) -> str:
-        """What became of the lines; of those without an outcome: `rest`."""
+    def _place(self) -> LinePlace:
+        """Where the next command goes on. Takes the last answers."""
+        open_lines = None if self._stream is None else self._stream.open_lines()
         self._pass_too_long()
-        known, refused, last = self._known, self._refused, self._read
-        if refused:
+        if self._earlier.session:
+            return self._earlier
+        place = LinePlace(self._known + 1, self._known_check)
+        if open_lines is None:
+            return place
+        return replace(place, session=open_lines.session, sequence=open_lines.sequence,
+                       count=open_lines.count).sent_now()
+
+    def _say_how_to_go_on(self, place: LinePlace) -> None:
+        """In the last line, unless that cannot be, or is to begin anew, or somebody types."""
+        if (place.line > 1 or place.session) and not self._nobody_knows and not sys.stdin.isatty():
+            limit = " within 5 minutes" if place.session else ""
+            self._output.last = (f"to go on{limit}, give the same input to: "
+                                 f"{command_again(self._arguments, {'--resume': str(place)})}")
+
+    def _told_so_far(self, place: LinePlace) -> str:
+        """What became of the lines."""
+        known, refused = self._known, self._refused
+        last = max(known, self._read, place.line + place.count - 1)
+        if refused and self._begin == 1:
             text = f"of the first {known} lines {known - refused} are enqueued, {refused} refused"
-        elif known:
-            text = f"{_lines(1, known)} enqueued"
+        elif refused:
+            text = (f"of lines {self._begin} to {known} {known + 1 - self._begin - refused} are "
+                    f"enqueued, {refused} refused")
+        elif known >= self._begin:
+            text = f"{_lines(self._begin, known)} enqueued"
         else:
             text = ""
-        if last == known or not rest:
-            return text or "no line is enqueued"
-        return f"{text}, {_lines(known + 1, last)} {rest}" if text else \
-            f"{_lines(1, last)} {rest}"
+        if last == known or self._nobody_knows:
+            return text or f"no {'' if self._begin == 1 else 'further '}line is enqueued"
+        rest = f"{_lines(known + 1, last)} {'possibly' if place.session else 'not'} enqueued"
+        return f"{text}, {rest}" if text else rest
 
     def _tell_all(self) -> None:
         """The ids, and the refusals behind them."""

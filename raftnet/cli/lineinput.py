@@ -1,9 +1,10 @@
 """Stdin: a message per line, given as soon as it is there (`mqclient enqueue -`); or all of it.
 
-Rules: lines end with a line feed, on Windows with CR LF too; that is no part of the message, and
-the last one may lack it. Reads the descriptor itself, because buffered readers keep back what a
-slow producer already wrote; where no system call tells whether something has come (Windows), a
-thread does. What cannot be read is a MalformedError with the reason.
+Rules: lines end with a line feed; that is no part of the message, and the last one may lack it.
+What programs of Windows add to a text is left out before (raftnet/input/plaintext.py). Reads the
+descriptor itself, because buffered readers keep back what a slow producer already wrote; where no
+system call tells whether something has come (Windows), a thread does. What cannot be read is a
+MalformedError with the reason.
 """
 
 import contextlib
@@ -16,6 +17,7 @@ from collections.abc import Callable, Iterator
 
 from raftnet.config import WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
+from raftnet.input.plaintext import clean_blocks
 
 READ_BYTES = 256 * 1024
 _AHEAD = 4                  # pieces that the thread reads before they are wanted
@@ -44,8 +46,10 @@ def read_all(bytes_max: int) -> bytes:
 
 
 def read_lines(descriptor: int,
-               too_long: Callable[[int], None] | None = None) -> Iterator[bytes | None]:
-    """The lines; a None each time when the next one has not come yet.
+               too_long: Callable[[int], None] | None = None,
+               say: Callable[[str], None] | None = None) -> Iterator[bytes | None]:
+    """The lines; a None each time when the next one has not come yet. With `say` those of the clean
+    text, and it gets a line for what was cleaned; without, every byte between two line feeds.
 
     A line that is longer than a message may be is passed over, and its number, from 1 on, given to
     `too_long`; without that, RefusedError (TOO_LARGE) is raised, with the number.
@@ -54,7 +58,8 @@ def read_lines(descriptor: int,
     held: list[bytes] = []      # pieces of the unfinished line
     held_bytes = number = 0
     passing = False             # that line was too long
-    for data in _pieces(descriptor):
+    pieces = _pieces(descriptor)
+    for data in pieces if say is None else clean_blocks(pieces, say):
         if data is None:
             yield None
             continue
@@ -63,8 +68,6 @@ def read_lines(descriptor: int,
         if lines:
             lines[0] = b"".join((*held, lines[0]))
             held, held_bytes = [], 0
-        if os.linesep == "\r\n":
-            lines = [line.removesuffix(b"\r") for line in lines]
         for line in lines:
             number += 1
             if passing:

@@ -12,8 +12,9 @@ from raftnet.client import statusview, why as reasons
 from raftnet.client.backup import HeldSnapshot
 from raftnet.client.changes import Changed
 from raftnet.client.client import Client
-from raftnet.client.connection import clock
+from raftnet.client.clocks import clock
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
+from raftnet.wire.requests import NodeStatus
 
 DONE, REFUSED, NO_ANSWER = 0, 1, 4
 STATUS_TIMEOUT_S = 5.0
@@ -23,9 +24,12 @@ LOOK_PARTS = 4              # of the time limit: two looks, of two rounds of que
 
 def status(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Ask each node how it is."""
-    addresses = arguments.address or client.servers
+    addresses = arguments.address or client.known_nodes
     found = statusview.ask_all(addresses, min(client.timeout_s, STATUS_TIMEOUT_S),
-                               not arguments.address, clock() + client.timeout_s)
+                               not arguments.address, clock() + client.longest_s)
+    answered = [status for status in found.values() if isinstance(status, NodeStatus)]
+    if answered:
+        client.learn(max(answered, key=lambda status: status.membership_index))
     view = statusview.status_object(found)
     if output.as_json:
         output.document(view)
@@ -51,7 +55,8 @@ def members(client: Client, arguments: argparse.Namespace, output: Output) -> in
         for line in under_way:
             output.say(line)
     else:
-        output.lines(statusview.members_lines(found, leader.address) + under_way)
+        output.lines([*statusview.members_lines(found, leader.address), *under_way,
+                      statusview.quorum_line(leader)])
     return DONE
 
 
@@ -135,13 +140,15 @@ def _snapshot_object(held: HeldSnapshot) -> dict:
 
 def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Say why something stands still. Where it seems so, a second look tells what moves."""
-    deadline = clock() + client.timeout_s
+    deadline = clock() + client.longest_s
     each_s = min(client.timeout_s / LOOK_PARTS, STATUS_TIMEOUT_S)
-    look = reasons.look_around(client.servers, each_s, deadline - client.timeout_s / 2)
+    known = client.known_nodes
+    look = reasons.look_around(client.servers, each_s, deadline - client.longest_s / 2, known)
     findings = reasons.explain(look)
     if look.answered and any(finding.wrong for finding in findings):
         time.sleep(max(0.0, min(SECOND_LOOK_S, (deadline - clock()) / 2)))
-        earlier, look = look, reasons.look_around(client.servers, each_s, deadline)
+        earlier = look
+        look = reasons.look_around(client.servers, each_s, deadline, known)
         findings = reasons.explain(look, earlier)
     if output.as_json:
         output.document([finding.as_object() for finding in findings])

@@ -5,17 +5,17 @@ written at once, so that a pipe sees it, and past all buffers, so that what fail
 later. Status tables are in statusview.py.
 """
 
-import base64
 import contextlib
 import json
 import select
+from collections.abc import Callable
 from typing import BinaryIO, TextIO
 
-from raftnet.client.operations import Message, QueueSize, to_bytes
-from raftnet.client.receipts import LeasedMessage
-from raftnet.client.transactions import Enqueued, Purged
-from raftnet.wire.kvcommands import KvItem
-from raftnet.wire.queueresults import Outcome
+from raftnet import CLIENT_NAME
+from raftnet.cli.text import columns, one_line
+from raftnet.client.jsonforms import message_object
+from raftnet.client.operations import Message, to_bytes
+from raftnet.wire.describe import describe_name
 
 
 class Output:
@@ -27,7 +27,20 @@ class Output:
         self.stderr = stderr
         self.as_json = as_json
         self.failed: OSError | None = None
+        self.resumed_with = ""      # further arguments where the command is resumed
+        self.last = ""              # a line behind all others: how to go on
+        # Of the line that says how far a command is (waitingline.py):
+        self.hide: Callable[[], None] = lambda: None    # called before anything is written
+        self.show: Callable[[], None] = lambda: None    # and after it
+        self.count: Callable[[str, Callable[[], int]], None] = lambda what, number: None
+        self._said_once: set[str] = set()
         self._unbuffered = getattr(stdout, "raw", stdout)
+
+    def begin(self) -> None:
+        """A command begins."""
+        self.failed = None
+        self.resumed_with = self.last = ""
+        self._said_once.clear()
 
     def line(self, text: str | bytes) -> None:
         """One line of result."""
@@ -35,9 +48,13 @@ class Output:
 
     def lines(self, texts: list[str | bytes]) -> None:
         """Lines of result, written at once."""
-        data = [text if isinstance(text, bytes) else text.encode("utf-8", "surrogateescape")
-                for text in texts]
-        left = memoryview(b"".join(line + b"\n" for line in data))
+        data = [text if isinstance(text, bytes) else _as_bytes(text) for text in texts]
+        self.write(b"".join(line + b"\n" for line in data))
+
+    def write(self, data: bytes) -> None:
+        """Bytes of a result."""
+        self.hide()
+        left = memoryview(data)
         try:
             while left:
                 written = self._unbuffered.write(left)
@@ -47,20 +64,62 @@ class Output:
         except OSError as error:
             self.failed = error
             raise
+        self.show()
+
+    def rows(self, rows: list[tuple[str | bytes, ...]]) -> None:
+        """Lines of cells: with tabs between them for programs, in columns for people."""
+        if self.for_people and rows:
+            self.lines(columns([tuple(cell if isinstance(cell, str) else
+                                      cell.decode("utf-8", "surrogateescape") for cell in row)
+                                for row in rows]))
+        else:
+            self.lines([b"\t".join([cell if isinstance(cell, bytes) else _as_bytes(cell)
+                                    for cell in row]) for row in rows])
 
     def document(self, value: object) -> None:
         """One JSON document, on one line."""
         self.line(json.dumps(value, ensure_ascii=False))
 
+    def json_list(self, before: str = "", after: str = "") -> "JsonList":
+        """A list that is written while it grows, within a document."""
+        return JsonList(self, before, after)
+
     def say(self, text: str) -> None:
-        """A diagnostic."""
+        """A diagnostic, in one line."""
+        self.hide()
+        text = one_line(text)
         # stderr may not be able to show everything that a name or a reason may hold
         encoding = getattr(self.stderr, "encoding", None) or "utf-8"
         text = text.encode(encoding, "backslashreplace").decode(encoding)
         # where stderr is full or gone there is nobody left to tell; the exit status stays
         with contextlib.suppress(OSError):
-            self.stderr.write(f"mqclient: {text}\n")
+            self.stderr.write(f"{CLIENT_NAME}: {text}\n")
             self.stderr.flush()
+        self.show()
+
+    def say_once(self, text: str) -> None:
+        """A diagnostic that may repeat itself within a command."""
+        if text not in self._said_once:
+            self._said_once.add(text)
+            self.say(text)
+
+    def interrupted(self) -> None:
+        """Ctrl-C came: a terminal shows ^C, and what follows begins a new line."""
+        if self.stderr.isatty():
+            self.hide()
+            with contextlib.suppress(OSError):
+                self.stderr.write("\n")
+                self.stderr.flush()
+
+    @property
+    def for_people(self) -> bool:
+        """Whether somebody reads along: what no program expects may be said."""
+        return not self.as_json and self.stderr.isatty() and self.stdout.isatty()
+
+    def nothing_in(self, queue: str) -> None:
+        """No message came out of that queue."""
+        if self.for_people:
+            self.say(f"nothing in queue {describe_name(to_bytes(queue))}")
 
     def read_at(self, local: str | None, index: int | None) -> None:
         """With --local: up to where that node has seen everything, on stderr."""
@@ -79,47 +138,27 @@ class Output:
             self.lines([message.data for message in messages])
 
 
-def message_object(message: Message) -> dict:
-    """A message for JSON: `text`, and the bytes in `base64` too where they are no UTF-8."""
-    return {"id": message.id} | text_object("text", message.data)
+def _as_bytes(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")
 
 
-def leased_object(message: LeasedMessage) -> dict:
-    """A message taken under a lease for JSON."""
-    return message_object(message) | {"receipt": message.receipt, "deliveries": message.deliveries}
+class JsonList:
+    """The same bytes as `Output.document` writes, in pieces: the list need not fit into memory.
+    Without `end` the document is cut off, which no reader takes for the whole."""
 
+    def __init__(self, output: Output, before: str, after: str):
+        self._output = output
+        self._next = f"{before}["       # written before the next item
+        self._after = after
 
-def text_object(name: str, data: bytes) -> dict:
-    """Bytes for JSON under that name; where they are no UTF-8, in base64 under another too."""
-    found = {name: printable(data)}
-    if to_bytes(found[name]) != data:
-        other = "base64" if name == "text" else f"{name}_base64"
-        found[other] = base64.b64encode(data).decode()
-    return found
+    def add(self, values: list[dict]) -> None:
+        """Some more items."""
+        if values:
+            text = json.dumps(values, ensure_ascii=False)[1:-1]
+            self._output.write(_as_bytes(self._next + text))
+            self._next = ", "
 
-
-def printable(data: bytes) -> str:
-    """UTF-8, with \\xNN for bytes that are none."""
-    return data.decode("utf-8", "backslashreplace")
-
-
-def outcome_object(outcome: object) -> dict:
-    """One result of an execute for JSON."""
-    if isinstance(outcome, QueueSize):
-        return {"size": outcome.messages, "bytes": outcome.bytes}
-    if isinstance(outcome, KvItem):
-        return {"version": outcome.version} | text_object("value", outcome.value)
-    if outcome is None:
-        return {"absent": True}
-    if isinstance(outcome, Purged):
-        return {"removed": int(outcome), "left": outcome.left}
-    if isinstance(outcome, int):
-        return {"version": outcome}
-    if isinstance(outcome, tuple):
-        return {"outcomes": [Outcome(one).name.lower() for one in outcome]}
-    if isinstance(outcome, Enqueued):
-        return {"ids": outcome, "duplicates": outcome.duplicates}
-    if outcome and isinstance(outcome[0], int):
-        return {"ids": outcome}
-    return {"messages": [leased_object(message) if isinstance(message, LeasedMessage)
-                         else message_object(message) for message in outcome]}
+    def end(self) -> None:
+        """No more come."""
+        begin = "" if self._next == ", " else self._next
+        self._output.line(f"{begin}]{self._after}")

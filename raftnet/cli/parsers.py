@@ -3,22 +3,50 @@
 import argparse
 import functools
 
-from raftnet import VERSION
-from raftnet.cli import actions, arguments as kinds, memberactions, watchactions
+from raftnet import CLIENT_COMMAND, CLIENT_NAME, IS_CHECKOUT, NODE_COMMAND, VERSION
+from raftnet.cli import (
+    actions, arguments as kinds, completion, helptexts, memberactions, slips, statsactions,
+    watchactions, workaction, zattactions)
+from raftnet.cli.again import PROGRAM
 from raftnet.cli.queueparsers import QUEUE, QUEUE_NEEDED, add_kv_commands, add_queue_commands
-from raftnet.client.client import TIMEOUT_S
+from raftnet.cli.text import one_line
+from raftnet.client.servers import SERVERS_DEFAULT, SERVERS_VARIABLE
+from raftnet.input.suggestions import did_you_mean
 
-SERVERS_VARIABLE = "RAFTNET_SERVERS"
-SERVERS_DEFAULT = "127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003"
 QUEUE_DEFAULT = "default"
-_TAKE_TEXT = {"enqueue", "put", "cas"}      # commands with words that may be anything
+UNLISTED = {"remove_server_from_list", "zatt"}      # OTHER_WORDS has it
 
-_EXIT = """exit status: 0 done; 1 refused, with the reason; 2 wrong arguments; 3 nothing there;
-4 no answer in time (the line says whether the outcome is known, and how to resume)"""
+OTHER_WORDS = """\
+other words for:
+  execute enqueue 1                enqueue 1; so with every command
+  queue("1") -> queue("2")         enqueue 1, then enqueue 2; a real arrow does
+                                   as well (a shell needs single quotes around)
+  remove_server_from_list IP PORT  remove IP:PORT
+
+for those who come from zatt:
+  zatt import DIRECTORY            copy what a node of it has kept"""
+# Of `raftnet`, beside the commands.
+PROGRAMS = () if IS_CHECKOUT else ("cluster", "node", "web")
+_PROGRAMS = """\
+other programs, each with --help:
+  raftnet cluster                  a cluster on this machine, until Ctrl-C
+  raftnet node ADDRESS             one node, until Ctrl-C
+  raftnet web                      HTTP for curl, browsers and other languages
+  zattd                            the same, started as a node of zatt
+
+"""
+_UNITS = """\
+a TIME is 10s, 5m, 1h30m or 250ms, a SIZE is 64M or 1.5G; numbers alone are
+seconds and bytes"""
+_EXIT = """\
+exit status: 0 done; 1 refused, with the reason; 2 wrong arguments; 3 nothing
+there; 4 no answer in time (the line says whether the outcome is known, and
+how to resume)"""
 
 
 class CommandParser(argparse.ArgumentParser):
-    """Says how a text that begins with - is given, where one was taken for an option."""
+    """Says what a wrong word is like; and how a text that begins with - is given, where one was
+    taken for an option."""
 
     _words: list[str] = []
 
@@ -31,11 +59,51 @@ class CommandParser(argparse.ArgumentParser):
         """Ends the process with status 2."""
         words = self._words[:self._words.index("--")] if "--" in self._words else self._words
         taken = [word for word in words if len(word) > 1 and word.startswith("-")
-                 and (word in message or word not in self._option_string_actions)]
-        if taken and _TAKE_TEXT.intersection((*self.prog.split(), *words)) and (
+                 and (word in message if "unrecognized" in message
+                      else word not in self._option_string_actions)]
+        like = self._like_an_option(message) if "unrecognized" in message else ""
+        if taken and slips.TAKE_TEXT.intersection((*self.prog.split(), *words)) and (
                 "required: " in message or "unrecognized" in message):
-            message += f" (put a text that begins with - after --, as in: -- {taken[0]})"
-        super().error(message)
+            message += f"{like} (put a text that begins with - after --, as in: -- {taken[0]})"
+        else:
+            message += like or slips.hint(message, [*self.prog.split()[1:], *words])
+        if self.prog[:1] in ("", " "):      # at the prompt
+            self.exit(2, f"{CLIENT_NAME}: {one_line(message)}; help "
+                      f"{self.prog.strip() or 'COMMAND'} shows what it takes\n")
+        super().error(one_line(message))
+
+    def _like_an_option(self, message: str) -> str:
+        """Of the command that was given."""
+        place = completion.find_place(self, self._words)
+        options = completion.options_of(self if place is None else place.parser)
+        found = (did_you_mean(word.partition("=")[0], options) for word in self._words
+                 if word in message and word not in options)
+        return next(filter(None, found), "")
+
+    def _check_value(self, action: argparse.Action, value: object) -> None:
+        """Whether it is one of the choices; argparse lists all of them, however many."""
+        if action.choices is None or value in action.choices:
+            return
+        if action.metavar == "COMMAND":
+            like = did_you_mean(str(value), (*action.choices, *PROGRAMS))
+            raise argparse.ArgumentError(None, f"{value!r} is not a command"
+                                         + (like or "; --help lists them"))
+        like = did_you_mean(str(value), action.choices)
+        if isinstance(action, argparse._SubParsersAction):
+            raise argparse.ArgumentError(None, f"{value!r} is not a word of {self.prog.split()[-1]}"
+                                         + (like or f"; there are {', '.join(action.choices)}"))
+        raise argparse.ArgumentError(action, f"{value!r}: one of {', '.join(action.choices)} is "
+                                     f"needed{like}")
+
+
+class _MemberInWords(argparse.Action):
+    """One member, as one word or two."""
+
+    def __call__(self, parser, namespace, values, option_string=None):
+        try:
+            setattr(namespace, self.dest, kinds.member_in_words(values))
+        except argparse.ArgumentTypeError as error:
+            raise argparse.ArgumentError(self, str(error)) from error
 
 
 class _UnnamedParser:
@@ -53,24 +121,34 @@ def build_parser(words: list[str] | None = None) -> argparse.ArgumentParser:
     """The whole command line. With `words`, only these can be parsed: the arguments of the commands
     that they do not name are left out, which would take longer than all else."""
     parser = CommandParser(
-        prog="mqclient.py", epilog=_EXIT,
-        description="Client of a raftnet cluster. Without a command: a prompt.")
+        prog=CLIENT_COMMAND, formatter_class=argparse.RawDescriptionHelpFormatter,
+        epilog="\n\n".join([("" if IS_CHECKOUT else _PROGRAMS) + OTHER_WORDS, _UNITS, _EXIT]))
     _add_general(parser)
     parser.add_argument("--version", action="version", version=f"raftnet {VERSION}")
-    parser.set_defaults(action=None, servers=None, timeout=TIMEOUT_S, json=False,
+    parser.set_defaults(action=None, servers=None, timeout=None, json=False,
                         no_redirect=False)
     add_commands(parser, general=True, words=words)
+    parser.usage = "%(prog)s [OPTION...] COMMAND ..."      # not before: commands would repeat it
+    parser.description = "\n".join([
+        "Client of a raftnet cluster. Without a command: a prompt. More about a command:",
+        f"{PROGRAM} COMMAND --help", "", *helptexts.side_by_side(commands_of(parser))])
     return parser
+
+
+def commands_of(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser]:
+    """Each command's parser, by its name."""
+    return completion.subcommands(parser) or {}
 
 
 def _add_general(parser: argparse.ArgumentParser) -> None:
     """The options that stand before or behind a command; the defaults are the main parser's."""
-    add = functools.partial(parser.add_argument, default=argparse.SUPPRESS)
-    add("-s", dest="servers", metavar="ADDRESS,...", type=kinds.server_list,
+    group = parser.add_argument_group("options of every command")
+    add = functools.partial(group.add_argument, default=argparse.SUPPRESS)
+    add("-s", "--servers", dest="servers", metavar="ADDRESS,...", type=kinds.server_list,
         help=f"nodes to ask, host:port each (default: ${SERVERS_VARIABLE}, else "
         f"{SERVERS_DEFAULT})")
-    add("--timeout", metavar="S", type=kinds.duration,
-        help="time limit in seconds (default: 30)")
+    add("--timeout", metavar="TIME", type=kinds.duration,
+        help="time limit, as 10s, 5m or 250ms (default: 30s, up to 120s on a slow network)")
     add("--json", action="store_true", help="print results as JSON")
     add("--no-redirect", action="store_true",
         help="ask the first server only, and show its refusal and the leader")
@@ -91,12 +169,14 @@ def add_commands(parser: argparse.ArgumentParser, required: bool = False, genera
         named = words is None or prog.split()[-1] in words
         return (type(parser) if named else _UnnamedParser)(prog=prog, **options)
 
-    commands = parser.add_subparsers(metavar="COMMAND", title="commands", required=required,
-                                     parser_class=make_parser)
+    commands = parser.add_subparsers(
+        metavar="COMMAND", title="commands", required=required, parser_class=make_parser,
+        help=argparse.SUPPRESS if general else None)        # the description has them by groups
 
     def command(name: str, action, text: str, queue: int = 0, within=commands,
                 epilog: str | None = None) -> argparse.ArgumentParser:
-        added = within.add_parser(name, help=text, description=text, epilog=epilog,
+        listed = {} if name in UNLISTED else {"help": text}
+        added = within.add_parser(name, description=text, epilog=epilog, **listed,
                                   formatter_class=argparse.RawDescriptionHelpFormatter if epilog
                                   else argparse.HelpFormatter)
         if action is not None:
@@ -104,11 +184,11 @@ def add_commands(parser: argparse.ArgumentParser, required: bool = False, genera
         if general:
             _add_general(added)
         if queue == QUEUE:
-            added.add_argument("-q", dest="queue", metavar="QUEUE", default=QUEUE_DEFAULT,
-                               type=kinds.queue,
+            added.add_argument("-q", "--queue", dest="queue", metavar="QUEUE",
+                               default=QUEUE_DEFAULT, type=kinds.queue,
                                help=f"name of the queue (default: {QUEUE_DEFAULT})")
         elif queue == QUEUE_NEEDED:
-            added.add_argument("-q", dest="queue", metavar="QUEUE", required=True,
+            added.add_argument("-q", "--queue", dest="queue", metavar="QUEUE", required=True,
                                type=kinds.queue, help="name of the queue")
         return added
 
@@ -116,14 +196,26 @@ def add_commands(parser: argparse.ArgumentParser, required: bool = False, genera
     add_kv_commands(command)
     log = command("log", actions.log,
                   "print the leader's committed log: index.offset term command, a line each")
-    log.add_argument("--from", dest="first", metavar="INDEX", type=kinds.positive, default=1,
-                     help="begin at this index (default: the first that is still held)")
-    log.add_argument("--limit", metavar="COUNT", type=kinds.positive,
-                     help="at most this many entries")
-    log.add_argument("--local", metavar="ADDRESS", type=kinds.node_address,
-                     help="the log that this node knows, whoever leads")
+    request_log = command("request_log", actions.log, "print the leader's log for people: with the "
+                          "results of commands, and memberships as changes. With --json as log")
+    for added, for_people in ((log, False), (request_log, True)):
+        added.set_defaults(for_people=for_people)
+        added.add_argument("--from", dest="first", metavar="INDEX", type=kinds.positive, default=1,
+                           help="begin at this index (default: the first that is still held)")
+        added.add_argument("--limit", metavar="COUNT", type=kinds.positive,
+                           help="at most this many entries")
+        added.add_argument("--local", metavar="ADDRESS", type=kinds.node_address,
+                           help="the log that this node knows, whoever leads")
     watchactions.add_commands(command)
     _add_cluster_commands(command)
+    if general:
+        workaction.add_command(command, QUEUE)
+        zattactions.add_command(command)
+        from raftnet.cli import completionscripts   # which asks this module
+        completionscripts.add_arguments(command(
+            "completion", completionscripts.tell, "print a script that makes Tab know the "
+            "commands, their options, and the queues, keys and nodes that there are. In ~/.bashrc: "
+            f"source <({PROGRAM} completion bash)"))
 
 
 def _add_cluster_commands(command) -> None:
@@ -131,14 +223,15 @@ def _add_cluster_commands(command) -> None:
     status = command("status", memberactions.status, "ask each node for its role, term and indexes")
     status.add_argument("address", metavar="ADDRESS", nargs="*", type=kinds.node_address,
                         help="these nodes alone (default: the servers and all members)")
+    statsactions.add_command(command)
     members = command("members", memberactions.members, "print who belongs to the cluster, as the "
                       "leader sees it; with --set: change it, one step after the other")
-    members.add_argument("--set", metavar="A,B,C", type=kinds.member_list,
+    members.add_argument("--set", metavar="ADDRESS,...", type=kinds.member_list,
                          help="make exactly these nodes the members, all of them voters, and wait "
                          "until it is done; the leader goes on by itself, also after a fail-over. "
                          "Nodes that are no members yet must run, and be empty")
     add = command("add", memberactions.add, "add a node and wait until it is a voter. It "
-                  "must run, and be empty: python3 node.py ADDRESS --join LEADER starts one that "
+                  f"must run, and be empty: {NODE_COMMAND} ADDRESS --join LEADER starts one that "
                   "joins by itself")
     add.add_argument("address", metavar="ADDRESS", type=kinds.node_address,
                      help="where it runs, host:port")
@@ -151,6 +244,10 @@ def _add_cluster_commands(command) -> None:
                      "until you stop it")
     remove.add_argument("member", metavar="ADDRESS|NODE_ID", type=kinds.member,
                         help="host:port, or the 16 hexadecimal digits that members shows")
+    remove = command("remove_server_from_list", memberactions.remove, "other words for remove; "
+                     "ADDRESS may be two words, host and port")
+    remove.add_argument("member", metavar="ADDRESS", nargs="+", action=_MemberInWords,
+                        help="host:port, or host port")
     transfer = command("transfer", memberactions.transfer, "hand the leadership over to a voter")
     transfer.add_argument("address", metavar="ADDRESS", type=kinds.node_address,
                           help="the new leader")

@@ -3,38 +3,68 @@ actions.py, with the same rules.
 """
 
 import argparse
+from collections.abc import Callable, Iterator
 
-from raftnet.cli.output import Output, leased_object, printable, text_object
+from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.operations import STALE_MEANING, check_receipt_count, to_bytes
-from raftnet.client.queue import Moved, Queue, setting_value
+from raftnet.client.jsonforms import (
+    default_dead_letter, description_object, inspected_object, lease_object, leased_object,
+    reason_name, receipt_objects, settings_object)
+from raftnet.client.operations import (
+    STALE_MEANING, Message, check_receipt_count, to_bytes)
+from raftnet.client.queue import Moved, Queue
 from raftnet.client.receipts import format_receipt
+from raftnet.client.settings import NAMES, WORDS, setting_value
+from raftnet.client.textrows import description_rows, setting_rows
 from raftnet.client.units import seconds_text
-from raftnet.config import MachineConfig, WireConfig
-from raftnet.errors import MalformedError
-from raftnet.wire.queuecommands import Overflow, Setting
-from raftnet.wire.queueresults import Event, Inspected, Outcome, Reason
+from raftnet.config import MachineConfig
+from raftnet.errors import MalformedError, NoAnswerError, RefusedError
+from raftnet.wire.queuecommands import Setting
+from raftnet.wire.queueresults import Event, Inspected, Outcome
 
 DONE, REFUSED, NOTHING_THERE = 0, 1, 3
-_DEAD = b".dead"            # protocol.md, Life of a message
-_TIMES = (Setting.TTL_MS, Setting.DEDUP_WINDOW_MS, Setting.BACKOFF_MS, Setting.BACKOFF_MAX_MS)
 # The options of `configure`, by the names that Queue.configure has for them.
-SETTING_OPTIONS = {
-    "dead_letter": "dead-letter", "delivery_limit": "delivery-limit", "ttl_s": "ttl",
-    "messages_max": "max-messages", "bytes_max": "max-bytes", "overflow": "overflow",
-    "dedup_window_s": "dedup-window", "backoff_s": "backoff", "backoff_max_s": "backoff-max"}
-OVERFLOWS = {"refuse": int(Overflow.REFUSE), "dead-letter": int(Overflow.DEAD_LETTER)}
+SETTING_OPTIONS = {name: name.replace("_", "-") for name in NAMES}
 
 
 def lease(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """dequeue --lease: take messages for a time."""
-    messages = client.queue(arguments.queue).lease(
+    pieces = client.queue(arguments.queue).lease_pieces(
         arguments.lease, arguments.count, arguments.wait, arguments.consumer)
+    return tell_taken(pieces, arguments, output,
+                      lambda message: f"{message.receipt}\t".encode() + message.data,
+                      leased_object)
+
+
+def tell_taken(pieces: Iterator[list], arguments: argparse.Namespace, output: Output,
+               as_line: Callable[[Message], bytes], as_object: Callable[[Message], dict]) -> int:
+    """Print the messages of each request before the next one tells the cluster that they have
+    arrived."""
+    listed = output.json_list()
+    told, asked_with = 0, ""
+    try:
+        for messages in pieces:
+            if output.as_json:
+                listed.add([as_object(message) for message in messages])
+            else:
+                output.lines([as_line(message) for message in messages])
+            told += len(messages)
+            asked_with = output.resumed_with
+            if arguments.count is not None:
+                output.resumed_with = f"-n {arguments.count - told} "       # for the next request
+    except (NoAnswerError, RefusedError) as error:
+        if told:
+            if output.as_json:
+                listed.end()        # what was taken must be readable
+            error.args = (f"{told} messages were taken and printed; of the others: {error}",)
+        raise
+    output.resumed_with = asked_with        # there was none
     if output.as_json:
-        output.document([leased_object(message) for message in messages])
-    else:
-        output.lines([f"{message.receipt}\t".encode() + message.data for message in messages])
-    return DONE if messages else NOTHING_THERE
+        listed.end()
+    if told:
+        return DONE
+    output.nothing_in(arguments.queue)
+    return NOTHING_THERE
 
 
 def ack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -62,8 +92,7 @@ def _tell(arguments: argparse.Namespace, outcomes: list[Outcome], done: str,
     words = {Outcome.DONE: done, Outcome.STALE: "stale", Outcome.DEAD_LETTERED: "dead-lettered"}
     told = list(zip(arguments.receipt, outcomes))
     if output.as_json:
-        output.document([{"receipt": receipt, "outcome": outcome.name.lower()}
-                         for receipt, outcome in told])
+        output.document(receipt_objects(arguments.receipt, outcomes))
     else:
         output.lines([f"{receipt} {words[outcome]}" for receipt, outcome in told])
     stale = outcomes.count(Outcome.STALE)
@@ -77,15 +106,20 @@ def _tell(arguments: argparse.Namespace, outcomes: list[Outcome], done: str,
 
 
 def purge(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Remove what nobody holds under a lease."""
-    removed = client.queue(arguments.queue).purge()
+    """Remove what nobody holds under a lease, or everything."""
+    removed = client.queue(arguments.queue).purge(arguments.leased)
     return _count("removed", removed, output)
 
 
 def redrive(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Send dead letters back."""
-    moved = client.queue(arguments.queue).redrive(arguments.to, arguments.count)
-    if not arguments.to and moved.in_vain:
+    ids = arguments.ids and list(dict.fromkeys(arguments.ids))
+    moved = client.queue(arguments.queue).redrive(arguments.to, arguments.count, ids)
+    if ids and moved < len(ids):
+        output.say(f"{len(ids) - moved} of {len(ids)} messages were not moved: they are not ready "
+                   "in this queue" + ("" if arguments.to else ", or are no dead letters, which "
+                                      "only --to QUEUE moves"))
+    elif not ids and not arguments.to and moved.in_vain:
         output.say(_stay_text(moved))
     return _count("moved", moved, output, {"left": moved.left})
 
@@ -131,9 +165,9 @@ def configure(client: Client, arguments: argparse.Namespace, output: Output) -> 
     else:
         found = queue.describe().settings
     if output.as_json:
-        output.document(_settings_object(found, arguments.queue))
+        output.document(settings_object(found, arguments.queue))
     else:
-        output.lines(_setting_lines(found, arguments.queue))
+        output.rows(setting_rows(found, arguments.queue))
     return DONE
 
 
@@ -150,20 +184,13 @@ def _warn_of_no_dead_letters(queue: Queue, given: dict, output: Output) -> None:
                    "names one")
 
 
-def default_dead_letter(queue: bytes) -> bytes:
-    """Where the dead letters of a queue go that was told of no place; empty: there is none, and
-    they stay."""
-    if queue.endswith(_DEAD) or len(queue) + len(_DEAD) > WireConfig().queue_name_bytes_max:
-        return b""
-    return queue + _DEAD
-
-
 def settings_given(arguments: argparse.Namespace) -> dict:
     """What Queue.configure takes of these options."""
     given = {name: getattr(arguments, name) for name in SETTING_OPTIONS
              if getattr(arguments, name) is not None}
-    if "overflow" in given:
-        given["overflow"] = OVERFLOWS[given["overflow"]]
+    for name, words in WORDS.items():
+        if name in given:
+            given[name] = words[given[name]]
     return given
 
 
@@ -171,49 +198,11 @@ def describe(client: Client, arguments: argparse.Namespace, output: Output) -> i
     """Print what a queue holds, and its settings."""
     found = client.queue(arguments.queue).describe(arguments.local)
     output.read_at(arguments.local, client.read_index)
-    numbers = found._asdict()
-    settings = numbers.pop("settings")
     if output.as_json:
-        output.document({"queue": printable(to_bytes(arguments.queue))} | numbers
-                        | {"settings": _settings_object(settings, arguments.queue)})
+        output.document(description_object(arguments.queue, found))
         return DONE
-    numbers["configured"] = "yes" if found.configured else "no"
-    output.lines([f"{name.replace('_', '-')}\t{value}" for name, value in numbers.items()]
-                 + _setting_lines(settings, arguments.queue))
+    output.rows(description_rows(arguments.queue, found))
     return DONE
-
-
-def _settings_object(settings: dict[int, int | bytes], queue: str) -> dict:
-    """By the names of Setting; of the dead-letter queue the name that holds, or None."""
-    found = {}
-    for setting, value in sorted(settings.items()):
-        if setting == Setting.DEAD_LETTER:
-            value = value or default_dead_letter(to_bytes(queue))
-            value = printable(value) if value else None
-        elif setting == Setting.OVERFLOW:
-            value = Overflow(value).name.lower()
-        found[Setting(setting).name.lower()] = value
-    return found
-
-
-def _setting_lines(settings: dict[int, int | bytes], queue: str) -> list[bytes]:
-    """As the options of `configure` have them: times in seconds."""
-    lines = []
-    for option, (setting, value) in zip(_options(settings), sorted(settings.items())):
-        if setting == Setting.DEAD_LETTER:
-            default = default_dead_letter(to_bytes(queue))
-            value = value or (default + b" (default)" if default else b"none")
-        elif setting == Setting.OVERFLOW:
-            value = next(word for word, number in OVERFLOWS.items() if number == value).encode()
-        else:
-            value = (seconds_text(value) if setting in _TIMES else str(value)).encode()
-        lines.append(option.encode() + b"\t" + value)
-    return lines
-
-
-def _options(settings: dict[int, int | bytes]) -> list[str]:
-    names = list(SETTING_OPTIONS.values())          # in the order of their numbers, from 1
-    return [names[setting - 1] for setting in sorted(settings)]
 
 
 def leases(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -221,15 +210,12 @@ def leases(client: Client, arguments: argparse.Namespace, output: Output) -> int
     now_ms, found = client.queue(arguments.queue).leases(arguments.count, arguments.local)
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
-        output.document([{"receipt": format_receipt(lease.id, lease.delivery),
-                          "ends_in_ms": max(lease.deadline_ms - now_ms, 0),
-                          "taken_ms_ago": now_ms - lease.taken_ms, "deliveries": lease.deliveries}
-                         | text_object("consumer", lease.consumer) for lease in found])
+        output.document([lease_object(lease, now_ms) for lease in found])
     else:
-        output.lines([f"{format_receipt(lease.id, lease.delivery)}\tends in "
-                      f"{seconds_text(max(lease.deadline_ms - now_ms, 0))} s\ttaken "
-                      f"{seconds_text(now_ms - lease.taken_ms)} s ago\tdelivery "
-                      f"{lease.deliveries}\t".encode() + lease.consumer for lease in found])
+        output.rows([(format_receipt(lease.id, lease.delivery),
+                      f"ends in {seconds_text(max(lease.deadline_ms - now_ms, 0))} s",
+                      f"taken {seconds_text(now_ms - lease.taken_ms)} s ago",
+                      f"delivery {lease.deliveries}", lease.consumer) for lease in found])
     return DONE if found else NOTHING_THERE
 
 
@@ -238,26 +224,17 @@ def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> in
     now_ms, found = client.queue(arguments.queue).inspect(arguments.count, arguments.local)
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
-        output.document([_inspected_object(message, now_ms) for message in found])
+        output.document([inspected_object(message, now_ms) for message in found])
     else:
         for message in found:
-            output.lines(_inspected_lines(message, now_ms))
+            output.lines(_inspected_lines(message, now_ms, arguments.sent))
     return DONE if found else NOTHING_THERE
 
 
-def _inspected_object(message: Inspected, now_ms: int) -> dict:
-    return {"id": message.id, "priority": message.priority, "deliveries": message.deliveries,
-            "expires_in_ms": max(message.expires_ms - now_ms, 0) if message.expires_ms else None,
-            "origin": printable(message.origin) if message.origin else None,
-            "history": [{"reason": _reason(event), "ms_ago": now_ms - event.ended_ms,
-                         "taken_ms_ago": now_ms - event.taken_ms if event.taken_ms else None,
-                         "index": event.index, "deliveries": event.deliveries,
-                         "consumer": printable(event.consumer), "text": printable(event.text)}
-                        for event in message.history]} | text_object("text", message.message)
-
-
-def _inspected_lines(message: Inspected, now_ms: int) -> list[bytes]:
+def _inspected_lines(message: Inspected, now_ms: int, tells_sent: bool) -> list[bytes]:
     words = f"{message.id}\tpriority {message.priority}\tdeliveries {message.deliveries}\t"
+    if tells_sent and message.sent_ms:
+        words += f"sent {seconds_text(now_ms - message.sent_ms)} s ago\t"
     if message.expires_ms:
         words += f"expires in {seconds_text(max(message.expires_ms - now_ms, 0))} s\t"
     head = words.encode()
@@ -267,7 +244,7 @@ def _inspected_lines(message: Inspected, now_ms: int) -> list[bytes]:
 
 
 def _event_line(event: Event, now_ms: int) -> bytes:
-    line = (f"    {_reason(event)} {seconds_text(now_ms - event.ended_ms)} s ago, entry "
+    line = (f"    {reason_name(event)} {seconds_text(now_ms - event.ended_ms)} s ago, entry "
             f"{event.index}")
     if event.deliveries:
         line += f", delivery {event.deliveries}"
@@ -275,10 +252,3 @@ def _event_line(event: Event, now_ms: int) -> bytes:
         line += f", held {seconds_text(event.ended_ms - event.taken_ms)} s"
     return (line.encode() + (b", by " + event.consumer if event.consumer else b"")
             + (b": " + event.text if event.text else b""))
-
-
-def _reason(event: Event) -> str:
-    try:
-        return Reason(event.reason).name.lower()
-    except ValueError:
-        return f"reason {event.reason}"

@@ -7,14 +7,16 @@ the same parsers.
 
 import argparse
 
-from raftnet.cli import actions, arguments, kvactions, queueactions
+from raftnet.cli import actions, arguments, kvactions, lineplace, queueactions
+from raftnet.cli.following import Unsaid
+from raftnet.client.settings import WORDS
 from raftnet.wire.kvcommands import ConditionKind
 
 QUEUE, QUEUE_NEEDED = 1, 2
 _STDIN = "- reads all of stdin, with the newline at its end; after --, it is the text -"
 _JSON = """\
 FILE holds a list of operations, or {"when": [conditions], "do": [operations]}: all of them are
-done, where all conditions hold, or none. Times are in seconds, texts UTF-8.
+done, where all conditions hold, or none. A time S is a number of seconds, or a text like "1h30m".
 
 operations:
   {"enqueue": QUEUE, "messages": [TEXT, ...]}   "priority", "delay", "ttl", "dedup": [ID, ...]
@@ -29,7 +31,8 @@ operations:
   {"peek": QUEUE}                               "count"
   {"size": QUEUE}
   {"purge": QUEUE}                              "limit": of messages, at most 10000, which all
-                                                purges and leases of a list may take together
+                                                purges and leases of a list may take together;
+                                                "leased": true, also those under a lease
 
 conditions:
   {"kv": KEY, "equals": TEXT}    {"kv": KEY, "version": N}      (0: it is absent)
@@ -50,25 +53,32 @@ def add_queue_commands(command) -> None:
     enqueue.add_argument("message", metavar="MESSAGE", nargs="+",
                          help="a message; a single - reads a message per line of stdin. Behind "
                          "-- every word is a message, whatever it begins with")
+    enqueue.add_argument("--raw", action="store_true", help="with -: keep every byte between two "
+                         "line feeds. Without it, Windows line ends, a byte-order mark and UTF-16 "
+                         "give the same messages as a clean file")
     _add_enqueue_options(enqueue)
     dequeue = command("dequeue", actions.dequeue, "take messages from the head of a queue; prints "
                       "a message a line, with --lease: receipt, tab, message", queue=QUEUE)
-    dequeue.add_argument("--wait", metavar="S", type=arguments.wait, default=0.0,
-                         help="wait up to S seconds for a first message. Consumers are served in "
+    dequeue.add_argument("--wait", metavar="TIME", type=arguments.wait, default=0.0,
+                         help="wait up to so long for a first message. Consumers are served in "
                          "the order in which they began to wait; after each hour a wait begins "
                          "again, at the end")
-    dequeue.add_argument("--lease", metavar="S", type=arguments.lease, default=None,
-                         help="lease them for S seconds: a message that is not acknowledged (ack) "
+    dequeue.add_argument("--lease", metavar="TIME", type=arguments.lease, default=None,
+                         help="lease them for so long: a message that is not acknowledged (ack) "
                          "by then returns to its old place, and is delivered again")
     dequeue.add_argument("--consumer", metavar="NAME", default=None, help="with --lease: the name "
                          "that leases and histories show (default: host:pid)")
     peek = command("peek", actions.peek, "show the first messages of a queue that are ready, and "
                    "leave them there", queue=QUEUE)
-    for added in (dequeue, peek):
-        added.add_argument("-n", dest="count", metavar="COUNT", type=arguments.message_count,
-                           default=1, help="at most this many messages (default: 1)")
-    for added in (enqueue, dequeue):
-        _add_resume(added)
+    dequeue.add_argument("-n", dest="count", metavar="COUNT", type=arguments.taken_count,
+                         default=Unsaid(1), help="at most this many messages, or all (default: 1; "
+                         "with --follow: no end)")
+    dequeue.add_argument("--follow", action="store_true", help="go on with those that come later, "
+                         "until Ctrl-C, or none came for S seconds where --wait S is given")
+    peek.add_argument("-n", dest="count", metavar="COUNT", type=arguments.message_count, default=1,
+                      help="at most this many messages (default: 1)")
+    _add_resume(enqueue, lineplace.resumed, "; with -, the same input")
+    _add_resume(dequeue)
     _add_receipt_commands(command)
     size = command("size", actions.size, "print how many messages of a queue are ready",
                    queue=QUEUE)
@@ -87,20 +97,20 @@ def add_queue_commands(command) -> None:
     _add_resume(execute)
 
 
-def _add_resume(added: argparse.ArgumentParser) -> None:
+def _add_resume(added: argparse.ArgumentParser, kind=arguments.resumed, more: str = "") -> None:
     """To a command that changes something in one request."""
-    added.add_argument("--resume", metavar="TOKEN", type=arguments.resumed, default=None,
+    added.add_argument("--resume", metavar="TOKEN", type=kind, default=None,
                        help="learn the outcome of an earlier request: give the token "
-                       "that it printed, and the same arguments as then")
+                       f"that it printed, and the same arguments as then{more}")
 
 
 def _add_enqueue_options(enqueue: argparse.ArgumentParser) -> None:
     enqueue.add_argument("--priority", metavar="0..7", type=arguments.priority, default=0,
                          help="higher ones are delivered first (default: 0)")
-    enqueue.add_argument("--delay", metavar="S", type=arguments.delay, default=0.0,
-                         help="deliver it S seconds from now at the earliest")
-    enqueue.add_argument("--ttl", metavar="S", type=arguments.ttl, default=0.0,
-                         help="drop it if nobody takes it within S seconds of being ready (with "
+    enqueue.add_argument("--delay", metavar="TIME", type=arguments.delay, default=0.0,
+                         help="deliver it so much later at the earliest")
+    enqueue.add_argument("--ttl", metavar="TIME", type=arguments.ttl, default=0.0,
+                         help="drop it if nobody takes it within this time of being ready (with "
                          "--delay: after the delay). Default: 0, which means the queue's setting")
     enqueue.add_argument("--dedup", metavar="ID", type=arguments.dedup_id, help="an id of yours: "
                          "the same one again within the queue's window adds nothing, and prints "
@@ -116,17 +126,17 @@ def _add_receipt_commands(command) -> None:
                    "queue's delivery limit, to the dead letters. Exit status 1 where a receipt is "
                    "stale")
     later = nack.add_mutually_exclusive_group()
-    later.add_argument("--delay", metavar="S", type=arguments.delay, default=0.0,
-                       help="to the tail, S seconds from now (default: 0, at once and to their "
+    later.add_argument("--delay", metavar="TIME", type=arguments.delay, default=0.0,
+                       help="to the tail, so much later (default: 0, at once and to their "
                        "old place)")
     later.add_argument("--backoff", action="store_true", help="to the tail, after the queue's "
                        "back-off, which doubles with every delivery")
     nack.add_argument("--reason", metavar="TEXT", type=arguments.reason, default="",
                       help="what its history shows, cut where it has more than 255 bytes")
-    extend = command("extend", queueactions.extend, "make leases end S seconds from now. Exit "
+    extend = command("extend", queueactions.extend, "make leases end so long from now. Exit "
                      "status 1 where a receipt is stale")
-    extend.add_argument("--lease", metavar="S", type=arguments.lease, required=True,
-                        help="seconds from now")
+    extend.add_argument("--lease", metavar="TIME", type=arguments.lease, required=True,
+                        help="from now")
     for added in (ack, nack, extend):
         added.add_argument("receipt", metavar="RECEIPT", nargs="+", type=arguments.receipt,
                            help="ID:DELIVERY, as dequeue --lease printed it")
@@ -145,6 +155,7 @@ def _add_inspecting_commands(command) -> list[argparse.ArgumentParser]:
     for added, default in ((leases, 100), (inspect, 10)):
         added.add_argument("-n", dest="count", metavar="COUNT", type=arguments.shown_count,
                            default=default, help=f"at most this many (default: {default})")
+    inspect.add_argument("--sent", action="store_true", help="also when each was sent")
     return [describe, leases, inspect]
 
 
@@ -156,36 +167,42 @@ def _add_whole_queue_commands(command) -> None:
             ("--dead-letter", "QUEUE", str, "where its dead letters go (\"\": to QUEUE.dead)"),
             ("--delivery-limit", "N", arguments.number, "after this many deliveries a message that "
              "comes back is a dead letter (0: never; default: 20)"),
-            ("--ttl", "S", arguments.ttl, "drop messages that stay ready for this long, or send "
+            ("--ttl", "TIME", arguments.ttl, "drop messages that stay ready for this long, or send "
              "them to the queue that --dead-letter names (0: never)"),
             ("--max-messages", "N", arguments.number, "it holds no more (0: any number)"),
-            ("--max-bytes", "N", arguments.number, "it holds no more (0: any number)"),
+            ("--max-bytes", "SIZE", arguments.size, "it holds no more (0: any number)"),
             ("--overflow", None, None, "when the queue is full: refuse new messages (the default), "
              "or send the oldest to the dead letters"),
-            ("--dedup-window", "S", arguments.ttl, "how long ids of enqueue --dedup are "
-             "remembered (0: not at all; default: 300)"),
-            ("--backoff", "S", arguments.delay, "delay of nack --backoff after the first delivery, "
-             "doubling with each (default: 1)"),
-            ("--backoff-max", "S", arguments.delay, "and no longer than this (default: 600)")):
+            ("--dedup-window", "TIME", arguments.ttl, "how long ids of enqueue --dedup are "
+             "remembered (0: not at all; default: 5m)"),
+            ("--backoff", "TIME", arguments.delay, "delay of nack --backoff after the first "
+             "delivery, doubling with each (default: 1s)"),
+            ("--backoff-max", "TIME", arguments.delay, "and no longer than this (default: 10m)"),
+            ("--expired", None, None, "messages whose time to live ends: send them to the queue "
+             "that --dead-letter names (the default), or drop them")):
         name = next(setting for setting, word in queueactions.SETTING_OPTIONS.items()
                     if option == f"--{word}")
-        if option == "--overflow":
-            configure.add_argument(option, choices=queueactions.OVERFLOWS, help=text)
+        if name in WORDS:
+            configure.add_argument(option, type=str.lower, choices=WORDS[name], help=text)
         else:
             configure.add_argument(option, dest=name, metavar=metavar, type=kind, help=text)
     purge = command("purge", queueactions.purge, "remove all messages of a queue that nobody holds "
                     "under a lease; prints how many", queue=QUEUE_NEEDED)
+    purge.add_argument("--leased", action="store_true", help="also those that somebody holds: "
+                       "their receipts are stale then, and the queue is empty")
     delete = command("delete", queueactions.delete, "forget an empty queue's settings. Exit status "
                      "1 while it holds messages or consumers wait, 3 where there is none",
                      queue=QUEUE_NEEDED)
     redrive = command("redrive", queueactions.redrive, "send the messages of a dead-letter queue "
                       "back to where they came from, to the tail; prints how many. Messages that "
-                      "came from no other queue stay; at most 10,000 of them are passed over, or "
-                      "ten times COUNT",
-                      queue=QUEUE_NEEDED)
-    redrive.add_argument("--to", metavar="QUEUE", default="", help="to this queue instead")
-    redrive.add_argument("-n", dest="count", metavar="COUNT", type=arguments.positive,
-                         help="only the first COUNT (default: all)")
+                      "came from no other queue stay", queue=QUEUE_NEEDED)
+    redrive.add_argument("--to", metavar="QUEUE", default="", help="to this queue instead, also "
+                         "messages that came from no other queue")
+    only = redrive.add_mutually_exclusive_group()
+    only.add_argument("-n", dest="count", metavar="COUNT", type=arguments.positive,
+                      help="only the first COUNT (default: all)")
+    only.add_argument("--id", dest="ids", metavar="ID", nargs="+", type=arguments.positive,
+                      help="only the messages with these ids, as inspect shows them")
     for added in (configure, purge, delete, redrive):
         _add_resume(added)
 
@@ -223,8 +240,8 @@ def add_kv_commands(command) -> None:
     cas.add_argument("new", metavar="NEW", action=_Value,
                      help="the new value; - reads it from stdin, unless OLD does")
     for added in (put, cas):
-        added.add_argument("--ttl", metavar="S", type=arguments.ttl, default=0.0,
-                           help="the key expires after S seconds (default: never)")
+        added.add_argument("--ttl", metavar="TIME", type=arguments.ttl, default=0.0,
+                           help="the key expires after this time (default: never)")
     _add_conditions(put, delete)
     _add_verbose(get, listing)
     for added in (get, listing):

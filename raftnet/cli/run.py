@@ -4,9 +4,17 @@
 """
 
 import argparse
+import contextlib
+import shlex
+from collections.abc import Iterator
 
-from raftnet.cli import actions
+from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND
+from raftnet.cli import actions, memberactions, slips, workaction
+from raftnet.cli.following import MOMENT_S, ask_again
+from raftnet.cli.interrupts import INTERRUPTED
+from raftnet.cli.lineplace import LinePlace
 from raftnet.cli.output import Output
+from raftnet.cli.waitingline import WaitingLine
 from raftnet.client.client import Client
 from raftnet.errors import FrameError, MalformedError, NoAnswerError, RaftnetError, RefusedError
 
@@ -17,10 +25,11 @@ def open_client(options: argparse.Namespace, output: Output,
                 resume: tuple[bytes, int, int | None] | None = None) -> Client:
     """A client as the options say."""
     def nobody(text: str) -> None:
-        output.say(f"{text}; `python3 tools/localcluster.py` starts a cluster on this machine, -s "
+        output.say(f"{text}; `{CLUSTER_COMMAND}` starts a cluster on this machine, -s "
                    "names the nodes of another one")
 
-    return Client(options.servers, options.timeout, not options.no_redirect, resume, nobody)
+    return Client(options.servers, options.timeout, not options.no_redirect, resume, nobody,
+                  output.say_once if output.for_people else None)
 
 
 def run(arguments: argparse.Namespace, options: argparse.Namespace, output: Output,
@@ -29,8 +38,19 @@ def run(arguments: argparse.Namespace, options: argparse.Namespace, output: Outp
 
     `client` is the prompt's; without it, or to resume, one is opened for this command.
     """
+    status = _run(arguments, options, output, client)
+    if output.last:
+        output.say(output.last)
+    return status
+
+
+def _run(arguments: argparse.Namespace, options: argparse.Namespace, output: Output,
+         client: Client | None) -> int:
     resume = getattr(arguments, "resume", None)
+    if isinstance(resume, LinePlace):
+        resume = None               # enqueue - has sessions of its own
     try:
+        slips.check(arguments, output.say)
         if client is not None and resume is None:
             return _perform(client, arguments, output)
         with open_client(options, output, resume) as own:
@@ -47,21 +67,71 @@ def run(arguments: argparse.Namespace, options: argparse.Namespace, output: Outp
         return actions.REFUSED
 
 
+def run_steps(steps: list[argparse.Namespace], words: list[list[str]], options: argparse.Namespace,
+              output: Output, client: Client) -> int:
+    """Perform parsed commands, one after the other, up to the first that fails; `words` are what
+    each was parsed from. Gives the first exit status that is not 0."""
+    found = actions.DONE
+    for place, arguments in enumerate(steps):
+        status = run(arguments, options, output, client)
+        found = found or status
+        if status not in (actions.DONE, actions.NOTHING_THERE):
+            if len(steps) > 1:
+                left = "; ".join(map(shlex.join, words[place + 1:])) or "nothing"
+                output.say(f"that was: {shlex.join(words[place])}; not begun: {left}")
+            return status
+    return found
+
+
 def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    output.failed = None
+    output.begin()
     client.forget_token()
     try:
-        return arguments.action(client, arguments, output)
+        with _waiting_line(client, arguments, output):
+            return arguments.action(client, arguments, output)
     except NoAnswerError as error:
-        output.say(f"{error}; `mqclient.py why` tells what is wrong")
+        output.say(f"{error}; `{CLIENT_COMMAND} why` tells what is wrong")
         if error.resume is not None:
             output.say("to learn the outcome, give the same command again within 5 minutes with "
-                       f"--resume {client.resume_token} (later it only tells the outcome)")
+                       f"{output.resumed_with}--resume {client.resume_token} (later it only tells "
+                       "the outcome)")
         return actions.NO_ANSWER
+    except KeyboardInterrupt:
+        if client.resume_token is None or not hasattr(arguments, "resume"):
+            raise                   # nothing was to be changed
+        return _interrupted(client, arguments, output)
     except OSError:
         if output.failed is None:
             raise
         return _unwritten(client, output)
+
+
+def _interrupted(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Ctrl-C broke off a request that may have been executed."""
+    output.interrupted()
+    if (arguments.action is actions.dequeue and not arguments.follow
+            and not output.resumed_with):
+        # a message may have been on its way
+        again = argparse.Namespace(**vars(arguments) | {"wait": MOMENT_S})
+        if ask_again(client, lambda own: arguments.action(own, again, output)) is not None:
+            return INTERRUPTED
+    output.say("interrupted; to learn the outcome, give the same command again within 5 minutes "
+               f"with {output.resumed_with}--resume {client.resume_token}")
+    return INTERRUPTED
+
+
+@contextlib.contextmanager
+def _waiting_line(client: Client, arguments: argparse.Namespace, output: Output) -> Iterator[None]:
+    """On a terminal: what the command waits for is said while it lasts."""
+    if output.as_json or not output.stderr.isatty() or arguments.action is workaction.work:
+        yield
+        return
+    # these ask all nodes by themselves, at the same time
+    asks_all = arguments.action in (memberactions.status, memberactions.why)
+    otherwise = "answers of all nodes" if asks_all else ""
+    with WaitingLine(output.stderr, lambda: client.awaited or otherwise) as line:
+        output.hide, output.show, output.count = line.hide, line.show, line.count
+        yield
 
 
 def _unwritten(client: Client, output: Output) -> int:
@@ -71,8 +141,8 @@ def _unwritten(client: Client, output: Output) -> int:
     if token is not None:
         client.keep_replies()
         output.say(f"it was executed, but the result could not be written: {error.strerror}; to "
-                   "have it, give the same command again within 5 minutes with --resume "
-                   f"{token}")
+                   "have it, give the same command again within 5 minutes with "
+                   f"{output.resumed_with}--resume {token}")
     elif not closed:
         output.say(f"the result could not be written: {error.strerror}")
     return PIPE_CLOSED if closed else actions.REFUSED

@@ -1,19 +1,24 @@
 """The prompt of mqclient: the same commands, a line each, with history and completion.
 
-Rules: a line is split as a shell would; what fails prints its reason and the prompt goes on. Calls
-as in Python are understood too: queue("1"), queue("1") ("2"), dequeue(), request_log().
+Rules: a line is split as a shell would; what fails prints its reason and the prompt goes on, and
+Ctrl-C ends a command and not the prompt. Other ways of writing commands: notation.py.
 """
 
 import argparse
-import ast
 import cmd
 import contextlib
 import os
-import shlex
+import textwrap
+import threading
 
-from raftnet.cli import arguments as kinds, parsers, run
+from raftnet.cli import (
+    arguments as kinds, completion, helptexts, parsers, run, slips, typedline)
+from raftnet.cli.notation import split_line, without_execute
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
+from raftnet.errors import RaftnetError
+from raftnet.input.suggestions import did_you_mean
+from raftnet.wire.requests import NodeStatus
 
 try:
     import readline
@@ -22,17 +27,18 @@ except ImportError:             # some builds of Python lack it; the prompt work
 
 HISTORY_FILE = "~/.mqclient_history"
 HISTORY_LINES_MAX = 1_000
-_CALL_NAMES = {"queue": "enqueue", "request_log": "log"}
-_ADDRESS_COMMANDS = ("add", "remove", "transfer", "status", "members", "log", "snapshot",
-                     "backup")
+HELLO_S = 0.3               # the prompt comes after that, whether or not a node has answered
+_ADDRESS_COLUMNS = 40       # of the prompt
 _ENDS = ("exit", "quit", "EOF")
+_HELP = "help"
+_OTHER_WORDS = "words"      # help words
+_HELP_END = f"""
+help COMMAND explains one; help {_OTHER_WORDS}: other ways to write them; Tab completes.
+Ctrl-C ends a command, Ctrl-D or exit the prompt."""
 
 
 class Prompt(cmd.Cmd):
     """Reads lines until exit, quit or the end of input."""
-
-    prompt = "raftnet> "
-    intro = "Commands as on the command line; help lists them, exit or Ctrl-D leaves."
 
     def __init__(self, client: Client, options: argparse.Namespace, output: Output, **files):
         super().__init__(**files)
@@ -40,17 +46,27 @@ class Prompt(cmd.Cmd):
         self._options = options
         self._output = output
         self._parser = parsers.build_prompt_parser()
-        # argparse offers no public way to list the commands of its subparsers
-        actions = [a for a in self._parser._actions if isinstance(a, argparse._SubParsersAction)]
-        self._commands = actions[0].choices
+        self._commands = parsers.commands_of(self._parser)
+        self._names: completion.Names | None = None
+        self._found: list[str] = []     # by the newest Tab
+        self._status: NodeStatus | None = None      # of the node that answered first
+        self._lines_loaded = 0          # of the history: what others typed, or this user earlier
+        self.prompt = "raftnet> " if client is None else f"raftnet {_short(client.servers[0])}> "
 
     def loop(self) -> int:
         """Run until the end; Ctrl-C leaves the current line only. Gives the exit status."""
         self._load_history()
-        intro = self.intro
+        # the servers may be gone when their cluster is asked for first
+        learning = threading.Thread(target=self._learn_members, name="members", daemon=True)
+        learning.start()
+        self._names = completion.Names(self._client.servers)
+        intro = None
         try:
             while True:
                 try:
+                    if intro is None:
+                        learning.join(HELLO_S)
+                        intro = self._hello()
                     self.cmdloop(intro)
                     return 0
                 except KeyboardInterrupt:
@@ -58,118 +74,132 @@ class Prompt(cmd.Cmd):
                     self.stdout.write("\n")
         finally:
             self._save_history()
+            self._names.close()
+
+    def _learn_members(self) -> None:
+        for server in self._client.servers:
+            with contextlib.suppress(RaftnetError):     # whoever asks for something is told why
+                self._status = self._client.status(server)
+                return
+
+    def _hello(self) -> str:
+        """Which cluster this is, and how to begin."""
+        status = self._status
+        if status is None:
+            found = f"No answer yet from {', '.join(self._client.servers)}: why tells more."
+        elif not status.members:
+            found = f"{status.address} belongs to no cluster yet."
+        else:
+            found = (f"Cluster {status.cluster_id.hex()[:8]}, members "
+                     f"{', '.join(member.address for member in status.members)}; "
+                     f"{f'{status.leader} leads' if status.leader else 'no leader now'}.")
+        return f"{textwrap.fill(found, 79)}\nhelp lists the commands, exit or Ctrl-D leaves."
 
     def onecmd(self, line: str) -> bool:
         """Perform one line; True where it was the last."""
         line = line.strip()
         if not line:
             return False
-        if line in _ENDS:
+        if line.removesuffix("()") in _ENDS:
             if line == "EOF":
                 self.stdout.write("\n")
             return True
         try:
-            words = split_line(line)
+            steps = [without_execute(slips.meant(words, lambda: self._parser), self._commands)
+                     for words in split_line(line)]
         except ValueError as error:
             self._output.say(str(error))
             return False
-        if words[0] == "help":
-            self._help(words[1:])
-        else:
-            self._perform(words)
+        if steps[0][0] == _HELP:
+            self._help(steps[0][1:])
+            return False
+        parsed = [self._parse(words) for words in steps]
+        if all(parsed):
+            for arguments, words in zip(parsed, steps):
+                arguments.typed, arguments.at_prompt = words, True
+            run.run_steps(parsed, steps, self._options, self._output, self._client)
         return False
 
-    def _perform(self, words: list[str]) -> None:
+    def _parse(self, words: list[str]) -> argparse.Namespace | None:
+        """None where it was said what is wrong."""
         if words[0] not in self._commands:
-            self._output.say(f"{words[0]!r} is not a command; help lists them")
-            return
+            like = did_you_mean(words[0], [*self._commands, "exit", _HELP])
+            self._output.say(f"{words[0]!r} is not a command{like or '; help lists them'}")
+            return None
         try:
             arguments = self._parser.parse_args(kinds.mark_literals(words))
         except SystemExit:          # argparse has said what is wrong, or printed --help
-            return
+            return None
         given = (*getattr(arguments, "message", ()), getattr(arguments, "file", ""),
                  getattr(arguments, "value", ""))
         if any(map(kinds.means_stdin, given)):
             self._output.say("- reads all of stdin, which is the prompt here: use the command line")
-            return
-        run.run(arguments, self._options, self._output, self._client)
+            return None
+        return arguments
 
     def _help(self, names: list[str]) -> None:
-        for name in names or self._commands:
-            command = self._commands.get(name)
-            if command is None:
-                self._output.say(f"{name!r} is not a command")
-            elif names:
-                self.stdout.write(command.format_help())
-            else:
-                self.stdout.write(f"{name:10} {command.description}\n")
         if not names:
-            self.stdout.write("exit       leave the prompt\n")
+            self.stdout.write("\n".join([*helptexts.side_by_side(self._commands), _HELP_END, ""]))
+        elif names == [_OTHER_WORDS]:
+            self.stdout.write(f"{parsers.OTHER_WORDS}\n")
+        elif names[0] not in self._commands:
+            like = did_you_mean(names[0], self._commands)
+            self._output.say(f"{names[0]!r} is not a command{like or '; help lists them'}")
+        else:
+            place = completion.find_place(self._parser, names)      # help kv get
+            parser = self._commands[names[0]] if place is None else place.parser
+            self.stdout.write(parser.format_help().replace("usage:  ", "usage: ", 1))
 
-    def completenames(self, text: str, *ignored) -> list[str]:
-        """The commands that begin with `text`."""
-        return [name + " " for name in (*self._commands, "exit", "help") if name.startswith(text)]
+    def complete(self, text: str, state: int) -> str | None:
+        """What readline asks for: the next thing that the word at the cursor may become."""
+        if state == 0:
+            line = readline.get_line_buffer()[:readline.get_endidx()]
+            self._found = self.completions(line, text)
+        return self._found[state] if state < len(self._found) else None
 
-    def completedefault(self, text: str, line: str, *ignored) -> list[str]:
-        """The options of the command of this line that begin with `text`, or the addresses of
-        nodes, where the command takes some; no node is asked for that."""
-        name = line.split()[0]
-        command = self._commands.get(name)
-        if command is None:
-            return []
-        if text.startswith("-"):
-            return [option + " " for option in command._option_string_actions
-                    if option.startswith(text)]
-        if name not in _ADDRESS_COMMANDS or self._client is None:
-            return []
-        known = dict.fromkeys((*self._client.known_members, *self._client.servers))
-        before, comma, last = text.rpartition(",")      # of --set A,B,C
-        return [before + comma + address + " " for address in known if address.startswith(last)]
+    def completions(self, line: str, text: str | None = None) -> list[str]:
+        """What may stand in the place of `text`, the end of the line; if nothing is said, of its
+        last word."""
+        typed = typedline.read(line)
+        if not typed.words:
+            found = [typed.with_rest(name, True) for name in (*self._commands, "exit", _HELP)
+                     if name.startswith(typed.word) and name not in parsers.UNLISTED]
+        else:
+            if typed.words[0] == _HELP:
+                typed = typed._replace(words=typed.words[1:])
+            found = completion.complete(self._parser, typed, self._names, parsers.UNLISTED)
+        # readline knows no quotes: a word with a space in it has an end of its own there
+        before = 0 if text is None else len(typed.written) - len(text)
+        return [word[before:] for word in found]
 
     def _load_history(self) -> None:
         if readline is None:
             return
         readline.set_completer_delims(" \t\n")      # so that options complete, dashes included
+        if "libedit" in (readline.__doc__ or ""):       # of macOS
+            readline.parse_and_bind("bind ^I rl_complete")
         readline.set_history_length(HISTORY_LINES_MAX)
         # a history that is absent or unreadable is no reason not to start
         with contextlib.suppress(OSError):
             readline.read_history_file(os.path.expanduser(HISTORY_FILE))
+        self._lines_loaded = readline.get_current_history_length()
 
     def _save_history(self) -> None:
-        if readline is not None:
-            # no home folder, or none to write in: the history ends with this prompt
-            with contextlib.suppress(OSError):
-                readline.write_history_file(os.path.expanduser(HISTORY_FILE))
+        """Add this prompt's lines to the file, where others may have added theirs."""
+        if readline is None:
+            return
+        path = os.path.expanduser(HISTORY_FILE)
+        # no home folder, or none to write in: the history ends with this prompt
+        with contextlib.suppress(OSError):
+            if not hasattr(readline, "append_history_file") or not os.path.exists(path):
+                readline.write_history_file(path)       # some builds cannot append
+                return
+            count = readline.get_current_history_length() - self._lines_loaded
+            readline.append_history_file(max(count, 0), path)
 
 
-def split_line(line: str) -> list[str]:
-    """The words of a line in either form; raises ValueError with a reason."""
-    return _split_call(line) or shlex.split(line)
-
-
-def _split_call(line: str) -> list[str]:
-    """The words for name(argument, ...) with more (arguments) behind it; [] for another form."""
-    if not line.partition("(")[0].strip().isidentifier() or not line.endswith(")"):
-        return []
-    try:
-        node = ast.parse(line, mode="eval").body
-    except (SyntaxError, MemoryError, RecursionError) as error:
-        raise ValueError('that is written queue("text"), dequeue() or request_log()') from error
-    groups = []
-    while isinstance(node, ast.Call):
-        groups.append(node.args)
-        if node.keywords:
-            raise ValueError("arguments have no names in this form")
-        node = node.func
-    if not isinstance(node, ast.Name):
-        return []
-    values = []
-    for argument in (argument for group in reversed(groups) for argument in group):
-        if not isinstance(argument, ast.Constant) or not isinstance(argument.value, (str, int)):
-            raise ValueError("arguments are texts in quotes, or whole numbers")
-        values.append(str(argument.value))
-    name = _CALL_NAMES.get(node.id, node.id)
-    if name == "dequeue" and values:
-        return [name, "-n", *values]
-    # so that a text is never taken for an option
-    return [name, "--", *values] if values else [name]
+def _short(address: str) -> str:
+    """As much of it as a prompt has room for: the name's begin, and the port."""
+    host, colon, port = address.rpartition(":")
+    left = _ADDRESS_COLUMNS - len(colon + port)
+    return address if len(host) <= left else f"{host[:left - 2]}..{colon}{port}"

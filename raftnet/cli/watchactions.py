@@ -6,12 +6,12 @@ events, or with Ctrl-C. How watching works: watching.py.
 """
 
 import argparse
-import base64
 
 from raftnet.cli import arguments as kinds
-from raftnet.cli.output import Output, printable
+from raftnet.cli.output import Output
 from raftnet.client import operations, watching
 from raftnet.client.client import Client
+from raftnet.client.jsonforms import watched_object
 
 _DONE = 0
 _WHATS = {"key": watching.KEY, "prefix": watching.PREFIX, "queue": watching.QUEUE}
@@ -63,7 +63,7 @@ def watch(client: Client, arguments: argparse.Namespace, output: Output) -> int:
                         arguments.local, output.say) as events:
         for event in events:
             if output.as_json:
-                output.document(_object(event))
+                output.document(watched_object(event))
             else:
                 output.line(_line(event))
             left -= 1
@@ -78,27 +78,3 @@ def _line(event: watching.Event) -> bytes:
     if event.type == watching.SIZE:
         value = "leased {} delayed {} bytes {}".format(*event.sizes).encode()
     return b"%d\t%b\t%b\t%d\t%b" % (event.index, kind.encode(), event.name, event.version, value)
-
-
-def _object(event: watching.Event) -> dict:
-    found = {"index": event.index, "type": event.type}
-    if event.type == watching.SIZE:
-        leased, delayed, size_bytes = event.sizes
-        return found | _texts(queue=event.name) | {
-            "ready": event.version, "leased": leased, "delayed": delayed, "bytes": size_bytes}
-    found |= _texts(key=event.name)
-    if event.type != watching.GONE:
-        found["version"] = event.version
-    if event.type == watching.PUT:
-        found |= _texts(value=event.value)
-    return found | ({"listed": True} if event.listed else {})
-
-
-def _texts(**fields: bytes) -> dict:
-    """Each as text, and in base64 too where it is no UTF-8."""
-    found = {}
-    for name, data in fields.items():
-        found[name] = printable(data)
-        if operations.to_bytes(found[name]) != data:
-            found[name + "_base64"] = base64.b64encode(data).decode()
-    return found

@@ -36,8 +36,10 @@ from raftnet.machine.machine import Machine
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
+from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.snapshots import (Part, Taken, decode_read_snapshot, decode_take_snapshot,
                                     encode_snapshot_part, encode_snapshot_taken)
+from raftnet.wire.watches import decode_unwatch, encode_watch_ended
 
 (DROP_BEFORE, DROP_AFTER, SILENT_BEFORE, SILENT_AFTER, GARBAGE, SPLIT, LATE, DEAF,
  HALF) = range(9)
@@ -95,13 +97,16 @@ class FakeCluster:
     def _tick(self) -> None:
         while not self._stop.wait(0.01):
             with self.lock:
-                deadline = self.machine.next_deadline_ms()
-                if deadline is not None and deadline <= self._now_ms():
-                    self.internal(commands.encode_time())
+                self._pass_time()
                 due = [item for item in self._later if time.monotonic() >= item[0]]
                 self._later = [item for item in self._later if item not in due]
             for _, connection, *answer in due:
                 connection.answer(*answer)
+
+    def _pass_time(self) -> None:
+        deadline = self.machine.next_deadline_ms()
+        if deadline is not None and deadline <= self._now_ms():
+            self.internal(commands.encode_time())
 
     def later(self, seconds: float, connection, *answer) -> None:
         """Answer that then, while the connection goes on."""
@@ -134,21 +139,25 @@ class FakeCluster:
             return applied.replies[0]
 
     def execute(self, body: bytes, connection, request_id: int) -> bytes | None:
-        """As apply, and remember who waits."""
+        """As apply, and remember who waits. A leader gives a reply that is kept without looking at
+        anything but where the request begins."""
+        session, first, *_ = requests.decode_request_head(body)
         with self.lock:
+            if self.machine.kept_reply(session, first) is not None:
+                self._pass_time()
+                return self.machine.kept_reply(session, first)
             reply = self.apply(body)
             if reply is None:
-                session, first, *_ = requests.decode_request_head(body)
                 self._waiting[session, first] = connection, request_id
             return reply
 
     def cancel_waits(self, connection) -> None:
-        """The connection ended."""
+        """The connection ended, or its client sends no more: then it is told."""
         with self.lock:
             gone = [key for key, (waiter, _) in self._waiting.items() if waiter is connection]
             for key in gone:
-                self._waiting.pop(key)
                 self.internal(commands.encode_cancel(*key))
+                self._waiting.pop(key, None)
 
     def messages(self, queue: bytes = b"default") -> list[bytes]:
         """What waits in a queue."""
@@ -260,6 +269,16 @@ class _Connection:
             return self._perform(request_id, self.node.handlers[kind](body))
         if kind == Kind.STATUS:
             self.answer(Kind.STATUS_REPLY, request_id, requests.encode_status(self._status()))
+            return True
+        if kind == Kind.UNWATCH:
+            self.answer(Kind.WATCH_EVENT, decode_unwatch(body), encode_watch_ended(0))
+            return True
+        if kind == Kind.MEMORY:
+            self.answer(Kind.MEMORY_REPLY, request_id, encode_memory_reply(MemoryUse(0, 0, False)))
+            return True
+        if kind == Kind.STATISTICS:     # without a handler: its program is older than that
+            text = requests.encode_error(ErrorCode.UNKNOWN_KIND, "no request has kind 56")
+            self.answer(Kind.ERROR, request_id, text)
             return True
         self.node.served += 1
         if kind == Kind.REQUEST:

@@ -1,5 +1,6 @@
 """Client against nodes that misbehave: exactly once, whatever is lost on the way."""
 
+import itertools
 import socket
 import threading
 import time
@@ -9,10 +10,12 @@ from unittest import mock
 from raftnet.client import Client, QueueSize
 from raftnet.client import client as clients
 from raftnet.client import link as links
-from raftnet.client import pool, queue, timeouts
+from raftnet.client import pool, timeouts
 from raftnet.client import session as sessions
+from raftnet.client.calls import dequeues, queues
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
+from raftnet.machine.closedsessions import ROW
 from raftnet.machine.machine import Machine
 from raftnet.wire import commands, queuecommands, requests
 from tests.client import fakenode
@@ -65,7 +68,7 @@ class ClientTest(unittest.TestCase):
         client = self.client()
         for name in ("c", "a", "b"):
             client.queue(name).enqueue("x")
-        with mock.patch.object(clients, "QUEUES_PAGE", 2):
+        with mock.patch.object(queues, "QUEUES_PAGE", 2):
             self.assertEqual(client.queues(), [("a", 1), ("b", 1), ("c", 1)])
 
     def test_queues_behind_many_that_hold_no_message(self):
@@ -317,7 +320,7 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(first, second)
 
     def test_a_long_wait_is_asked_in_pieces(self):
-        with mock.patch.object(queue, "WAIT_PIECE_S", 0.05):
+        with mock.patch.object(dequeues, "WAIT_PIECE_S", 0.05):
             self.assertIsNone(self.client().queue().dequeue(wait_s=0.2))
         heads = [requests.decode_request_head(body) for body in self.cluster.bodies]
         self.assertGreaterEqual(len(heads), 3)
@@ -395,13 +398,33 @@ class ClientTest(unittest.TestCase):
         heads = [requests.decode_request_head(body) for body in self.cluster.bodies]
         self.assertEqual([head[1] for head in heads], [1, 1])
 
+    def test_reads_do_not_keep_a_session(self):
+        client, real, later = self.client(), pool.session_clock, 0.0
+        client.queue().enqueue("a")
+        with mock.patch.object(pool, "session_clock", lambda: real() + later):
+            for later in (200.0, 400.0):
+                client.queue().size()
+            client.queue().enqueue("b")
+        heads = [requests.decode_request_head(body) for body in self.cluster.bodies]
+        self.assertEqual([head[1] for head in heads], [1, 1])
+
     # --- the end
 
     def test_close_ends_the_session(self):
         with self.client() as client:
             client.queue().enqueue("a")
-        session = next(iter(self.cluster.machine.sessions.by_id.values()))
-        self.assertEqual((session.last, session.replies), (2, []))
+        sessions = self.cluster.machine.sessions
+        ((_, last, _),) = map(ROW.unpack, sessions.closed.rows())
+        self.assertEqual((last, sessions.by_id), (2, {}))
+
+    def test_an_answer_that_comes_after_the_lease_is_no_empty_queue(self):
+        client = self.client()
+        client.queue().enqueue("a")
+        seconds = itertools.count(1_000, 1_000)
+        self.cluster._now_ms = lambda: next(seconds)        # the lease ends before the retry comes
+        self.leader.script.append(fakenode.DROP_AFTER)
+        (leased,) = client.queue().lease(0.001)
+        self.assertEqual((leased.text, leased.deliveries), ("a", 2))
 
     def test_close_is_bounded_and_quiet(self):
         client = self.client()

@@ -1,23 +1,19 @@
 """mqclient as a process, and the prompt, against nodes played in this process."""
 
-import argparse
+import contextlib
 import io
 import json
 import os
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 import unittest
 from pathlib import Path
-from unittest import mock
 
-from raftnet.cli.commandline import main
-from raftnet.cli.entries import entry_lines
-from raftnet.cli.output import Output
+from raftnet.client.entries import entry_lines
 from raftnet.cli.parsers import build_parser
-from raftnet.cli.shell import Prompt, split_line
+from raftnet.cli.shell import split_line
 from raftnet.client import Client
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode
@@ -26,49 +22,13 @@ from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, encode_membership
 from raftnet.wire.commands import STATE_VERSION
 from tests.client import fakenode
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.client.commandlines import CommandLineCase
+from tests.client.fakenode import Refuse
 
 ROOT = Path(__file__).resolve().parents[2]
 
 
-class CommandLineTest(unittest.TestCase):
-    def setUp(self):
-        self.cluster = FakeCluster()
-        self.addCleanup(self.cluster.close)
-        self.leader = self.cluster.node()
-        self.follower = self.cluster.node()
-
-    def start(self, *words, **options) -> subprocess.Popen:
-        """mqclient with the follower as its server, so that every command is redirected."""
-        options = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE,
-                   "stderr": subprocess.PIPE} | options
-        process = subprocess.Popen(
-            [sys.executable, str(ROOT / "mqclient.py"), *words], cwd=ROOT,
-            env=os.environ | {"RAFTNET_SERVERS": self.follower.address}, **options)
-        self.addCleanup(self.reap, process)
-        return process
-
-    @staticmethod
-    def reap(process: subprocess.Popen) -> None:
-        process.kill()
-        process.communicate()
-
-    def run_words(self, *words, given: bytes = b"") -> tuple[int, str, str]:
-        """(exit status, stdout, stderr) of the command line, run in this process for speed."""
-        out, err = io.TextIOWrapper(io.BytesIO()), io.StringIO()
-        words = [os.fsdecode(word) for word in words]
-        with tempfile.TemporaryFile("w+") as file:
-            file.buffer.write(given)
-            file.seek(0)
-            with (mock.patch.object(sys, "stdin", file),
-                  mock.patch.object(sys, "stdout", out), mock.patch.object(sys, "stderr", err),
-                  mock.patch.dict(os.environ, RAFTNET_SERVERS=self.follower.address)):
-                try:
-                    status = main(words)
-                except SystemExit as error:
-                    status = error.code
-        return status, out.buffer.getvalue().decode("utf-8", "surrogateescape"), err.getvalue()
-
+class CommandLineTest(CommandLineCase):
     def test_as_a_process(self):
         process = self.start("enqueue", "hello", b"\xff")
         self.assertEqual(process.communicate(timeout=20), (b"1\n2\n", b""))
@@ -140,11 +100,14 @@ class CommandLineTest(unittest.TestCase):
         self.assertEqual([json.loads(line) for line in out.splitlines()],
                          [{"ids": [1, 2]}, {"messages": [{"id": 1, "text": "a"}]},
                           {"size": 1, "bytes": 1}])
-        for given in (b"{", b"{}", b"[]", b'[{"size": 3}]', b"\xff"):
+        for given in (b"{", b"{}", b"[]", b'[{"size": 3}]'):
             status, _, err = self.run_words("execute", "-", given=given)
             self.assertEqual((status, err[:9]), (2, "mqclient:"), given)
-        self.assertIn("-: save it as UTF-8: byte 11 is not",
-                      self.run_words("execute", "-", given='[{"get": "kö"}]'.encode("cp1252"))[2])
+        given = '[{"put": "k", "value": "ö"}]'.encode("cp1252")
+        status, _, err = self.run_words("execute", "-", given=given)
+        self.assertEqual((status, len(err.splitlines())), (0, 1))
+        self.assertIn("is no UTF-8", err)
+        self.assertEqual(self.run_words("kv", "get", "k")[1], "\udcf6\n")
         self.assertEqual(self.run_words("execute", "no such file")[0], 2)
 
     def test_log(self):
@@ -180,7 +143,8 @@ class CommandLineTest(unittest.TestCase):
 
     def test_members(self):
         status, out, _ = self.run_words("members")
-        self.assertEqual((status, len(out.splitlines())), (0, 3))
+        self.assertEqual((status, len(out.splitlines())), (0, 4))
+        self.assertEqual(out.splitlines()[-1], "2 of 2 must acknowledge (majority)")
         found = json.loads(self.run_words("--json", "members")[1])
         self.assertEqual([member["address"] for member in found],
                          [self.leader.address, self.follower.address])
@@ -278,10 +242,10 @@ class CommandLineTest(unittest.TestCase):
 
     def test_commands_that_the_words_do_not_name_are_known(self):
         self.assertEqual(build_parser(["size"]).format_help(), build_parser().format_help())
-        status, _, err = self.run_words("nonsense", "size")
-        self.assertEqual(status, 2)
-        for name in ("enqueue", "size", "kv", "watch", "why"):
-            self.assertIn(f"'{name}'", err)
+        for typed, name in (("enqeue", "enqueue"), ("szie", "size"), ("wach", "watch")):
+            status, _, err = self.run_words(typed, "size")
+            self.assertEqual(status, 2)
+            self.assertIn(f"{typed!r} is not a command; did you mean {name}?", err)
 
     def test_a_closed_pipe_is_quiet(self):
         with Client([self.leader.address]) as client:
@@ -303,18 +267,6 @@ class CommandLineTest(unittest.TestCase):
 
     # --- the prompt
 
-    def run_in_process(self, *lines: str) -> tuple[str, str]:
-        """(results, everything else) of lines typed at the prompt."""
-        out, err = io.BytesIO(), io.StringIO()
-        options = argparse.Namespace(servers=[self.follower.address], timeout=5.0,
-                                     no_redirect=False)
-        with Client(options.servers, 5.0) as client:
-            prompt = Prompt(client, options, Output(out, err), stdout=err)
-            for line in lines:
-                if prompt.onecmd(line):
-                    break
-        return out.getvalue().decode(), err.getvalue()
-
     def test_prompt(self):
         out, err = self.run_in_process(
             "enqueue a 'b c'", "", "size", 'queue("1") ("2")', 'queue("--wait")', "dequeue()",
@@ -325,10 +277,10 @@ class CommandLineTest(unittest.TestCase):
     def test_prompt_knows_the_cluster_commands(self):
         out, err = self.run_in_process("members", "status", "help remove", "help", "members "
                                        "--no-wait")
-        self.assertEqual(len(out.splitlines()), 3 + 3)
+        self.assertEqual(len(out.splitlines()), 4 + 3)
         self.assertIn("ADDRESS|NODE_ID", err)
         self.assertIn("--no-wait needs --set", err)
-        self.assertIn("transfer   hand the leadership over", err)
+        self.assertIn("transfer     choose another leader", err)
 
     def test_prompt_goes_on_after_errors(self):
         out, err = self.run_in_process(
@@ -338,31 +290,20 @@ class CommandLineTest(unittest.TestCase):
         self.assertEqual(err.count("mqclient:"), 7)
         self.assertIn("append messages", err)
 
+    def test_prompt_names_what_is_too_much(self):
+        err = io.StringIO()
+        with contextlib.redirect_stderr(err):
+            self.run_in_process("size \x1b[31m")
+        self.assertEqual(err.getvalue(), "mqclient: unrecognized arguments: \\x1b[31m; "
+                         "help COMMAND shows what it takes\n")
+
     def test_prompt_lines(self):
-        for line, words in (('queue("1")', ["enqueue", "--", "1"]), ("request_log()", ["log"]),
+        for line, words in (('queue("1")', ["enqueue", "--", "1"]),
+                            ("request_log()", ["request_log"]),
                             ("enqueue a(b)", ["enqueue", "a(b)"]),
                             ("dequeue(3)", ["dequeue", "-n", "3"]),
                             ('queue("a b","c")', ["enqueue", "--", "a b", "c"])):
-            self.assertEqual(split_line(line), words)
-
-    def test_prompt_completion(self):
-        prompt = Prompt(None, None, None)
-        self.assertEqual(prompt.completenames("deq"), ["dequeue "])
-        self.assertEqual(prompt.completedefault("--w", "dequeue --w", 8, 11), ["--wait "])
-        self.assertEqual(prompt.completedefault("x", "dequeue x", 8, 9), [])
-        for name in ("add", "remove", "transfer", "members", "why", "snapshot", "backup"):
-            self.assertEqual(prompt.completenames(name), [name + " "])
-        self.assertEqual(prompt.completedefault("--", "add --", 4, 6),
-                         ["--help ", "--learner ", "--no-wait "])
-        self.assertEqual(prompt.completedefault("h", "remove h", 7, 8), [])
-        known = Client(["h:1", "g:2"])
-        known.known_members = ["h:3"]
-        prompt = Prompt(known, None, None)
-        self.assertEqual(prompt.completedefault("h", "remove h", 7, 8), ["h:3 ", "h:1 "])
-        self.assertEqual(prompt.completedefault("h:3", "backup x --local h:3", 17, 20), ["h:3 "])
-        self.assertEqual(prompt.completedefault("h:1,g", "members --set h:1,g", 14, 19),
-                         ["h:1,g:2 "])
-        self.assertEqual(prompt.completedefault("h", "enqueue h", 8, 9), [])
+            self.assertEqual(split_line(line), [words])
 
 
 class EntryLinesTest(unittest.TestCase):

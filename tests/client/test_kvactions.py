@@ -11,7 +11,7 @@ from raftnet.cli import kvactions, parsers
 from raftnet.cli.output import Output
 from raftnet.cli.shell import Prompt
 from raftnet.client import Client, Condition, ConditionKind, StateRefusedError, Status
-from raftnet.errors import ErrorCode
+from raftnet.errors import ErrorCode, RaftnetError
 from raftnet.wire import commands
 from raftnet.wire.frames import Kind
 from tests.client import test_commandline
@@ -84,6 +84,17 @@ class Conditions(KvCase):
                 self.assertEqual(self.kv(*words)[0], 2)
         self.assertEqual(self.cluster.bodies, [])
 
+    def test_a_wrong_value_is_not_called_a_message(self):
+        with Client([self.follower.address]) as client:
+            for call, said in [
+                    (lambda: client.kv_put("k", 1), "a value is str or bytes, not int"),
+                    (lambda: client.kv_cas("k", 1, "v"), "a value is str or bytes, not int"),
+                    (lambda: client.kv_put("k", bytes(2 ** 20 + 1)), "a value of 1048577 bytes"),
+                    (lambda: client.execute([{"put": "k", "value": 1}]), "a value is str"),
+                    (lambda: client.execute([{"put": "k"}]), 'put needs "value"')]:
+                with self.subTest(said), self.assertRaisesRegex(RaftnetError, said):
+                    call()
+
     def test_in_the_library(self):
         with Client([self.follower.address]) as client:
             client.kv_put("k", "1", condition=Condition(ConditionKind.ABSENT))
@@ -144,15 +155,15 @@ class Known(KvCase):
         for key in ("a", "b", "c"):
             self.kv("put", key, "v")
         index = len(self.cluster.entries)
-        real, pages = Client._read, []
+        real, pages = Client._ask, []
 
-        def read(client, command, local=None):
-            found = real(client, command, local)
+        def ask(client, question):
+            found = real(client, question)
             pages.append(client.read_index)
             self.cluster.internal(commands.encode_time())  # an entry between two pages
             return found
-        with (mock.patch("raftnet.client.client.KEYS_PAGE", 1),
-              mock.patch.object(Client, "_read", read)):
+        with (mock.patch("raftnet.client.calls.keys.KEYS_PAGE", 1),
+              mock.patch.object(Client, "_ask", ask)):
             status, out, err = self.run_words("--json", "kv", "list", "--verbose")
         self.assertEqual((status, err), (0, f"mqclient: at index {index}\n"))
         self.assertEqual(pages[0], index)

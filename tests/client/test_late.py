@@ -5,7 +5,7 @@ import unittest
 from unittest import mock
 
 from raftnet.cli.arguments import resumed
-from raftnet.client import Client, NoAnswerError, connection
+from raftnet.client import Client, NoAnswerError, clocks
 from tests.client import fakenode
 from tests.client.fakenode import FakeCluster
 from tests.client.test_client import unused_address
@@ -75,7 +75,7 @@ class LateTest(unittest.TestCase):
                 slept[0] = 1200.0
             return goes_on
         with mock.patch.object(fakenode._Connection, "_handle", sleep), \
-                mock.patch.object(connection.time, "time", lambda: real() + slept[0]), \
+                mock.patch.object(clocks.time, "time", lambda: real() + slept[0]), \
                 self.assertRaises(NoAnswerError) as caught:
             client.queue().enqueue("x")
         self.assertFalse(caught.exception.known)

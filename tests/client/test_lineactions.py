@@ -9,20 +9,15 @@ from raftnet.cli import lineinput
 from raftnet.cli.lineinput import read_lines
 from raftnet.cli.shell import split_line
 from raftnet.errors import ErrorCode, RefusedError
-from tests.client import fakenode, test_commandline
+from tests.client import fakenode
+from tests.client.commandlines import CommandLineCase
 from tests.client.fakenode import Refuse
 
 LONG = bytes(1024 * 1024 + 1)
 
 
-class LinesTest(unittest.TestCase):
+class LinesTest(CommandLineCase):
     """Words in, lines and exit statuses out."""
-
-    setUp = test_commandline.CommandLineTest.setUp
-    run_words = test_commandline.CommandLineTest.run_words
-    run_in_process = test_commandline.CommandLineTest.run_in_process
-    start = test_commandline.CommandLineTest.start
-    reap = staticmethod(test_commandline.CommandLineTest.reap)
 
     def enqueue(self, *lines: bytes, queue: str = "G") -> tuple[int, list[str], list[str]]:
         status, out, err = self.run_words("enqueue", "-q", queue, "-", given=b"\n".join(lines))
@@ -133,7 +128,7 @@ class LinesTest(unittest.TestCase):
         out, err = self.run_in_process('queue("-")', "enqueue -- -", "enqueue - x", "enqueue -")
         self.assertEqual(len(out.split()), 2)
         self.assertEqual(err.count("- reads"), 2)
-        self.assertEqual(split_line('queue("-")'), ["enqueue", "--", "-"])
+        self.assertEqual(split_line('queue("-")'), [["enqueue", "--", "-"]])
 
     def test_a_dash_among_messages_is_wrong(self):
         for words in (["-", "extra"], ["extra", "-"], ["-", "-"]):

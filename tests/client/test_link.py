@@ -8,14 +8,17 @@ from unittest import mock
 
 from raftnet.client import Client
 from raftnet.client import connection as connections
+from raftnet.client import leadersearch
 from raftnet.client import link as links
 from raftnet.client import timeouts
-from raftnet.client.connection import Connection, clock, session_clock
+from raftnet.client.clocks import clock, session_clock
+from raftnet.client.connection import Connection
 from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tests.client import fakenode
 from tests.client.fakenode import FakeCluster, Refuse
+from tests.thorough import only_thorough
 
 NOBODY = Refuse(ErrorCode.NOT_LEADER)
 
@@ -118,11 +121,13 @@ class TestSilence(LinkTest):
         self.assertEqual(silent.dialled, 1)
 
     def test_alone_it_is_tried_to_the_end_and_nothing_was_executed(self):
-        silent = self.stub(lambda stub, sock, number: stub.rest())
-        with self.assertRaises(NoAnswerError) as caught:
-            self.client(silent, timeout_s=0.8).queue().enqueue("a")
+        silent, told = self.stub(lambda stub, sock, number: stub.rest()), []
+        with self.assertRaises(NoAnswerError) as caught, \
+                Client([silent.address], 0.8, nobody=told.append) as client:
+            client.queue().enqueue("a")
         self.assertTrue(caught.exception.known)
-        self.assertIn(silent.dialled, (3, 4))       # 0.1, 0.2, 0.4 s, and what was left
+        self.assertEqual(told, [], "it may be far away")
+        self.assertEqual(silent.dialled, 2)         # 0.4 s, and what was left
 
     def test_greeted_and_then_silent_the_outcome_is_unknown(self):
         def serve(stub, sock, number):
@@ -136,7 +141,7 @@ class TestSilence(LinkTest):
         self.assertGreater(silent.dialled, 1)
 
     def test_a_silent_node_is_left_when_it_shows_no_sign_of_life(self):
-        self.patch(links, "STAY_S", 0.05)       # with a follower that names the silent one only
+        self.patch(leadersearch, "STAY_S", 0.05)    # with a follower that names only the silent one
         for how in (fakenode.DEAF, fakenode.HALF):
             with self.subTest(how):
                 client = self.client(self.leader, self.follower)
@@ -191,7 +196,7 @@ class TestSilence(LinkTest):
             with self.assertRaises(NoAnswerError):
                 client.queue().enqueue("b")
         self.assertEqual(len(self.leader.connections), 1)
-        asked = [call for call in send.call_args_list if call.args[1] == links._PROBE]
+        asked = [call for call in send.call_args_list if call.args[1] == links.PROBE]
         self.assertIn(len(asked), (2, 3, 4))        # after 0.05, 0.1, 0.2 s
 
     def test_a_path_that_takes_no_more_bytes_is_given_up(self):
@@ -207,6 +212,7 @@ class TestSilence(LinkTest):
         self.assertEqual(ids, list(range(1, 6001)))
         self.assertEqual(stuck.dialled, 1)
 
+    @only_thorough
     def test_a_round_trip_longer_than_the_first_patience(self):
         def serve(stub, sock, number):
             reader = FrameReader()
@@ -215,7 +221,7 @@ class TestSilence(LinkTest):
                 if not data:
                     return
                 for kind, request_id, body in reader.feed(data):
-                    time.sleep(0.3)         # the path, not luck: three times the first timeout
+                    time.sleep(0.45)        # the path, not luck: longer than the first timeout
                     if kind == Kind.HELLO:
                         sock.sendall(encode_frame(Kind.HELLO_REPLY, 0, requests.encode_hello(
                             requests.Hello(requests.ROLE_PEER, b"c" * 16, 8))))
@@ -225,10 +231,38 @@ class TestSilence(LinkTest):
         far = self.stub(serve)
         client = self.client(far)
         self.assertEqual(client.queue().size(), (0, 0))
-        self.assertEqual(far.dialled, 3)            # 0.1, 0.2, 0.4 s
+        self.assertEqual(far.dialled, 2)            # 0.4, 0.8 s
         self.assertEqual(client.queue().size(), (0, 0))
-        self.assertEqual(far.dialled, 3)            # and now it is known
-        self.assertGreater(client._link.timeouts.round_trip_s(far.address), 0.29)
+        self.assertEqual(far.dialled, 2)            # and now it is known
+        self.assertGreater(client._nodes.timeouts.round_trip_s(far.address), 0.44)
+
+
+    def test_a_limit_that_nobody_gave_follows_the_greeting(self):
+        """The leader is ready after the limit of a usual network."""
+        ready_at = clock() + 1.0
+
+        def answer(_: bytes):
+            if clock() < ready_at:
+                return Refuse(ErrorCode.NOT_READY)
+            return Kind.READ_REPLY, requests.encode_read_reply(1, 0, bytes(16))
+        self.leader.handlers[Kind.READ] = answer
+        self.patch(timeouts, "CALL_S", 0.2)
+        self.patch(timeouts, "CALL_ROUND_TRIPS", 1_000_000)
+        with self.assertRaises(NoAnswerError):
+            self.client(self.leader, timeout_s=0.2).queue().size()
+        self.assertEqual(self.client(self.leader, timeout_s=None).queue().size(), (0, 0))
+
+    def test_a_node_that_is_far_away_has_longer_than_usual(self):
+        """The greeting takes nearly as long as a near node has for everything."""
+        def serve(stub, sock, number):
+            time.sleep(0.3)
+            greet(sock)
+            time.sleep(0.4)
+            sock.sendall(encode_frame(Kind.READ_REPLY, 1, b"far"))
+            stub.rest()
+        far = self.stub(serve)
+        self.assertEqual(links.ask_node(far.address, Kind.READ, b"", Kind.READ_REPLY,
+                                        clock() + 10.0, 0.5), b"far")
 
 
 class TestNames(unittest.TestCase):
@@ -303,13 +337,13 @@ class TestLeaving(LinkTest):
         self.follower.script += [Refuse(ErrorCode.NOT_LEADER, self.leader.address)] * 5
         elect = iter(range(100))
 
-        def elected(_link, exchange, leader, deadline):
+        def elected(search, *told):
             if next(elect) == 3:
                 self.cluster.leader = self.follower.address
                 self.follower.script.clear()
-            return elsewhere(_link, exchange, leader, deadline)
-        elsewhere = links.Link._elsewhere
-        with mock.patch.object(links.Link, "_elsewhere", elected):
+            return elsewhere(search, *told)
+        elsewhere = leadersearch.LeaderSearch.elsewhere
+        with mock.patch.object(leadersearch.LeaderSearch, "elsewhere", elected):
             client.queue().enqueue("b")
         self.assertEqual(self.cluster.messages(), [b"a", b"b"])
         self.assertEqual(len(self.leader.connections), 1)

@@ -4,6 +4,7 @@ methods take, give and raise, by their annotations and by the words of their doc
 import importlib
 import inspect
 import pkgutil
+import pydoc
 import re
 import sys
 import typing
@@ -41,10 +42,11 @@ def names_of_the_library() -> dict[str, object]:
 
 def classes_in(annotation: object) -> set[type]:
     """Our own classes in it, at any depth, and in the fields of those that have some."""
-    if annotation in _PLAIN:
+    is_list = isinstance(annotation, list)          # the arguments of a Callable
+    if not is_list and annotation in _PLAIN:
         return set()
     found = set()
-    for inner in typing.get_args(annotation):
+    for inner in annotation if is_list else typing.get_args(annotation):
         found |= classes_in(inner)
     if inspect.isclass(annotation) and annotation.__module__.startswith("raftnet."):
         found.add(annotation)
@@ -66,7 +68,7 @@ class Names(unittest.TestCase):
                 for wanted in classes_in(annotation):
                     seen.add(wanted.__name__)
                     self.assertIn(wanted, exported, f"{name}, {place}")
-        self.assertLessEqual({"KvItem", "Condition", "Outcome", "Inspected", "Event", "Changed",
+        self.assertLessEqual({"KeyItem", "Condition", "Outcome", "Inspected", "Event", "Changed",
                               "MemberStatus", "Entry"}, seen)
 
     def test_what_docstrings_name(self):
@@ -88,6 +90,14 @@ class Names(unittest.TestCase):
         # `reason`, a condition's `kind`, a setting's value: plain numbers in the annotations
         for name in ("ErrorCode", "Status", "EntryKind", "Reason", "ConditionKind", "Overflow"):
             self.assertIn(name, raftnet.client.__all__)
+
+    def test_help_is_short_and_names_all(self):
+        text = pydoc.plain(pydoc.render_doc(raftnet.client))
+        self.assertLess(len(text.splitlines()), 800)
+        for name in ("kv_put", "enqueue"):
+            self.assertRegex(text, rf"{name}\([\s|]*self")
+        for name in raftnet.client.__all__:
+            self.assertRegex(raftnet.client.__doc__, rf"\b{name}\b")
 
     def test_all_is_there(self):
         self.assertEqual(raftnet.client.__all__, sorted(raftnet.client.__all__))

@@ -7,7 +7,8 @@ import unittest
 from unittest import mock
 
 from raftnet.cli import parsers
-from raftnet.client import Client, queue as queues
+from raftnet.client import Client
+from raftnet.client.calls import queues
 from raftnet.client.receipts import default_consumer
 from raftnet.errors import MalformedError, StateRefusedError
 from raftnet.wire import queuecommands
@@ -37,8 +38,9 @@ class ActionsTest(unittest.TestCase):
         self.assertIn("1 of 2 receipts is stale", err)
         self.assertEqual(len(err.splitlines()), 1)
         status, out, _ = self.run_words("--json", "dequeue", "--lease", "60", "--consumer", "me")
-        self.assertEqual(json.loads(out), [{"id": 1, "text": "a\tb", "receipt": "1:3",
-                                            "deliveries": 2}])
+        (found,) = json.loads(out)
+        self.assertLess(0, found.pop("sent"))
+        self.assertEqual(found, {"id": 1, "text": "a\tb", "receipt": "1:3", "deliveries": 2})
         status, out, _ = self.run_words("--json", "ack", "1:3", "2:2")
         self.assertEqual((status, json.loads(out)), (1, [
             {"receipt": "1:3", "outcome": "done"}, {"receipt": "2:2", "outcome": "stale"}]))
@@ -62,12 +64,12 @@ class ActionsTest(unittest.TestCase):
         self.assertEqual((lease["receipt"], lease["consumer"]), ("1:1", "me"))
         self.assertLess(50_000, lease["ends_in_ms"])
         self.run_words("nack", "--reason", "no luck", "1:1")
-        first, event, second = self.run_words("inspect")[1].splitlines()
+        first, event, second = self.run_words("inspect", "--sent")[1].splitlines()
         self.assertTrue(first.startswith("1\tpriority 0\tdeliveries 1\t"), first)
         self.assertTrue(first.endswith("\tone"), first)
         self.assertRegex(event, r"^    nacked [\d.]+ s ago, entry \d+, delivery 1, held [\d.]+ s, "
                          r"by me: no luck$")
-        self.assertEqual(second, "2\tpriority 0\tdeliveries 0\ttwo")
+        self.assertRegex(second, r"^2\tpriority 0\tdeliveries 0\tsent [\d.]+ s ago\ttwo$")
         found = json.loads(self.run_words("--json", "inspect", "-n", "1")[1])
         self.assertEqual((found[0]["id"], found[0]["text"], found[0]["history"][0]["reason"]),
                          (1, "one", "nacked"))
@@ -116,7 +118,7 @@ class ActionsTest(unittest.TestCase):
         self.assertEqual(lines, [
             "dead-letter\tq.dead (default)", "delivery-limit\t20", "ttl\t90.5", "max-messages\t2",
             "max-bytes\t0", "overflow\tdead-letter", "dedup-window\t300", "backoff\t1",
-            "backoff-max\t600"])
+            "backoff-max\t600", "expired\tdead-letter"])
         self.assertIn("dead-letter\tnone", self.run_words("configure", "-q", "q.dead")[1])
         self.run_words("enqueue", "-q", "q", "message")
         lines = self.run_words("describe", "-q", "q")[1].splitlines()
@@ -152,6 +154,7 @@ class ActionsTest(unittest.TestCase):
             self.assertEqual(self.run_words(*words)[0], 2, "-q is needed")
 
     def test_local_reads_say_their_index(self):
+        self.cluster._now_ms = lambda: 0
         self.run_words("enqueue", "x")
         self.run_words("kv", "put", "k", "v")
         index = len(self.cluster.entries)
@@ -171,7 +174,7 @@ class ActionsTest(unittest.TestCase):
         for name in ("ack", "nack", "extend", "describe", "leases", "inspect", "configure", "purge",
                      "delete", "redrive", "execute", "kv", "watch"):
             with self.subTest(name):
-                self.assertRegex(out, rf"\n    {name} +\w")
+                self.assertRegex(out, rf"(\n|  )  {name} +\w")
                 self.assertEqual(self.run_words(name, "--help")[0], 0)
         for name in ("get", "put", "delete", "list", "cas"):
             self.assertEqual(self.run_words("kv", name, "--help")[0], 0)
@@ -242,7 +245,7 @@ class KeysTest(unittest.TestCase):
     def test_list_in_pages(self):
         for key in ("a", "b1", "b2", "b3", "c"):
             self.run_words("kv", "put", key, f"{key} value")
-        with mock.patch("raftnet.client.client.KEYS_PAGE", 1):
+        with mock.patch("raftnet.client.calls.keys.KEYS_PAGE", 1):
             self.assertEqual(self.run_words("kv", "list", "b")[1],
                              "b1\tb1 value\nb2\tb2 value\nb3\tb3 value\n")
         self.assertEqual(len(self.run_words("kv", "list")[1].splitlines()), 5)
@@ -364,7 +367,16 @@ class LibraryTest(unittest.TestCase):
         self.assertEqual({number: settings[number] for number in (1, 3, 5)},
                          {1: b"", 3: 1_500, 5: 7})
         self.assertEqual(set(settings), set(queuecommands.Setting))
-        for wrong in ({}, {"nonsense": 1}, {"ttl_ms": 5}, {"bytes_max": 1.5}, {"bytes_max": -1},
+        queue.configure(max_messages=9, max_bytes="1K", ttl="1m", backoff=2, expired="drop",
+                        overflow="dead-letter")
+        settings = queue.describe().settings
+        self.assertEqual([settings[number] for number in (3, 4, 5, 6, 8, 10)],
+                         [60_000, 9, 1024, 1, 2_000, 1])
+        with self.assertRaisesRegex(MalformedError, "there are dead_letter, delivery_limit, ttl, "):
+            queue.configure(size=1)
+        for wrong in ({"overflow": "x"}, {"overflow": []}, {"expired": 2}, {"ttl": "1x"},
+                      {"max_messages": 1, "messages_max": 1}, {"delivery_limit": "5"},
+                      {}, {"nonsense": 1}, {"ttl_ms": 5}, {"bytes_max": 1.5}, {"bytes_max": -1},
                       {"ttl_s": -1}, {"dead_letter": "x" * 256}):
             with self.subTest(wrong), self.assertRaises(MalformedError):
                 queue.configure(**wrong)

@@ -71,7 +71,18 @@ class WordsTest(unittest.TestCase):
             queue.enqueue_batch(["x"] * dead)
             client.nack([message.receipt for message in queue.lease(60, dead)])
 
+    def test_a_redrive_finds_them_behind_any_number_of_others(self):
+        self.dead_letters_behind(plain=11_000, dead=3)
+        status, out, err = self.run_words("--json", "redrive", "-q", "dead", "-n", "2")
+        self.assertEqual((status, json.loads(out)), (0, {"moved": 2, "left": 11_001}))
+        status, out, err = self.run_words("redrive", "-q", "dead")
+        self.assertEqual((status, out), (0, "1\n"))
+        self.assertIn("the messages that are left (11000) came from no other queue", err)
+
+    # Of older nodes, which look at ten messages for each that they may move.
+
     def test_a_redrive_says_what_it_did_not_look_at(self):
+        self.cluster.machine.state_version = 2
         self.dead_letters_behind(plain=10, dead=3)
         status, out, err = self.run_words("redrive", "-q", "dead", "-n", "1")
         self.assertEqual((status, out), (3, "0\n"))
@@ -82,6 +93,7 @@ class WordsTest(unittest.TestCase):
         self.assertEqual(self.run_words("redrive", "-q", "dead", "-n", "20")[:2], (0, "1\n"))
 
     def test_a_redrive_that_cannot_reach_far_enough(self):
+        self.cluster.machine.state_version = 2
         self.dead_letters_behind(plain=11_000, dead=1)
         status, out, err = self.run_words("redrive", "-q", "dead")
         self.assertEqual((status, out), (3, "0\n"))
@@ -224,12 +236,12 @@ class WordsTest(unittest.TestCase):
     def test_help_says_what_is_true(self):
         for words, text in (
                 (["nack"], "at once to their old place, or later to the tail"),
-                (["enqueue"], "within S seconds of being ready"),
+                (["enqueue"], "within this time of being ready"),
                 (["enqueue"], "Default: 0, which means the queue's setting"),
                 (["queues"], "(ready, delayed or leased) or were configured"),
                 (["peek"], "messages of a queue that are ready"),
                 (["inspect"], "first messages that are ready"),
-                (["redrive"], "are passed over"),
+                (["redrive"], "came from no other queue stay"),
                 (["leases"], "stands still while nothing is written")):
             with self.subTest(words):
                 self.assertIn(text, self.help_of(*words))

@@ -4,7 +4,7 @@ import time
 import unittest
 from unittest import mock
 
-from raftnet.client import Client, NoAnswerError, link
+from raftnet.client import Client, NoAnswerError, leadersearch, link
 from raftnet.errors import ErrorCode
 from tests.client.fakenode import FakeCluster, Refuse
 from tests.client.test_client import unused_address
@@ -40,7 +40,7 @@ class MappedPortsTest(unittest.TestCase):
         client.members()
         before = [len(node.connections) for node in self.nodes]
         client._link.connection.close()
-        client._link._target = self.nodes[0].address
+        client._link.search.target = self.nodes[0].address
         client.members()
         self.assertEqual([len(node.connections) for node in self.nodes],
                          [before[0] + 1, before[1], before[2] + 1])
@@ -54,7 +54,8 @@ class MappedPortsTest(unittest.TestCase):
         began = time.monotonic()
         with self.assertRaises(NoAnswerError):
             Client([self.nodes[0].address], timeout_s=1.5).queue().enqueue("x")
-        self.assertLessEqual(self.dialled(), link.DIALS_MAX * (1 + int(time.monotonic() - began)))
+        lasted_s = int(time.monotonic() - began)
+        self.assertLessEqual(self.dialled(), leadersearch.DIALS_MAX * (1 + lasted_s))
 
 
 class NobodyTest(unittest.TestCase):

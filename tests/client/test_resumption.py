@@ -13,6 +13,7 @@ from raftnet.client.session import request_checksum
 from raftnet.errors import MalformedError, NoAnswerError
 from raftnet.wire import commands
 from tests.client import fakenode, test_commandline
+from tests.thorough import only_thorough
 
 ROOT = test_commandline.ROOT
 
@@ -39,6 +40,7 @@ class ResumptionTest(unittest.TestCase):
 
     # --- every command that changes something in one request
 
+    @only_thorough
     def test_whatever_names_a_token_takes_it(self):
         self.run_words("enqueue", "-q", "Y", *"abcdef")
         self.run_words("dequeue", "-q", "Y", "--lease", "60", "-n", "3")
@@ -230,6 +232,7 @@ class ResumptionTest(unittest.TestCase):
         token = err.split("--resume ")[1].split()[0]
         self.assertEqual(self.run_words("dequeue", "-n", "2", "--resume", token)[1], "a\nb\n")
 
+    @only_thorough
     def test_closed_streams(self):
         self.run_words("enqueue", "x")
         unreadable = "</proc/self/mem" if os.path.exists("/proc/self/mem") else "<&-"
@@ -271,7 +274,7 @@ class TokenTest(unittest.TestCase):
         tokens = []
         for wait_s, consumer in ((0, None), (7, None), (0, "me")):
             client = Client(["127.0.0.1:1"], timeout_s=0.01)
-            client._run = mock.Mock(side_effect=NoAnswerError("", False))
+            client._run = client._wait = mock.Mock(side_effect=NoAnswerError("", False))
             with self.assertRaises(NoAnswerError):
                 client.queue().lease(9, 1, wait_s, consumer)
             tokens.append(client.resume_token.rpartition(":")[2])

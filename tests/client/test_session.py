@@ -8,6 +8,7 @@ from raftnet.client.session import ClientSession, enqueue_encoder
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import FrameReader, Kind
+from raftnet.wire.queuecommands import encode_enqueue_with
 
 COMMAND = commands.encode_enqueue(b"q", [b"m"])
 
@@ -62,6 +63,11 @@ class SessionTest(unittest.TestCase):
         heads = [head for _, head, _ in self.sent()]
         self.assertEqual([(head[1], head[3]) for head in heads], [(1, 1000), (1001, 1)])
         self.assertFalse(self.session.full)
+
+    def test_messages_with_options_go_in_smaller_frames(self):
+        self.session.submit_many([encode_enqueue_with(b"q", [b"m"], 3)] * 450)
+        heads = [head for _, head, _ in self.sent()]
+        self.assertEqual([(head[1], head[3]) for head in heads], [(1, 200), (201, 200), (401, 50)])
 
     def test_frames_are_bounded_in_bytes_and_a_large_message_is_alone(self):
         large = commands.encode_enqueue(b"q", [bytes(1024 * 1024)])
@@ -229,6 +235,20 @@ class SessionTest(unittest.TestCase):
         self.session.connection_lost()
         self.session.submit(COMMAND)
         self.assertEqual(self.session.output(160.1), b"")
+        self.assertTrue(self.session.overdue)
+
+    def test_what_was_always_refused_is_sent_again_at_any_time(self):
+        """While there is no leader, nothing is executed."""
+        self.session.submit(COMMAND)
+        for now in (100.0, 150.0, 200.0):
+            ((request_id, _, _),) = self.sent(now=now)
+            refusal = requests.encode_error(ErrorCode.NOT_LEADER, "nobody leads")
+            self.assertIsNotNone(self.session.receive(Kind.ERROR, request_id, refusal))
+        self.assertEqual(len(self.sent(now=250.0)), 1)
+        self.session.connection_lost()          # from here on nobody knows
+        self.assertEqual(len(self.sent(now=310.0)), 1)
+        self.session.connection_lost()
+        self.assertEqual(self.session.output(310.1), b"")
         self.assertTrue(self.session.overdue)
 
     def test_resume_names_the_first_unanswered(self):

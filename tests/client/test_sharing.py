@@ -14,9 +14,10 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 from raftnet import errors
-from raftnet.client import Client, NoAnswerError, link
+from raftnet.client import Client, NoAnswerError, leadersearch
 from raftnet.client.watching import PREFIX, watch
 from tests.client.fakenode import FakeCluster
+from tests.thorough import only_thorough, runs
 
 _WAIT_S = 20.0
 
@@ -198,15 +199,17 @@ class InterruptTest(SharingTest):
             gc.enable()
         return left <= 0
 
-    @mock.patch.object(link, "DIAL_SPAN_S", 0.0)
+    @only_thorough
+    @mock.patch.object(leadersearch, "DIAL_SPAN_S", 0.0)
     def test_in_any_line(self):
         warnings.simplefilter("ignore", ResourceWarning)    # of a socket that was not kept yet
-        place = 1
+        place, struck, step = 1, 0, runs(5, 1)      # an odd step: either error in turn
         while self.strike_at(place, (KeyboardInterrupt, TimeoutError)[place % 2]):
-            place += 1
+            place += step
+            struck += 1
             self.queue.enqueue("after")
         self.assertGreater(place, 100)
-        self.assertEqual(self.cluster.messages().count(b"after"), place - 1)
+        self.assertEqual(self.cluster.messages().count(b"after"), struck)
 
     @unittest.skipUnless(hasattr(signal, "SIGALRM"), "this system has no SIGALRM")
     def test_a_time_limit_ends_a_wait(self):

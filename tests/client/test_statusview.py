@@ -105,7 +105,7 @@ class StatusViewTest(unittest.TestCase):
     def test_a_node_that_heals(self):
         node = NodeStatus(bytes(16), 9, 1, "joining", 0, 0, 0, 0, 0, 0, 0, False, 0, "h:1", "",
                           "test", [], note="its files", healing_contacts=["h:2"])
-        with mock.patch.object(statusview, "_ask", lambda address, _: node if address == "h:1"
+        with mock.patch.object(statusview, "_ask", lambda address, *_: node if address == "h:1"
                                else f"{address}: gone"):
             found = statusview.ask_all(["h:1"], 1.0, follow=True)
         self.assertEqual(set(found), {"h:1", "h:2"})

@@ -2,9 +2,10 @@
 
 import unittest
 
+from raftnet.client import Client
 from raftnet.client.timeouts import (
-    ANSWER_S_MIN, DIAL_S_MIN, TIMEOUT_S_MAX, QUIET_S_MIN, ROUND_TRIPS, SAMPLES_TRUSTED,
-    Timeouts)
+    ANSWER_S_MIN, CALL_S, DIAL_S_MIN, EXTRA_S_MAX, QUIET_S_MIN, ROUND_TRIPS, SAMPLES_TRUSTED,
+    TIMEOUT_S_MAX, Timeouts)
 
 
 class TestPatience(unittest.TestCase):
@@ -67,6 +68,29 @@ class TestPatience(unittest.TestCase):
         self.assertEqual(self.timeouts.round_trip_s("a"), 0.5)
         self.timeouts.measured("a", 0.1)
         self.assertAlmostEqual(self.timeouts.round_trip_s("a"), 0.4)
+
+    def test_a_call_has_longer_where_greetings_take_long(self):
+        timeouts = self.timeouts
+        timeouts.greeted(0.5)
+        self.assertEqual(timeouts.extra_s, 0.0)
+        timeouts.greeted(1.0)
+        self.assertEqual(timeouts.extra_s, 30.0)
+        timeouts.greeted(9.0)
+        self.assertEqual(timeouts.extra_s, EXTRA_S_MAX)
+        timeouts.greeted(0.001)         # luck, perhaps
+        self.assertEqual(timeouts.extra_s, EXTRA_S_MAX * 3 / 4)
+
+    def test_a_limit_that_was_given_is_kept(self):
+        for client, limit_s, longest_s in ((Client(["h:1"]), CALL_S, CALL_S + EXTRA_S_MAX),
+                                           (Client(["h:1"], 30.0), 30.0, 30.0),
+                                           (Client(["h:1"], timeout_s=5), 5, 5)):
+            timeouts = client._nodes.timeouts
+            timeouts.greeted(9.0)
+            self.assertEqual((client.timeout_s, client.longest_s), (limit_s, longest_s))
+            self.assertEqual(timeouts.extra_s, longest_s - limit_s)
+            client.timeout_s = 7
+            timeouts.greeted(9.0)
+            self.assertEqual((client.timeout_s, timeouts.extra_s), (7, 0.0))
 
     def test_bounded(self):
         for number in range(1_000):

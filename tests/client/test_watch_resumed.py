@@ -7,6 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from raftnet.cli import watchactions
+from raftnet.client.timeouts import Timeouts
 from raftnet.client.watching import GONE, KEY, PREFIX, QUEUE, Event, Watching
 from raftnet.errors import ErrorCode
 from raftnet.wire import kvcommands, requests, watches
@@ -37,6 +38,7 @@ class Node:
                         for version, (entry, key, value) in enumerate(changes, 1)]
         self.left: list[Change] = []
         self.request_id = 0
+        self.timeouts = Timeouts()
 
     def state(self, applied: int) -> dict[bytes, Change]:
         """What the keys are after that entry."""

@@ -88,7 +88,8 @@ class Exchange(unittest.TestCase):
         self.exchange.connection_lost()
         self.assertEqual(self.sent().from_index, 4)
         rest = [put(5, 9, b"m"), put(6, 10)]
-        self.assertEqual(self.told(6, put(5, 7), put(5, 8, b"l"), *rest), rest)
+        found = self.told(6, put(5, 7), put(5, 8, b"l"), *rest)
+        self.assertEqual((found, [change.place for change in found]), (rest, [3, 1]))
 
     def test_an_earlier_sending_counts_no_more(self):
         self.sent()

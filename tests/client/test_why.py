@@ -12,6 +12,7 @@ from raftnet.client.clusterview import Look
 from raftnet.client.statusview import duration
 from raftnet.client.why import explain, look_around
 from raftnet.raft.membership import QuorumRule
+from raftnet.wire.memory import MemoryUse
 from raftnet.wire.requests import MemberStatus, NodeStatus
 from tests.client.fakenode import FakeCluster
 from tests.client.test_commandline import CommandLineTest as CommandLine
@@ -30,6 +31,7 @@ class Play:
     def __init__(self, count: int = 3, learners: int = 0, rule: int = QuorumRule.MAJORITY):
         self.statuses: dict[str, NodeStatus | str] = {}
         self.said: dict[str, str] = {}
+        self.memory: dict[str, MemoryUse] = {}
         self.servers = [address(n) for n in range(1, count + 1)]
         for number in range(1, count + learners + 1):
             members = [MemberStatus(n, address(n), n <= count, True, 100, 5)
@@ -61,7 +63,8 @@ class Play:
                     setattr(status, name, value)
 
     def look(self) -> Look:
-        return Look(self.servers, copy.deepcopy(self.statuses), dict(self.said))
+        return Look(self.servers, copy.deepcopy(self.statuses), dict(self.said),
+                    dict(self.memory))
 
 
 class WhyTest(unittest.TestCase):
@@ -94,6 +97,16 @@ class WhyTest(unittest.TestCase):
         play.statuses = {a: f"{a}: {REFUSED}" for a in play.servers}
         self.assert_first(self.find(play), "nobody_answers", "h:2: connection refused",
                           "python3 node.py h:1")
+
+    def test_memory(self):
+        play = Play()
+        play.memory = {"h:1": MemoryUse(740, 1_000, False), "h:3": MemoryUse(0, 0, False)}
+        self.assert_found(self.find(play), "all_well")
+        play.memory["h:2"] = MemoryUse(750_000_000, 1_000_000_000, False)
+        self.assert_found(self.find(play), "all_well", "memory_short")
+        self.assertIn("h:2 uses 750.0 MB of 1.0 GB of memory", self.findings[1].line)
+        play.memory["h:1"] = MemoryUse(950_000_000, 1_000_000_000, True)
+        self.assert_first(self.find(play), "memory_full", "puts are refused", "--memory")
 
     # --- what stops the whole cluster
 
@@ -400,7 +413,7 @@ class WhyTest(unittest.TestCase):
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "no leader is possible any more",
                           "(h:2, h:3); left with what they held: 1, needed: 2", "backup",
-                          "all that h:1 holds", "--restore", "README")
+                          "all that h:1 holds", "--restore", "operations.md")
         self.assertNotIn("may hold more", self.findings[0].line)
         play = Play(5)
         self.heal(play, 2, 3, 4)
@@ -415,7 +428,7 @@ class WhyTest(unittest.TestCase):
         self.heal(play, 1, 2, 3)
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "h:1, h:2, h:3 set damaged files aside",
-                          "out of a backup: node.py --restore, see README")
+                          "out of a backup: node.py --restore, see raftnet/docs/operations.md")
         play.kill(2)
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "no answer from h:2 (connection refused)",
@@ -487,6 +500,20 @@ class WhyTest(unittest.TestCase):
         play.statuses["h:9"].address = "h:9"
         play.statuses["h:3"] = f"h:3: {REFUSED}"
         self.assert_first(self.find(play), "moved", "member h:3 runs at h:9")
+
+    def test_all_have_moved(self):
+        play = Play()
+        for number in (1, 2, 3):
+            status = play.node(number)
+            status.role, status.leader, status.address = "follower", "", address(number + 6)
+            for member in status.members:
+                member.reachable = member.node_id == number
+        play.statuses = {status.address: status for status in play.statuses.values()}
+        play.servers = list(play.statuses)
+        lines = [finding.line for finding in self.find(play) if finding.kind == "moved"]
+        self.assertEqual(len(lines), 3)
+        for number, contact, line in zip((7, 8, 9), (8, 7, 7), lines):
+            self.assertIn(f"node.py h:{number} --join h:{contact} if", line)
 
     def test_removed_and_not_yet_taken_in(self):
         play = Play()

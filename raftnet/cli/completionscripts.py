@@ -1,0 +1,115 @@
+"""`completion bash` and `completion zsh`: scripts that make Tab know the commands.
+
+Rules: a script knows no command itself. At each Tab it asks the program that is typed there, with
+`--complete`, and that reads its own parsers (completion.py): so a script that lies in a file for
+years is never out of date. Whatever goes wrong offers nothing, and is silent.
+"""
+
+import argparse
+
+from raftnet import CLIENT_COMMAND, IS_CHECKOUT
+from raftnet.cli import completion, typedline
+from raftnet.cli.output import Output
+from raftnet.cli.parsers import PROGRAMS, UNLISTED, build_parser
+from raftnet.client.client import Client
+
+_DONE = 0
+
+_BASH = """\
+# Tab for raftnet in bash. In ~/.bashrc: source <(PROGRAM completion bash)
+
+_raftnet_ask() {        # COUNT: so many words call the program
+    local word program=()
+    for word in "${COMP_WORDS[@]:0:$1}"; do program+=("${word/#\\~\\//$HOME/}"); done
+    COMPREPLY=()
+    while IFS= read -r word; do COMPREPLY+=("$word"); done < <(
+        "${program[@]}" completion bash --complete "$1" "$COMP_WORDBREAKS" \\
+            "${COMP_LINE:0:COMP_POINT}" 2>/dev/null)
+    type compopt &>/dev/null && compopt -o nospace 2>/dev/null
+}
+_raftnet() { _raftnet_ask 1; }
+complete -o nospace -F _raftnet NAMES
+"""
+# In a checkout the program is called through python3, whose own completion stays for all else.
+_BASH_PYTHON = """
+_raftnet_python() {
+    if [[ ${COMP_WORDS[1]} == *mqclient.py && $COMP_CWORD -gt 1 ]]; then _raftnet_ask 2
+    elif [[ $_raftnet_python_before ]]; then "$_raftnet_python_before" "$@"
+    fi
+}
+if type compopt &>/dev/null; then
+    if declare -F _comp_load; then _comp_load python3
+    elif declare -F _completion_loader; then _completion_loader python3
+    fi &>/dev/null
+    _raftnet_python_before=$(complete -p python3 2>/dev/null |
+        sed -n 's/.* -F \\([^ ]*\\) .*/\\1/p')
+    [[ $_raftnet_python_before == _raftnet_python ]] && _raftnet_python_before=
+    complete -o default -F _raftnet_python python3
+fi
+"""
+_ZSH = """\
+#compdef raftnet
+# Tab for raftnet in zsh. In ~/.zshrc: source <(PROGRAM completion zsh)
+
+_raftnet_ask() {        # COUNT: so many words call the program
+    local -a found program
+    program=("${(@Q)words[1,$1]}")
+    program=("${(@)program/#\\~\\//$HOME/}")
+    found=("${(@f)$("${(@)program}" completion zsh --complete $1 '' \\
+        "${(j: :)words[1,CURRENT-1]} $QIPREFIX$PREFIX" 2>/dev/null)}")
+    found=("${(@)found#$QIPREFIX}")         # a quote that is open
+    [[ -n $found ]] && compadd -Q -U -S '' -- "${(@)found}"
+}
+_raftnet() { _raftnet_ask 1 }
+(( $+functions[compdef] )) || { autoload -Uz compinit && compinit }
+compdef _raftnet NAMES
+"""
+_ZSH_PYTHON = """
+_raftnet_python() {
+    if [[ $words[2] == *mqclient.py && $CURRENT -gt 2 ]]; then _raftnet_ask 2
+    elif (( $+functions[_python] )); then _python "$@"
+    else _files
+    fi
+}
+compdef _raftnet_python python3
+"""
+_SCRIPTS = {"bash": (_BASH, _BASH_PYTHON), "zsh": (_ZSH, _ZSH_PYTHON)}
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Those of `completion`."""
+    parser.add_argument("shell", metavar="SHELL", choices=tuple(_SCRIPTS), help="bash or zsh")
+    # what the scripts ask: how many words call the program; characters that end a word to the
+    # shell, beside spaces; the line up to the cursor
+    parser.add_argument("--complete", nargs=3, help=argparse.SUPPRESS)
+
+
+def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Print the script, or answer it."""
+    if arguments.complete is not None:
+        count, breaks, line = arguments.complete
+        output.lines(list(answer(int(count), breaks, line, client.servers)))
+        return _DONE
+    script, for_python = _SCRIPTS[arguments.shell]
+    program, names = "raftnet", "raftnet"
+    if IS_CHECKOUT:
+        program, names = f"python3 {CLIENT_COMMAND}", f"raftnet {CLIENT_COMMAND}"
+        script += for_python
+    output.write(script.replace("PROGRAM", program).replace("NAMES", names).encode())
+    return _DONE
+
+
+def answer(count: int, breaks: str, line: str, servers: list[str]) -> list[str]:
+    """What Tab offers there. A shell that ends words at more than spaces gets the rest of each."""
+    typed = typedline.read(line)
+    typed = typed._replace(words=typed.words[count:])
+    parser = build_parser(typed.words)
+    place = completion.find_place(parser, typed.words)
+    if place is not None and place.servers:
+        servers = place.servers.split(",")
+    names = completion.Names(servers)
+    found = completion.complete(parser, typed, names, UNLISTED)
+    if not typed.words:
+        found += [f"{name} " for name in PROGRAMS if name.startswith(typed.written)]
+    broken = max(typed.written.rfind(c) for c in breaks if c in ":=") + 1 if breaks else 0
+    return [text[broken:] for text in found]

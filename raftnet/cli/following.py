@@ -1,0 +1,136 @@
+"""dequeue --follow: messages as they come, a line each, until Ctrl-C.
+
+Rules: no message is lost or comes twice by an interruption. What a request took is written whole
+before the next one tells the cluster that it has arrived; Ctrl-C waits for that. A request that
+Ctrl-C breaks off is asked for again, and where no answer comes the last line is the command that
+has the rest.
+"""
+
+import argparse
+import json
+from collections.abc import Callable
+from typing import TypeVar
+
+from raftnet.cli import arguments as kinds
+from raftnet.cli.again import command_again
+from raftnet.cli.interrupts import INTERRUPTED, Interrupts
+from raftnet.cli.output import Output
+from raftnet.client.client import Client
+from raftnet.client.jsonforms import message_object
+from raftnet.client.operations import Message
+from raftnet.config import MachineConfig
+from raftnet.errors import MalformedError, NoAnswerError, RefusedError
+
+MOMENT_S = 0.001            # a wait that is over before anybody notices
+_SETTLE_S = 2.0             # after Ctrl-C, for the outcome of what it broke off
+_WAIT_S = 3600.0            # then the next request waits, for ever
+_PIECE = MachineConfig().dequeue_count_max
+_DONE, _NOTHING_THERE = 0, 3
+
+T = TypeVar("T")
+
+
+class Unsaid(int):
+    """A number that nobody typed."""
+
+
+def follow(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Gives the exit status."""
+    if arguments.lease is not None:
+        raise MalformedError("--follow takes messages for good: leave out --lease, or lease them "
+                             "one after the other")
+    return _Following(client, arguments, output).run()
+
+
+def ask_again(client: Client, question: Callable[[Client], T]) -> T | None:
+    """The newest request of `client`, which Ctrl-C broke off, perhaps after it was executed:
+    `question` is the same call, of a client that learns the outcome. None where that takes long."""
+    if client.resume_token is None:
+        return None
+    token = kinds.resumed(client.resume_token)
+    try:
+        with Client(client.known_nodes, _SETTLE_S, resume=token) as own:
+            return question(own)
+    except (NoAnswerError, RefusedError):
+        return None
+
+
+class _Following:
+    def __init__(self, client: Client, arguments: argparse.Namespace, output: Output):
+        self._client = client
+        self._arguments = arguments
+        self._output = output
+        self._queue = arguments.queue
+        self._left: int | None = None if isinstance(arguments.count, Unsaid) else arguments.count
+        self._taken = 0
+        self._interrupts = Interrupts()
+
+    def run(self) -> int:
+        """Until Ctrl-C, or as many came as were wanted, or none for as long as --wait says."""
+        self._output.count("messages taken", lambda: self._taken)
+        with self._interrupts:
+            while self._left != 0 and not self._interrupts.count:
+                messages = self._take(_PIECE if self._left is None else min(self._left, _PIECE))
+                if messages is None:
+                    self._output.interrupted()
+                    self._say_how_to_go_on(True)
+                    self._output.say(f"interrupted: {self._told}; whether more were is not known")
+                    return INTERRUPTED
+                if not messages and self._arguments.wait and not self._interrupts.count:
+                    return _DONE if self._taken else _NOTHING_THERE
+                self._write(messages)
+        if not self._interrupts.count or self._left == 0:
+            return _DONE
+        self._output.interrupted()
+        self._say_how_to_go_on(False)
+        self._output.say(f"interrupted: {self._told}")
+        return INTERRUPTED
+
+    @property
+    def _told(self) -> str:
+        return f"{self._taken or 'no'} message{' was' if self._taken < 2 else 's were'} taken"
+
+    def _take(self, count: int) -> list[Message] | None:
+        """What comes next; None where Ctrl-C ended that, and nobody answers."""
+        wait_s = self._arguments.wait or _WAIT_S
+        try:
+            try:
+                self._interrupts.allowed = True
+                if self._interrupts.count:
+                    return []
+                return self._client.queue(self._queue).dequeue_many(count, wait_s)
+            except KeyboardInterrupt:
+                self._interrupts.count += 1         # where it was not noted: another thread's
+                return ask_again(self._client, lambda own: own.queue(self._queue).dequeue_many(
+                    count, MOMENT_S))
+            finally:
+                self._interrupts.allowed = False
+        except KeyboardInterrupt:
+            return None
+        except NoAnswerError as error:
+            self._say_how_to_go_on(error.resume is not None)
+            raise NoAnswerError(f"{self._told}; of more: {error}", error.known) from error
+        except RefusedError:
+            self._say_how_to_go_on(False)
+            raise
+
+    def _write(self, messages: list[Message]) -> None:
+        if self._output.as_json:
+            self._output.lines([json.dumps(message_object(message), ensure_ascii=False)
+                                for message in messages])
+        elif messages:
+            self._output.lines([message.data for message in messages])
+        self._taken += len(messages)
+        if self._left is not None:
+            self._left -= len(messages)
+            self._output.resumed_with = f"-n {self._left} "     # for the next request
+
+    def _say_how_to_go_on(self, is_open: bool) -> None:
+        """`is_open`: the newest request may have taken messages, which wait to be asked for."""
+        options: dict[str, str | None] = {}
+        if self._left is not None:
+            options["-n"] = str(self._left)
+        # an earlier token is of no use any more
+        options["--resume"] = self._client.resume_token if is_open else None
+        self._output.last = (f"to go on{' within 5 minutes' if is_open else ''}: "
+                             f"{command_again(self._arguments, options)}")

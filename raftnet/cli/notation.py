@@ -1,0 +1,125 @@
+"""Other ways of writing commands, turned into the words that the parsers know.
+
+    queue("1") → queue("2")     calls, one after the other; the arrow may be -> too
+    execute enqueue 1           the command behind execute, unless a file has that name
+
+Rules: what was understood before there was an arrow means the same as then. So an arrow joins calls
+only: in `enqueue a → b` it is a message. Whatever cannot be understood is a ValueError with a text
+for people.
+"""
+
+import ast
+import os
+import re
+import shlex
+from collections.abc import Container
+
+_CALL_NAMES = {"queue": "enqueue"}
+_ARROWS = ("→", "->")
+# a text in quotes, as Python or a text processor writes them; an arrow; any other character
+_PIECE = re.compile(r'"(?:[^"\\]|\\.)*"|' r"'(?:[^'\\]|\\.)*'|“[^”]*”|‘[^’]*’|→|->|.", re.DOTALL)
+_OPTIONS_OF_EXECUTE = ("--resume", "--json", "--no-redirect", "-s", "--timeout", "-h", "--help")
+_CALL = re.compile(r"\s*[^\W\d]\w*\(")
+_PLAIN_QUOTES = str.maketrans("“”„‘’", "\"\"\"''")
+_FORM = 'that is written queue("text"), dequeue() or request_log(), with -> between several'
+
+
+def split_line(line: str) -> list[list[str]]:
+    """The words of each command in a line of the prompt."""
+    first, _, rest = line.partition(" ")
+    if first == "execute" and _CALL.match(rest):
+        line = rest.strip()
+    is_call = line.partition("(")[0].strip().isidentifier() and line.endswith(")")
+    return _split_calls(line) if is_call or _CALL.match(line) else [shlex.split(line)]
+
+
+def split_arguments(argv: list[str]) -> tuple[list[str], list[list[str]]]:
+    """(general options, the words of each command) of a command line. Options behind calls are of
+    each. Where there are no calls, the options are left among the words of the only command."""
+    place = _command_place(argv)
+    first = place + (argv[place:place + 1] == ["execute"])
+    last = first
+    while last < len(argv) and (_CALL.match(argv[last]) or last > first and argv[last] in _ARROWS):
+        last += 1
+    if first == last:
+        return [], [argv]
+    steps, options = _split_calls(" ".join(argv[first:last])), argv[last:]
+    if options and not options[0].startswith("-"):
+        raise ValueError(f"{options[0]!r}: texts stand in the brackets, as in queue(\"text\")")
+    return argv[:place], [[words[0], *options, *words[1:]] for words in steps]
+
+
+def _command_place(argv: list[str]) -> int:
+    """Where the command stands behind the general options."""
+    place = 0
+    while place < len(argv) and argv[place].startswith("-") and argv[place] != "--":
+        word = argv[place]
+        has_value = word == "-s" or len(word) > 2 and "--timeout".startswith(word)
+        place += 2 if has_value else 1
+    return place
+
+
+def without_execute(words: list[str], commands: Container[str]) -> list[str]:
+    """The command behind the word execute; the same words where a file has its name, or there is
+    no such command."""
+    place = _command_place(words)
+    at = place + 1
+    while words[at:at + 1] in (["--json"], ["--no-redirect"]):
+        at += 1
+    if words[place:place + 1] != ["execute"] or at >= len(words) or words[at] not in commands:
+        return words
+    name = words[at]
+    if os.path.exists(name) and not os.path.isdir(name):
+        if words[at + 1:] and words[at + 1] not in _OPTIONS_OF_EXECUTE:
+            raise ValueError(f"a file here has the name {name}, and execute performs files: for "
+                             f"the command {name}, leave out the word execute")
+        return words
+    return [*words[:place], name, *words[place + 1:at], *words[at + 1:]]
+
+
+# --- calls
+
+
+def _split_calls(line: str) -> list[list[str]]:
+    parts = [""]
+    for piece in _PIECE.findall(line):
+        if piece in _ARROWS:
+            parts.append("")
+        else:
+            parts[-1] += piece
+    return [_call_words(part.strip()) for part in parts]
+
+
+def _call_words(text: str) -> list[str]:
+    """The words for name(argument, ...) with more (arguments) behind it."""
+    node = _parse(text)
+    groups = []
+    while isinstance(node, ast.Call):
+        groups.append(node.args)
+        if node.keywords:
+            raise ValueError("arguments have no names in this form")
+        node = node.func
+    if not isinstance(node, ast.Name) or not groups:
+        raise ValueError(_FORM)
+    values = []
+    for argument in (argument for group in reversed(groups) for argument in group):
+        value = getattr(argument, "value", None)
+        if type(value) not in (str, int):
+            raise ValueError("arguments are texts in quotes, or whole numbers")
+        values.append(str(value))
+    name = _CALL_NAMES.get(node.id, node.id)
+    if name == "dequeue" and values:
+        return [name, "-n", *values]
+    # so that a text is never taken for an option
+    return [name, "--", *values] if values else [name]
+
+
+def _parse(text: str) -> ast.expr:
+    for written in (text, text.translate(_PLAIN_QUOTES)):
+        try:
+            return ast.parse(written, mode="eval").body
+        except UnicodeEncodeError as error:
+            raise ValueError("texts in this form are UTF-8; enqueue takes any bytes") from error
+        except (SyntaxError, MemoryError, RecursionError):
+            continue            # as it was copied from a document, perhaps
+    raise ValueError(_FORM)

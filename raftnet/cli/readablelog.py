@@ -1,0 +1,143 @@
+"""The log for people: `request_log`. What `log` prints for scripts is in client/entries.py.
+
+Rules: a line for each command, with its result where that is known; of a membership, what it
+changes. What only ends a client's session or lets time pass has no line. Each text is one printable
+line.
+"""
+
+from collections.abc import Iterator
+
+from raftnet.cli.replayed import Done
+from raftnet.client.entries import describe_member, entry_commands
+from raftnet.errors import MalformedError
+from raftnet.raft.entry import Entry, EntryKind
+from raftnet.raft.membership import Membership, decode_membership
+from raftnet.wire import commands, queueresults, transactions
+from raftnet.wire.commands import Operation, Status
+from raftnet.wire.describe import (
+    describe_bytes,
+    describe_command,
+    describe_list,
+    describe_name,
+)
+from raftnet.wire.describeresults import describe_result
+
+HEADING = " INDEX  TERM  COMMAND"
+_UNSEEN = (Operation.CLOSE, Operation.CANCEL, Operation.TIME)
+_NAMES = {"enqueue_with": "enqueue", "lease_with": "lease", "inspect_with": "inspect",
+          "purge_with": "purge", "redrive_with": "redrive",
+          "delete_queue": "delete", "transact": "execute",
+          "kv_get": "kv get", "kv_put": "kv put", "kv_delete": "kv delete", "kv_list": "kv list"}
+_MAY_FIND_NOTHING = (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH, Operation.KV_GET,
+                     Operation.KV_DELETE)
+
+
+class ReadableLog:
+    """Makes the lines of entries that are given in their order."""
+
+    def __init__(self) -> None:
+        self._membership: Membership | None = None      # the newest; None: not known
+
+    def lines(self, entry: Entry, done: list[Done]) -> list[str]:
+        """`done`: the commands of the entry, as replayed.py gives them."""
+        if entry.kind == EntryKind.EMPTY:
+            texts = [f"a leader begins term {entry.term}"]
+        elif entry.kind == EntryKind.MEMBERSHIP:
+            texts = [self._changes(entry)]
+        else:
+            texts = [_done_text(each) for each in done
+                     if not each.command or each.command[0] not in _UNSEEN]
+        return [f"{entry.index:6}  {entry.term:4}  {text}" for text in texts]
+
+    def _changes(self, entry: Entry) -> str:
+        try:
+            after = decode_membership(entry.payload)
+        except MalformedError:
+            return entry_commands(entry)[0]
+        before, self._membership = self._membership, after
+        if before is None and entry.index > 1:
+            return f"members: {', '.join(describe_member(after, m) for m in after.members)}"
+        return ", ".join(_membership_changes(before, after)) or "the members stay as they are"
+
+
+def _membership_changes(before: Membership | None, after: Membership) -> Iterator[str]:
+    for member in before.members if before is not None else ():
+        if after.member(member.node_id) is None:
+            yield f"- {member.address}"
+    for member in after.members:
+        old = before.member(member.node_id) if before is not None else None
+        if old is None:
+            yield f"+ {describe_member(after, member)}"
+            continue
+        if old.address != member.address:
+            yield f"{old.address} is at {member.address} now"
+        if old.voter != member.voter:
+            yield f"{member.address} {'votes now' if member.voter else 'votes no more'}"
+    if before is None:
+        return
+    if after.founded and not before.founded:
+        yield "the cluster is founded"
+    if after.target != before.target:
+        yield (f"members are to be {', '.join(after.target)}" if after.target else
+               "the members are as they were to be")
+    if after.state_version != before.state_version:
+        yield f"version {after.state_version} of the replicated state begins"
+
+
+# --- commands and their results
+
+
+def _done_text(done: Done) -> str:
+    text = _command_text(done.command, done.asked_at)
+    if done.refusal:
+        return f"{text} -> refused: {done.refusal}"
+    found = "" if done.result is None else _result_text(done.command, *done.result)
+    again = " (sent again: not done twice)" if done.repeated else ""
+    return text + (f" -> {found}" if found else "") + again
+
+
+def _command_text(command: bytes, asked_at: int) -> str:
+    waited = f", waiting since entry {asked_at}" if asked_at else ""
+    if command[:1] == bytes((Operation.DEQUEUE,)):
+        try:
+            queue, count, wait_ms = commands.decode_dequeue(command)
+        except MalformedError:
+            return describe_command(command)
+        if wait_ms and not asked_at:
+            waited = f", waits up to {wait_ms / 1000:g} s"
+        return f"dequeue {describe_name(queue)}" + (f" {count}" if count > 1 else "") + waited
+    name, space, rest = describe_command(command).partition(" ")
+    return _NAMES.get(name, name) + space + rest + waited
+
+
+def _result_text(command: bytes, status: int, payload: bytes) -> str:
+    """"" where there is nothing to say but that it was done."""
+    operation = command[0] if command else 0
+    if status == Status.EMPTY and operation in _MAY_FIND_NOTHING:
+        return "nothing"
+    if status != Status.OK:
+        return describe_result(status, payload, operation)
+    try:
+        if operation == Operation.DEQUEUE:
+            found = commands.decode_messages(payload)
+            return describe_list((describe_bytes(data) for _, data in found), len(found))
+        if operation == Operation.ENQUEUE_WITH:
+            twice = [str(number) for number, known
+                     in queueresults.decode_enqueue_with_result(payload) if known]
+            return f"there already: {describe_list(twice, len(twice))}" if twice else ""
+        if operation in (Operation.EXECUTE, Operation.TRANSACT):
+            return _results_text(command, payload)
+    except MalformedError as error:
+        return f"malformed: {error}"
+    if operation in (Operation.ENQUEUE, Operation.CONFIGURE):
+        return ""
+    return describe_result(status, payload, operation).removeprefix("OK").strip()
+
+
+def _results_text(command: bytes, payload: bytes) -> str:
+    """Of a list of commands."""
+    inner = (commands.decode_execute(command) if command[0] == Operation.EXECUTE
+             else transactions.decode_transact(command)[1])
+    found = [_result_text(piece, *result) or "done"
+             for piece, result in zip(inner, commands.decode_execute_result(payload), strict=True)]
+    return f"[{'; '.join(found)}]"

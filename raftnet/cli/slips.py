@@ -1,0 +1,140 @@
+"""Slips of people who type commands: the line that helps, before anything is done.
+
+`meant` puts right what can only mean one thing, `check` looks at a parsed command, `hint` adds to
+what argparse says. Rules: a message or value may be anything, so it is never changed; where it is
+surely not what was meant it is refused, where it might be the line is said and the command goes on.
+Behind -- everything means what it says. Names that exist stay within reach: only what would make a
+new one is refused.
+"""
+
+import argparse
+import os
+import re
+from collections.abc import Callable
+
+from raftnet.cli import actions, kvactions, queueactions
+from raftnet.cli.arguments import Literal
+from raftnet.errors import MalformedError
+from raftnet.input.addresses import is_address
+from raftnet.input.names import QUOTES, describe_name, is_padded
+from raftnet.input.quantities import TIME_UNITS
+from raftnet.input.words import meant_words, names_of
+
+TAKE_TEXT = {"enqueue", "put", "cas"}       # commands with words that may be anything
+_QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})      # cmd.exe knows double ones alone
+_PLAIN_QUOTES = 'the shell knows only plain quotes, "like these"'
+_MAKE_NAMES = (actions.enqueue, queueactions.configure, kvactions.put, kvactions.put_where,
+               kvactions.cas)
+_NAMES = {"queue": "queue", "key": "key", "dead_letter": "queue", "to": "queue"}
+_TOKEN = r"[0-9a-f]{32}:\d+:[0-9a-f]{16}"
+_TOKEN_PIECES_MAX = 4
+_WATCHED = ("key", "prefix", "queue")
+
+
+def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> list[str]:
+    """The words of a command line as they were meant; `parser` is asked in doubt only. Raises
+    ValueError with a line for people."""
+    try:
+        found = meant_words(words, lambda: names_of(parser()), not TAKE_TEXT.isdisjoint(words))
+        if "--resume" in found:
+            found = _with_whole_token(found, found.index("--resume") + 1)
+        if "enqueue" in found:
+            _refuse_lone_unit(found)
+    except MalformedError as error:
+        raise ValueError(str(error)) from error
+    return found
+
+
+def _with_whole_token(words: list[str], place: int) -> list[str]:
+    """A token that was copied over the end of a line has blanks in it."""
+    for end in range(place + 2, place + 2 + _TOKEN_PIECES_MAX):
+        token = "".join(words[place:end])
+        if re.fullmatch(_TOKEN, token):
+            return [*words[:place], token, *words[end:]]
+    return words
+
+
+def _refuse_lone_unit(words: list[str]) -> None:
+    """enqueue --delay 10 s hello: the s would be a message."""
+    for option, value, unit, following in zip(words, words[1:], words[2:], words[3:], strict=False):
+        if option == "--":
+            return
+        if (option in ("--delay", "--ttl") and value.isdigit() and unit in TIME_UNITS
+                and not following.startswith("-")):
+            raise MalformedError(f"{option} {value} {unit}: a time is one word, {value}{unit} (a "
+                                 f"message {unit} stands behind --)")
+
+
+# --- a parsed command
+
+
+def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
+    """Say what may not be meant; raises MalformedError for what surely is not."""
+    for attribute, noun in _NAMES.items():
+        name = getattr(arguments, attribute, None)
+        strange = describe_name(name) if isinstance(name, str) else ""
+        if strange and arguments.action in _MAKE_NAMES:
+            raise MalformedError(f"the {noun} {name!r} has {strange} in its name: write it without")
+        if strange or isinstance(name, str) and is_padded(name):
+            say(f"the {noun} {name!r} has {strange or 'blanks around it'} in its name")
+    texts = [text for text in [*getattr(arguments, "message", []), getattr(arguments, "value", "")]
+             if isinstance(text, str) and text and not isinstance(text, Literal)]
+    if texts:
+        _check_texts(texts, say)
+    path = getattr(arguments, "path", "")
+    if re.fullmatch(r"(\d+\.\d+\.\d+\.\d+|localhost):\d+", path):
+        raise MalformedError(f"{path} is an address, where a file is needed: backup FILE --local "
+                             f"{path}")
+
+
+def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
+    for place, text in enumerate(texts):
+        ends = _QUOTES.get(text[0])
+        if ends is None:
+            continue
+        if text[-1] in ends and len(text) > 1:
+            say(f"the quotes of {text} are part of the text: {_PLAIN_QUOTES}")
+        elif not any(end in text[1:] for end in ends):
+            for last, other in enumerate(texts[place + 1:], place + 1):
+                if other[-1] in ends:
+                    raise MalformedError(
+                        f"{' '.join(texts[place:last + 1])} came as {last - place + 1} texts: "
+                        f"{_PLAIN_QUOTES} (behind -- these are taken as they are)")
+    if texts[-1][-1] == "\r":
+        say("the last text ends with a carriage return, and keeps it: is there a file with Windows "
+            "line ends?")
+
+
+# --- what argparse refuses
+
+
+def hint(message: str, words: list[str]) -> str:
+    """What to do, in brackets, behind an error of argparse; or nothing."""
+    command = next((word for word in words if word.isalpha()), "")
+    reason, _, named = message.partition(": ")
+    first = named.split(" ")[0].strip("'")
+    text = ""
+    if not named.isprintable():
+        return ""
+    if reason == "unrecognized arguments" and first[:1] not in ("", "-"):
+        if any(word[:1] in _QUOTES for word in words):
+            text = _PLAIN_QUOTES
+        elif first.lower() in TIME_UNITS:
+            text = "a time is one word, as 10s"
+        elif command == "enqueue":
+            text = "messages stand together, options before or behind all of them"
+        elif command in ("add", "transfer", "remove") and first.isdigit():
+            text = "host:port is one word"
+        elif command in ("dequeue", "peek", "size", "describe", "leases", "inspect"):
+            text = f"the queue {first} is -q {first}"
+            if first.isdigit() and command in ("dequeue", "peek"):
+                text = f"{first} messages are -n {first}"
+    elif named == "VALUE" and "=" in words[-1]:
+        text = "key and value are two words"
+    elif named == "MESSAGE":
+        text = "- reads a message from each line of stdin"
+    elif command == "watch" and words[-1] in _WATCHED and "key, prefix, queue" in message:
+        text = f"the other way round: watch {words[-1]} {words[-2]}"
+    elif "' is not a command" in message and is_address(message.split("'")[1]):
+        text = "addresses have commas between them, and no blanks"
+    return f" ({text})" if text else ""

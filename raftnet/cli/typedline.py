@@ -1,0 +1,53 @@
+"""A line that is being typed, as a shell reads it: its words up to the cursor, and how the last one
+may go on."""
+
+from typing import NamedTuple
+
+_SPECIAL = set(" \t\"'\\$`&|;<>()[]{}*?!#~")      # to a shell, somewhere in a word
+_SPECIAL_QUOTED = set("\"\\$`")                     # between double quotes
+
+
+class TypedLine(NamedTuple):
+    """`written` is the last word as it stands there, with quotes and all; `word` what it means."""
+
+    words: list[str]        # before it
+    word: str
+    written: str
+    quote: str              # that is open at its end, or ""
+
+    def with_rest(self, name: str, ends: bool) -> str:
+        """The last word where it becomes `name`, which begins with it; `ends`: and a space."""
+        rest = name[len(self.word):]
+        if self.quote == "'":
+            rest = rest.replace("'", "'\\''")
+        else:
+            special = _SPECIAL_QUOTED if self.quote else _SPECIAL
+            rest = "".join(f"\\{c}" if c in special else c for c in rest)
+        return self.written + rest + (f"{self.quote} " if ends else "")
+
+
+def read(line: str) -> TypedLine:
+    """The line up to the cursor."""
+    words: list[str] = []
+    word = quote = ""
+    begin: int | None = None        # of the word; None: between two
+    place = 0
+    while place < len(line):
+        character = line[place]
+        if begin is None and not character.isspace():
+            begin = place
+        if quote and character == quote:
+            quote = ""
+        elif quote != "'" and character == "\\" and line[place + 1:] and (
+                not quote or line[place + 1] in _SPECIAL_QUOTED):
+            place += 1
+            word += line[place]
+        elif not quote and character in "'\"":
+            quote = character
+        elif quote or not character.isspace():
+            word += character
+        elif begin is not None:
+            words.append(word)
+            word, begin = "", None
+        place += 1
+    return TypedLine(words, word, "" if begin is None else line[begin:], quote)

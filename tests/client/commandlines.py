@@ -1,0 +1,93 @@
+"""What tests of mqclient share: a cluster of two nodes that are played in this process, and ways to
+run commands against it."""
+
+import argparse
+import io
+import os
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+from unittest import mock
+
+from raftnet.cli.commandline import main
+from raftnet.cli.output import Output
+from raftnet.cli.shell import Prompt
+from raftnet.client import Client
+from tests.client.fakenode import FakeCluster
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+class CommandLineCase(unittest.TestCase):
+    """`leader` leads, `follower` is the only server that mqclient knows."""
+
+    def setUp(self):
+        self.cluster = FakeCluster()
+        self.addCleanup(self.cluster.close)
+        self.leader = self.cluster.node()
+        self.follower = self.cluster.node()
+
+    def start(self, *words, **options) -> subprocess.Popen:
+        """mqclient with the follower as its server, so that every command is redirected."""
+        options = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE,
+                   "stderr": subprocess.PIPE} | options
+        process = subprocess.Popen(
+            [sys.executable, str(ROOT / "mqclient.py"), *words], cwd=ROOT,
+            env=os.environ | {"RAFTNET_SERVERS": self.follower.address}, **options)
+        self.addCleanup(self.reap, process)
+        return process
+
+    @staticmethod
+    def reap(process: subprocess.Popen) -> None:
+        process.kill()
+        process.communicate()
+
+    def run_words(self, *words, given: bytes = b"") -> tuple[int, str, str]:
+        """(exit status, stdout, stderr) of the command line, run in this process for speed."""
+        out, err = io.TextIOWrapper(io.BytesIO()), io.StringIO()
+        words = [os.fsdecode(word) for word in words]
+        with tempfile.TemporaryFile("w+") as file:
+            file.buffer.write(given)
+            file.seek(0)
+            with (mock.patch.object(sys, "stdin", file),
+                  mock.patch.object(sys, "stdout", out), mock.patch.object(sys, "stderr", err),
+                  mock.patch.dict(os.environ, RAFTNET_SERVERS=self.follower.address)):
+                try:
+                    status = main(words)
+                except SystemExit as error:
+                    status = error.code
+        return status, out.buffer.getvalue().decode("utf-8", "surrogateescape"), err.getvalue()
+
+    def run_on_terminal(self, *words: str) -> tuple[int, str]:
+        """(exit status, all that a terminal gets) of the command line, run in this process."""
+        reads, writes = os.openpty()
+        with (open(reads, "rb", buffering=0) as terminal,
+              open(writes, "w", encoding="utf-8") as shown,
+              mock.patch.object(sys, "stdout", shown), mock.patch.object(sys, "stderr", shown),
+              mock.patch.dict(os.environ, RAFTNET_SERVERS=self.follower.address)):
+            status = main(list(words))
+            shown.write("\0")           # the end
+            shown.flush()
+            found = b""
+            while not found.endswith(b"\0"):
+                found += terminal.read(65536)
+        return status, found[:-1].decode().replace("\r\n", "\n")
+
+    def run_in_process(self, *lines: str) -> tuple[str, str]:
+        """(results, everything else) of lines typed at the prompt."""
+        prompt, out = self.prompt()
+        for line in lines:
+            if prompt.onecmd(line):
+                break
+        return out.getvalue().decode(), prompt.stdout.getvalue()
+
+    def prompt(self) -> tuple[Prompt, io.BytesIO]:
+        """A prompt that nobody types at, whose `stdout` has all but the results; and these."""
+        out, err = io.BytesIO(), io.StringIO()
+        options = argparse.Namespace(servers=[self.follower.address], timeout=5.0,
+                                     no_redirect=False)
+        client = Client(options.servers, 5.0)
+        self.addCleanup(client.close)
+        return Prompt(client, options, Output(out, err), stdout=err), out

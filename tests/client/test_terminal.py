@@ -1,0 +1,120 @@
+"""What mqclient says on a terminal only, so that scripts see no difference."""
+
+import os
+import pty
+import subprocess
+import sys
+import tempfile
+import threading
+import unittest
+from unittest import mock
+
+from raftnet.cli import waitingline
+from raftnet.cli.waitingline import WaitingLine
+from raftnet.errors import ErrorCode
+from raftnet.wire import requests
+from raftnet.wire.frames import Kind
+from tests.client.commandlines import ROOT, CommandLineCase
+from tests.client.fakenode import Refuse
+
+
+class Terminal(CommandLineCase):
+    """One command each."""
+
+    def test_a_redirect_and_an_empty_queue_are_told(self):
+        going = f"mqclient: {self.follower.address} does not lead: going to {self.leader.address}\n"
+        self.assertEqual(self.run_on_terminal("enqueue", "1"), (0, f"{going}1\n"))
+        self.assertEqual(self.run_on_terminal("dequeue", "-q", "a b"),
+                         (3, f'{going}mqclient: nothing in queue "a b"\n'))
+        self.assertEqual(self.run_on_terminal("--json", "dequeue", "-q", "x"), (3, "[]\n"))
+        self.assertEqual(self.run_words("dequeue", "-q", "x"), (3, "", ""))
+
+    def test_control_characters_stay_text(self):
+        _, text = self.run_on_terminal("dequeue", "-q", "\x1b[31m")
+        self.assertIn('nothing in queue "\\u001b[31m"', text)
+        self.assertEqual(self.run_on_terminal("execute", "a\x1b[31m\nb")[1].count("\n"), 1)
+
+    def test_what_is_awaited_is_told_and_gone_before_the_result(self):
+        shown = threading.Event()
+        write = WaitingLine._write
+
+        def note(line: WaitingLine, text: str) -> None:
+            write(line, text)
+            shown.set()
+
+        def answer(_: bytes) -> tuple[int, bytes]:
+            shown.wait(20)
+            return Kind.READ_REPLY, requests.encode_read_reply(1, 0, bytes(16))
+        self.leader.handlers[Kind.READ] = answer
+        with (mock.patch.object(waitingline, "FIRST_S", 0.02),
+              mock.patch.object(waitingline, "_LOOK_S", 0.01),
+              mock.patch.object(WaitingLine, "_write", note)):
+            status, text = self.run_on_terminal("size")
+            self.assertEqual(status, 0)
+            self.assertIn(f"still waiting for an answer from {self.leader.address}", text)
+            self.assertTrue(text.endswith(" \r0\n"), "a line of blanks, and the result over it")
+            shown.clear()
+            self.assertEqual(self.run_on_terminal("--json", "--timeout", "0.2", "size")[0], 4)
+            self.assertFalse(shown.is_set())
+            shown.set()
+
+    def test_a_message_is_awaited(self):
+        with (mock.patch.object(waitingline, "FIRST_S", 0.02),
+              mock.patch.object(waitingline, "_LOOK_S", 0.01)):
+            status, text = self.run_on_terminal("dequeue", "--wait", "0.5")
+        self.assertEqual(status, 3)
+        self.assertIn("still waiting for a message, ", text)
+
+    def test_a_node_that_knows_no_leader(self):
+        self.follower.script += [Refuse(ErrorCode.NOT_LEADER)] * 1_000
+        self.leader.script += [Refuse(ErrorCode.NOT_LEADER)] * 1_000
+        with (mock.patch.object(waitingline, "FIRST_S", 0.02),
+              mock.patch.object(waitingline, "_LOOK_S", 0.01)):
+            status, text = self.run_on_terminal("--timeout", "0.5", "size")
+        self.assertEqual(status, 4)
+        self.assertIn(f"still waiting for a leader ({self.follower.address} knows none), ", text)
+
+
+class AtThePrompt(CommandLineCase):
+    """On a terminal of its own."""
+
+    def test_status_shows_the_members_when_the_only_server_is_gone(self):
+        prompt, out = self.prompt()
+        prompt._learn_members()
+        self.follower.close()
+        prompt.onecmd("status")
+        lines = out.getvalue().decode().splitlines()
+        self.assertEqual([line.split()[0] for line in lines[1:3]],
+                         [self.follower.address, self.leader.address])
+
+    def test_two_prompts_keep_each_others_history(self):
+        with tempfile.TemporaryDirectory() as home:
+            prompts = []
+            for _ in range(2):
+                reads, writes = pty.openpty()
+                self.addCleanup(os.close, reads)
+                process = subprocess.Popen(
+                    [sys.executable, str(ROOT / "mqclient.py")], stdin=writes, stdout=writes,
+                    stderr=writes, env=os.environ | {
+                        "HOME": home, "TERM": "dumb", "RAFTNET_SERVERS": self.follower.address})
+                self.addCleanup(process.kill)
+                os.close(writes)
+                self.wait_for(reads, b"> ")
+                prompts.append((process, reads))
+            for number, (process, terminal) in enumerate(prompts):
+                os.write(terminal, b"size -q q%d\nexit\n" % number)
+                self.wait_for(terminal, b"exit")
+                self.assertEqual(process.wait(20), 0)
+            with open(os.path.join(home, ".mqclient_history"), encoding="utf-8") as file:
+                self.assertEqual(file.read().split("\n"),
+                                 ["size -q q0", "exit", "size -q q1", "exit", ""])
+
+    def wait_for(self, terminal: int, text: bytes) -> None:
+        """Read until that came."""
+        found = b""
+        while text not in found:
+            found += os.read(terminal, 65536)
+
+
+if __name__ == "__main__":
+    unittest.main()
