@@ -1,0 +1,124 @@
+"""Answers that several routes give: bytes, lines, JSON, and lists of any length.
+
+Rules: stored bytes are never taken for a page: they are text/plain, or application/octet-stream. A
+list that is long is sent piece by piece, so that it needs no memory; its first pieces are there
+before the head leaves, so that most errors come as a problem.
+"""
+
+import asyncio
+import json
+import re
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from typing import Any
+from urllib.parse import quote_from_bytes
+
+from raftnet.client.operations import Message
+from raftnet.errors import RaftnetError
+from raftnet.web.api.problems import problem_of
+from raftnet.web.http.messages import BYTES, JSON, TEXT, Response, json_line
+
+_ALONE = re.compile(r"[\w\-.~!$&'()*+,;=:@]*", re.ASCII)        # they need no escape in a path
+_SAFE = "-.~!$&'()*+,;=:@"
+_LONG_BYTES = 64 * 1024
+
+
+def value(data: bytes, headers: dict[str, str]) -> Response:
+    """Stored bytes, as they are."""
+    return Response(200, data, {"Content-Type": TEXT if is_text(data) else BYTES} | headers)
+
+
+def is_text(data: bytes) -> bool:
+    """Whether it is UTF-8."""
+    if data.isascii():
+        return True
+    try:
+        data.decode()
+    except UnicodeDecodeError:
+        return False
+    return True
+
+
+def line(text: object, status: int = 200, headers: dict[str, str] | None = None) -> Response:
+    """One line."""
+    return Response(status, f"{text}\n".encode(), {"Content-Type": TEXT} | (headers or {}))
+
+
+def document(found: object, status: int = 200, headers: dict[str, str] | None = None) -> Response:
+    """JSON."""
+    return Response(status, json_line(found), {"Content-Type": JSON} | (headers or {}))
+
+
+def messages(found: Sequence[Message], as_object: Callable[[Any], object],
+             headers: dict[str, str] | None = None) -> Response:
+    """A list in JSON."""
+    return stored(lambda: [as_object(message) for message in found],
+                  sum([len(message.data) for message in found]), headers)
+
+
+def stored(make: Callable[[], object], size_bytes: int,
+           headers: dict[str, str] | None = None) -> Response:
+    """JSON with so many stored bytes in it. Those that are no text take 0.2 s a MiB, so many are
+    written beside the event loop, while the answer leaves."""
+    if size_bytes <= _LONG_BYTES:
+        return document(make(), headers=headers)
+
+    async def later() -> AsyncIterator[bytes]:
+        yield await asyncio.to_thread(lambda: json_line(make()))
+    return Response(200, later(), {"Content-Type": JSON} | (headers or {}))
+
+
+def rows(found: Iterable[tuple[str, str | bytes]]) -> Response:
+    """Lines of two cells, with a tab between them."""
+    return Response(200, b"".join(
+        name.encode() + b"\t" + (cell if isinstance(cell, bytes) else cell.encode()) + b"\n"
+        for name, cell in found), {"Content-Type": TEXT})
+
+
+def name_text(name: bytes, safe: str = "") -> str:
+    """A name in a line, so that it can stand in a path as it is there: what a path does not take is
+    escaped, also line feeds and tabs. `safe`: further characters that need no escape."""
+    text = name.decode("utf-8", "surrogateescape")
+    if _ALONE.fullmatch(text):
+        return text
+    return "".join(letter if letter > "\x7f" and letter.isprintable() else
+                   quote_from_bytes(letter.encode("utf-8", "surrogateescape"), _SAFE + safe)
+                   for letter in text)
+
+
+async def json_list(pages: AsyncIterator[list[dict]]) -> AsyncGenerator[bytes, None]:
+    """The pieces of a list."""
+    begin = "["
+    async for page in pages:
+        if page:
+            text = await asyncio.to_thread(json.dumps, page, ensure_ascii=False)
+            yield (begin + text[1:-1]).encode()
+            begin = ", "
+    yield b"[]\n" if begin == "[" else b"]\n"
+
+
+async def pieces(found: AsyncGenerator[bytes, None], content_type: str) -> Response:
+    """All of them. Where the cluster fails before the end, the answer is cut."""
+    headers = {"Content-Type": content_type}
+    first = [piece async for piece in _some(found)]
+    if len(first) < _FIRST:
+        return Response(200, b"".join(first), headers)
+
+    async def all_pieces() -> AsyncIterator[bytes]:
+        yield b"".join(first)
+        try:
+            async for piece in found:
+                yield piece
+        except RaftnetError as error:
+            raise problem_of(error) from error
+    return Response(200, all_pieces(), headers)
+
+
+_FIRST = 3              # a page, and the end of a list
+
+
+async def _some(found: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
+    for _ in range(_FIRST):
+        try:
+            yield await anext(found)
+        except StopAsyncIteration:
+            return

@@ -1,0 +1,98 @@
+"""Answers requests by the table of routes."""
+
+import functools
+from typing import Any, NamedTuple
+
+from raftnet.config import WireConfig
+from raftnet.errors import RaftnetError
+from raftnet.web import once
+from raftnet.web.api.call import Call, Service
+from raftnet.web.api.problems import problem_of
+from raftnet.web.api.routes import Found, Router, read_query
+from raftnet.web.http.messages import Problem, Request, Response, Work
+from raftnet.wire.commands import Status
+
+# No browser may take stored bytes for a page, and no cache may keep an answer.
+_ALWAYS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store"}
+_LIMITS = {WireConfig().message_bytes_max: "message_bytes_max"}     # names of some
+_KEPT, _KEPT_BYTES_MAX = 256, 1024      # readings of so many addresses, each of at most this length
+
+
+class _Reading(NamedTuple):
+    """What an address says. Many requests have the same one, so nobody changes it."""
+
+    found: Found
+    given: dict[str, Any]           # parameters of its query
+    body_bytes_max: int
+
+
+class Api:
+    """`begin` is what an HttpServer asks."""
+
+    def __init__(self, service: Service, router: Router) -> None:
+        self._service = service
+        self._router = router
+        self._read_again = functools.lru_cache(_KEPT)(self._read)
+
+    def begin(self, head: Request) -> Work:
+        """Raises Problem."""
+        try:
+            return self._begin(head)
+        except Problem as problem:
+            self._service.requests["", problem.status] += 1
+            raise
+
+    def _begin(self, head: Request) -> Work:
+        path, query = head.path, head.query
+        read = self._read_again if len(path) + len(query) <= _KEPT_BYTES_MAX else self._read
+        found, given, body_bytes_max = read(head.method, path, query)
+        _check_length(head, body_bytes_max)
+        route = found.route
+
+        async def answer(request: Request) -> Response:
+            name = f"{route.method} {route.path}"
+            try:
+                response = await self._answer(found, given, request)
+            except Exception:           # the server logs it
+                self._service.requests[name, 500] += 1
+                raise
+            self._service.requests[name, int(response.status)] += 1
+            return response
+        # Whoever waits has hung up then; what is quick is answered also to `nc -N`.
+        return Work(answer, body_bytes_max, route.ends_with_client or bool(given.get("wait")))
+
+    def _read(self, method: str, path: str, query: str) -> _Reading:
+        """Raises Problem."""
+        found = self._router.find(Request(method, path))
+        route = found.route
+        given = read_query(route, query)
+        body_bytes_max = max([route.body_bytes_max, *(
+            parameter.body_bytes_max for parameter in route.parameters if parameter.name in given)])
+        return _Reading(found, given, body_bytes_max)
+
+    async def _answer(self, found: Found, given: dict[str, object], request: Request) -> Response:
+        route = found.route
+        call = Call(self._service, route, request, found.names, given, self._service.client)
+        try:
+            if request.body and not route.body and route.method != "GET":
+                raise Problem(400, f"{route.method} {request.path} takes no body: what it is to do "
+                              "stands behind a question mark, as ?wait=10")
+            if once.HEADER in request.headers and route.method != "GET":
+                call.client, call.has_key = self._service.once.client_of(request), True
+            if not route.takes:
+                await self._service.acks.send()
+            response = await route.answer(call)
+        except Problem as problem:
+            response = problem.response()
+        except RaftnetError as error:
+            response = problem_of(error, call.has_key).response()
+        response.headers = _ALWAYS | response.headers
+        return response
+
+
+def _check_length(head: Request, bytes_max: int) -> None:
+    """Raises Problem for a body that is too large, where that is known before it comes."""
+    length = head.headers.get("content-length", "")
+    if length.isdecimal() and int(length) > bytes_max:
+        raise Problem(413, f"a body of {length} bytes: at most {bytes_max} are allowed here",
+                      code=Status.LIMIT.name, limit=_LIMITS.get(bytes_max, "body"))

@@ -1,0 +1,40 @@
+"""Changes as they happen, for browsers and curl (raftnet/web/streams)."""
+
+from raftnet.client.watching import named
+from raftnet.errors import MalformedError
+from raftnet.web.api.call import Call
+from raftnet.web.api.parameters import SHORT
+from raftnet.web.api.routes import Answer, Parameter, Route
+from raftnet.web.http.messages import Problem, Response
+from raftnet.web.streams.source import Topic
+from raftnet.web.streams.streams import read_place
+
+_EVENTS = "text/event-stream"
+_LAST = "Last-Event-ID"
+_PLACE = {"type": "string", "pattern": r"^[0-9]{1,18}(\.[0-9]{1,18})?$"}
+
+
+async def watch(call: Call) -> Response:
+    """From now on, or behind an event."""
+    given = call.given
+    topic = Topic(*named(given.get("key"), given.get("prefix"), given.get("queue")))
+    start = given.get("after")
+    last = call.request.headers.get(_LAST.lower())
+    if last:                    # a browser sends it to the same address, and it is the newer one
+        try:
+            start = read_place(last)
+        except MalformedError as error:
+            raise Problem(400, f"{_LAST}: {error}") from error
+    return Response(200, await call.service.streams.begin(topic, start), {"Content-Type": _EVENTS})
+
+
+ROUTES = (
+    Route("GET", "/watch", watch, "changes as they happen, of a key, a prefix or a queue",
+          {200: Answer("events, without an end", {_EVENTS: {"type": "string"}})},
+          (Parameter("key", str, "a key: first as it is", SHORT),
+           Parameter("prefix", str, "all keys that begin so; none: all", SHORT),
+           Parameter("queue", str, "the size of a queue", SHORT),
+           Parameter("after", read_place, "first what followed the event with this id, or this "
+                     "entry of the log", _PLACE)),
+          (_LAST,), ends_with_client=True),
+)

@@ -1,0 +1,155 @@
+"""Messages out of a queue, and receipts.
+
+Rules: `take` without a key is a lease of the web process's own, until the answer has arrived
+(handover.py). With a key, the cluster keeps the reply, and the message is taken for good.
+"""
+
+from typing import Any
+
+from raftnet.client.jsonforms import leased_object, message_object, receipt_objects
+from raftnet.client.operations import (
+    STALE_MEANING,
+    check_receipt_count,
+    reason_text,
+)
+from raftnet.client.receipts import parse_receipt
+from raftnet.errors import NoAnswerError
+from raftnet.web.api import answers
+from raftnet.web.api.call import Call
+from raftnet.web.api.handover import LEASE_S, Handover, give_back
+from raftnet.web.api.parameters import COUNT, SECONDS, SHORT, WAIT, seconds, short, time
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
+from raftnet.web.api.schemas import ANY_BYTES, as_json, listed
+from raftnet.web.http.messages import Problem, Response
+from raftnet.web.http.room import RETRY
+from raftnet.wire.commands import Status
+from raftnet.wire.queueresults import Outcome
+
+_TOLD = 100                 # receipts in a header, which must not be long
+
+
+async def take(call: Call) -> Response:
+    """For good."""
+    if call.has_key:
+        return _answer(call, await call.queue.dequeue_many(
+            call.given.get("count", 1), call.given.get("wait", 0.0)), is_taken=True)
+    messages = await _leased(call, LEASE_S)
+    response = _answer(call, messages, is_taken=True)
+    if messages:
+        response.told = Handover(call.service.acks, messages).told
+    return response
+
+
+async def lease(call: Call) -> Response:
+    """For a time."""
+    client = call.client
+    messages = await _leased(call, call.given.get("seconds", LEASE_S))
+    response = _answer(call, messages)
+    if messages and not call.has_key:       # with one it is asked for again
+
+        async def told(arrived: bool) -> None:
+            if not arrived:
+                await give_back(client, messages)
+        response.told = told
+    return response
+
+
+async def _leased(call: Call, lease_s: float) -> list[Any]:
+    given = call.given
+    try:
+        return await call.queue.lease(lease_s, given.get("count", 1), given.get("wait", 0.0),
+                                      given.get("consumer"))
+    except NoAnswerError as error:
+        if call.has_key or error.known:
+            raise
+        raise Problem(503, f"{error}: ask again; a message that was taken comes back by itself",
+                      RETRY) from error
+
+
+def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response:
+    """One message as it is, or a list."""
+    if not messages:
+        return Response(204)
+    headers = {}
+    if len(messages) == 1:
+        headers["Message-Id"] = str(messages[0].id)
+    if not is_taken and len(messages) <= _TOLD:
+        headers["Receipt"] = ",".join([message.receipt for message in messages])
+    if call.wants_json or call.given.get("count", 1) > 1:
+        return answers.messages(messages, message_object if is_taken else leased_object, headers)
+    return answers.value(messages[0].data, headers)
+
+
+# --- receipts: one, or several with commas between them
+
+
+async def ack(call: Call) -> Response:
+    """They are done with."""
+    receipts = _receipts(call)
+    return _outcomes(receipts, await call.client.ack(receipts))
+
+
+async def nack(call: Call) -> Response:
+    """They are to come back."""
+    receipts, given = _receipts(call), call.given
+    return _outcomes(receipts, await call.client.nack(
+        receipts, given.get("delay", 0.0), given.get("reason", "")))
+
+
+async def extend(call: Call) -> Response:
+    """Their leases are to end later."""
+    receipts = _receipts(call)
+    return _outcomes(receipts, await call.client.extend(
+        receipts, call.given.get("seconds", LEASE_S)))
+
+
+def _receipts(call: Call) -> list[Any]:
+    receipts = call.names["receipts"].decode("utf-8", "backslashreplace").split(",")
+    check_receipt_count(len(receipts))
+    for receipt in receipts:
+        parse_receipt(receipt)
+    return receipts
+
+
+def _outcomes(receipts: list[str], outcomes: list[Outcome]) -> Response:
+    stale = [receipt for receipt, outcome in zip(receipts, outcomes, strict=True)
+             if outcome == Outcome.STALE]
+    if not stale:
+        return Response(204)
+    of = f" ({len(stale)} of {len(receipts)} receipts; the others are done)" if receipts[1:] else ""
+    raise Problem(410, f"{', '.join(stale[:10])}: {STALE_MEANING}{of}; drop the work if you can, "
+                  "and next time take a longer lease, or extend it in time", code=Status.STALE.name,
+                  outcomes=receipt_objects(receipts, outcomes))
+
+
+def _delay(text: str) -> float | None:
+    return None if text == "backoff" else time("delay_ms_max")(text)
+
+
+def _reason(text: str) -> bytes:
+    return reason_text(text)
+
+
+_STALE = "that lease has ended"
+_KEY = (IDEMPOTENCY_KEY,)
+ROUTES = (
+    Route("POST", "/queues/{queue}/take", take, "take the first message out, for good",
+          {200: Answer("the message, and its id in the header", ANY_BYTES | as_json(
+              listed("Message")), ("Message-Id",)), 204: "nothing came"}, (WAIT, COUNT), _KEY,
+          takes=True),
+    Route("POST", "/queues/{queue}/lease", lease, "take it for a time; it comes back then, unless "
+          "it is acknowledged",
+          {200: Answer("the message, and its receipt in the header", ANY_BYTES | as_json(
+              listed("LeasedMessage")), ("Receipt", "Message-Id")), 204: "nothing came"},
+          (SECONDS, WAIT, COUNT,
+           Parameter("consumer", short, "who takes it, for others to see", SHORT)), _KEY),
+    Route("POST", "/ack/{receipts}", ack, "it is done with, and gone", {204: "done", 410: _STALE},
+          headers=_KEY),
+    Route("POST", "/nack/{receipts}", nack, "it is to come back",
+          {204: "done", 410: _STALE},
+          (Parameter("delay", _delay, "it can be taken only after so long; `backoff`: after that "
+                     "of the queue", {"anyOf": [seconds("delay_ms_max"), {"const": "backoff"}]}),
+           Parameter("reason", _reason, "why, for the message's history")), _KEY),
+    Route("POST", "/extend/{receipts}", extend, "its lease is to end later",
+          {204: "done", 410: _STALE}, (SECONDS,), _KEY),
+)

@@ -1,0 +1,168 @@
+"""Messages into a queue: the body is one, or has one in each line."""
+
+import asyncio
+import itertools
+from collections.abc import Callable, Iterator
+from hashlib import sha256
+
+from raftnet.client.aio.queue import AsyncQueue
+from raftnet.client.aio.stream import Stream
+from raftnet.client.calls.enqueues import encode_enqueue
+from raftnet.client.jsonforms import enqueued_object
+from raftnet.client.operations import check_request_bytes
+from raftnet.client.transactions import Enqueued
+from raftnet.config import WireConfig
+from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
+from raftnet.web.api import answers
+from raftnet.web.api.call import Call
+from raftnet.web.api.parameters import DELAY, PRIORITY, SHORT, TTL, flag, short
+from raftnet.web.api.problems import problem_of
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
+from raftnet.web.api.schemas import LINES, as_json, ref
+from raftnet.web.http.messages import TEXT, Problem, Response
+from raftnet.wire.commands import Status
+
+LINES_BYTES_MAX = 16 * 1024 * 1024      # of a body with a message per line
+LINES_MAX = 1_000_000                   # ... and so many of them
+_MESSAGE_BYTES_MAX = WireConfig().message_bytes_max
+_LENGTH_BYTES = 3           # of a message in a command, beyond the line end that it replaces
+_MANY = 10_000              # ids whose text is made beside the event loop
+_FORM = "application/x-www-form-urlencoded"
+
+
+async def enqueue(call: Call) -> Response:
+    """The body is a message, or with `lines` one in each line."""
+    given, request = call.given, call.request
+    options = given.get("priority", 0), given.get("delay", 0.0), given.get("ttl", 0.0)
+    dedup = given.get("dedup")
+    if given.get("lines"):
+        return await _enqueue_lines(call, options, dedup)
+    if not call.has_body:
+        path = request.path
+        raise Problem(400, f"the message is missing: POST {path} puts its body into the queue, POST"
+                      f" {path}/take takes a message out (an empty one is put in by curl -d '')")
+    if dedup is None:
+        ids = [await call.queue.enqueue(request.body, *options)]
+    else:
+        ids = await call.queue.enqueue_batch([request.body], *options, [dedup])
+    return _enqueued(call, ids)
+
+
+def _enqueued(call: Call, ids: list[int]) -> Response:
+    duplicates = ids.duplicates if isinstance(ids, Enqueued) else []
+    status = 201 if len(ids) > len(duplicates) else 200
+    if call.wants_json:
+        return answers.document(enqueued_object(ids, duplicates), status)
+    return Response(status, "".join(f"{each}\n" for each in ids).encode(), {"Content-Type": TEXT})
+
+
+async def _enqueue_lines(call: Call, options: tuple[int, float, float],
+                         dedup: bytes | None) -> Response:
+    """Each by itself, in order; with a key all of them at once, as that is for one command."""
+    body, queue = call.request.body, call.queue
+    _check_lines(call)
+    if call.has_key:
+        lines: list[str | bytes] = list(_lines(body))
+        numbers = range(1, len(lines) + 1)
+        its: list[str | bytes] | None = (
+            None if dedup is None else [_line_id(dedup, number) for number in numbers])
+        return _enqueued(call, await queue.enqueue_batch(lines, *options, its))
+    if dedup is None:
+        stream = queue.enqueue_stream(_lines(body), *options, refusals=True)
+    else:
+        stream = Stream(call.client, _encoder(queue, options, dedup), True).ids(_lines(body))
+    ids: list[int | None] = []
+    refusal: RefusedError | None = None
+    try:
+        async for found in stream:
+            if isinstance(found, RefusedError):
+                refusal = refusal or found
+                ids.append(None)
+            else:
+                ids.append(found)
+    except RaftnetError as error:
+        count = len(ids) - ids.count(None)
+        error.args = (f"{count} lines are enqueued, as `ids` says; of those behind: {error}",)
+        problem = problem_of(error)
+        problem.more["ids"] = ids
+        raise problem from error
+    if refusal is None:                     # so none of the ids is None
+        if len(ids) > _MANY:
+            return await asyncio.to_thread(_enqueued, call, ids)    # type: ignore[arg-type]
+        return _enqueued(call, ids)         # type: ignore[arg-type]
+    line = ids.index(None) + 1
+    text = (f"{ids.count(None)} of {len(ids)} lines are not enqueued, those with null in `ids`; "
+            f"the first is line {line}: {refusal}")
+    refusal.args = (text,)
+    problem = problem_of(refusal)
+    problem.more["ids"] = ids
+    raise problem
+
+
+def _lines(body: bytes) -> Iterator[bytes]:
+    """All bytes between two line feeds; the last line may lack its own."""
+    start = 0
+    while start < len(body):
+        end = body.find(b"\n", start)
+        if end < 0:
+            end = len(body)
+        yield body[start:end]
+        start = end + 1
+
+
+def _encoder(queue: AsyncQueue, options: tuple[int, float, float],
+             dedup: bytes) -> Callable[[bytes], bytes]:
+    numbers = itertools.count(1)
+    return lambda line: encode_enqueue(queue._name, [line], *options,
+                                       [_line_id(dedup, next(numbers))])
+
+
+def _line_id(dedup: bytes, number: int) -> bytes:
+    """For each line one of its own, so that the same lines can be sent again."""
+    return sha256(b"%b %d" % (dedup, number)).digest()
+
+
+def _check_lines(call: Call) -> None:
+    """Raises Problem or RefusedError where one of them can't be a message, before any is enqueued.
+    """
+    body = call.request.body
+    if not call.has_body:
+        raise Problem(400, "the messages are missing: the body has one in each line")
+    if body and b"\n" not in body and call.request.headers.get("content-type") == _FORM:
+        raise Problem(400, "no line of the body has an end: curl -d @FILE drops them, take "
+                      "--data-binary @FILE (or leave out lines, for one message)")
+    if body.count(b"\n") > LINES_MAX:
+        raise Problem(413, f"at most {LINES_MAX} lines at once: send the rest after these",
+                      code=Status.LIMIT.name, limit="lines")
+    if call.has_key:            # all of them travel in one command, each with its length
+        check_request_bytes(len(body) + _LENGTH_BYTES * body.count(b"\n"))
+    start = 0
+    while len(body) - start > _MESSAGE_BYTES_MAX:
+        end = body.rfind(b"\n", start, start + _MESSAGE_BYTES_MAX + 1)
+        if end < 0:
+            place = body.count(b"\n", 0, start) + 1
+            raise RefusedError(
+                ErrorCode.TOO_LARGE, f"line {place} has more than the "
+                f"{_MESSAGE_BYTES_MAX} bytes of a message: nothing was enqueued",
+                status=Status.LIMIT, limit="message_bytes_max")
+        start = end + 1
+
+
+def _dedup(text: str) -> bytes:
+    if not text:
+        raise MalformedError("an id of the message is needed: dedup=order-17")
+    return short(text)
+
+
+ROUTES = (
+    Route("POST", "/queues/{queue}", enqueue, "put the body into the queue, as a message",
+          {201: Answer("the id", LINES | as_json(ref("Enqueued"))),
+           200: Answer("nothing was added: the id of the message that had the same `dedup`",
+                       LINES | as_json(ref("Enqueued")))},
+          (PRIORITY, DELAY, TTL,
+           Parameter("dedup", _dedup, "an id of yours: what is sent again with it, within the "
+                     "queue's window of 5 minutes, adds nothing", SHORT | {"minLength": 1}),
+           Parameter("lines", flag, "each line of the body is a message by itself",
+                     {"type": "boolean"}, LINES_BYTES_MAX)),
+          headers=(IDEMPOTENCY_KEY,), body="the message; any bytes"),
+)

@@ -1,0 +1,215 @@
+"""Keys and their values. A key's version is its ETag; "0" says that it is absent."""
+
+import asyncio
+import re
+from collections.abc import AsyncGenerator, AsyncIterator
+from typing import Any, NamedTuple
+
+from raftnet.client.calls import keys as calls
+from raftnet.client.jsonforms import item_object, key_object
+from raftnet.client.operations import U64_MAX, KeyItem, key_name
+from raftnet.client.transactions import ABSENT
+from raftnet.client.watching import GONE, PUT
+from raftnet.errors import RaftnetError
+from raftnet.web.api import answers, nodes
+from raftnet.web.api.call import Call
+from raftnet.web.api.parameters import AFTER, PREFIX, TTL, WAIT, number, numbers
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
+from raftnet.web.api.schemas import ANY_BYTES, LINES, as_json, listed, ref
+from raftnet.web.http.messages import JSON, TEXT, Problem, Response
+from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind
+
+_PAGE = 1_000               # keys that are asked for at once
+_TIME_WAIT_S = 2.0          # for the time that is left: no more, where nothing can be written
+# Versions in headers. Proxies put W/ in front where they have compressed an answer.
+_TAGS = re.compile(r'(?:W/)?("?)([^\s",]+)\1')
+_VERSION = re.compile(r'(?:W/)?("?)(\d{1,20})\1', re.ASCII)
+_IF_MATCH, _IF_NONE_MATCH = "If-Match", "If-None-Match"
+
+
+# --- one key
+
+
+class _State(NamedTuple):
+    """A key as it was read."""
+
+    item: KeyItem | None
+    seen: int | None            # up to this entry of the log everything was seen
+
+    def is_among(self, tags: list[str]) -> bool:
+        """Whether it is one of these versions."""
+        return (self.item is not None if tags == ["*"]
+                else str(self.item.version if self.item else 0) in tags)
+
+
+async def get_key(call: Call) -> Response:
+    """Its value; with `wait` once it is another one than the client knows, or is there; with `node`
+    that node's own copy."""
+    key, node = key_name(call.names["key"]), await nodes.chosen(call)
+    header, wait_s = call.request.headers.get(_IF_NONE_MATCH.lower()), call.given.get("wait", 0.0)
+    known = None if header is None else [version for _, version in _TAGS.findall(header)]
+    state = await _read(call, key, node)
+    told = ["0"] if known is None else known
+    if wait_s and state.is_among(told):
+        state = await _changed(call, key, node, state, told, wait_s)
+    item = state.item
+    headers = {"ETag": f'"{item.version if item else 0}"'}
+    if node is not None:
+        headers[nodes.APPLIED_INDEX] = str(state.seen)
+    if known is not None and state.is_among(known):
+        return Response(304, headers=headers)
+    if item is None:
+        raise Problem(404, f"there is no key {answers.name_text(key, '/')}; with ?wait=60 the "
+                      "answer comes once it is there", headers)
+    if not call.wants_json:
+        return answers.value(item.value, headers)
+    left_ms = None
+    if item.expires_ms and node is None:        # that node's time may be old
+        left_ms = await _time_left_ms(call, key, item)
+    return answers.stored(lambda: item_object(key, item, left_ms, state.seen), len(item.value),
+                          headers)
+
+
+async def _read(call: Call, key: bytes, node: str | None) -> _State:
+    found = await call.client.kv_get(key, node)
+    return _State(found, call.client.read_index)
+
+
+async def _changed(call: Call, key: bytes, node: str | None, state: _State, told: list[str],
+                   wait_s: float) -> _State:
+    """As it is once that is none of the versions that the client was told, or the time is up."""
+    loop = asyncio.get_running_loop()
+    end = loop.time() + wait_s
+    async with call.client.watch(key, from_index=state.seen or 0, local=node) as events:
+        while state.is_among(told):
+            event = await events.take(end - loop.time())
+            if event is None:
+                break
+            if event.type == GONE or event.type == PUT and call.wants_json:
+                state = await _read(call, key, node)        # what the event does not say
+            else:
+                state = _State(KeyItem(event.version, 0, event.value) if event.type == PUT
+                               else None, event.index)
+    return state
+
+
+async def _time_left_ms(call: Call, key: bytes, item: KeyItem) -> int | None:
+    """How long it stays; None where that can't be known now."""
+    try:
+        async with asyncio.timeout(_TIME_WAIT_S):
+            left: int | None = await call.client._perform(
+                calls.time_left_ms(key, item.expires_ms, call.client.read_index or 0))
+            return left
+    except (RaftnetError, TimeoutError):
+        return None
+
+
+async def put_key(call: Call) -> Response:
+    """Set it to the body."""
+    if not call.has_body:
+        raise Problem(400, "the value is missing: it is the body, as curl -X PUT -d blue sends it "
+                      "(an empty one: -d '')")
+    condition = _condition(call)
+    version = await call.client.kv_put(call.names["key"], call.request.body,
+                                       call.given.get("ttl", 0.0), condition)
+    tag = {"ETag": f'"{version}"'}
+    if call.wants_json:
+        return answers.document({"version": version}, headers=tag)
+    return answers.line(version, headers=tag)
+
+
+async def delete_key(call: Call) -> Response:
+    """Remove it."""
+    if await call.client.kv_delete(call.names["key"], _condition(call)) is not None:
+        return Response(204)
+    raise Problem(404, f"there is no key {answers.name_text(call.names['key'], '/')}")
+
+
+def _condition(call: Call) -> Condition:
+    """What the headers ask for."""
+    headers = call.request.headers
+    match, none_match = headers.get(_IF_MATCH.lower()), headers.get(_IF_NONE_MATCH.lower())
+    found = NO_CONDITION if match is None else _matching(match)
+    if none_match is None:
+        return found
+    if none_match != "*" or call.route.method != "PUT":
+        raise Problem(400, f"{_IF_NONE_MATCH}: only a PUT takes it here, and as *, for a key that "
+                      "is to be absent")
+    if found not in (NO_CONDITION, ABSENT):
+        raise Problem(412, f"no key is there ({_IF_MATCH}) and absent ({_IF_NONE_MATCH}): leave "
+                      "one of these headers out")
+    return ABSENT
+
+
+def _matching(text: str) -> Condition:
+    if text == "*":
+        return Condition(ConditionKind.PRESENT)
+    version = _VERSION.fullmatch(text)
+    if version is None or int(version[2]) > U64_MAX:
+        raise Problem(400, f"{_IF_MATCH}: one version is needed, as the ETag of an answer has it, "
+                      f'or *: {_IF_MATCH}: "7"')
+    return Condition(ConditionKind.VERSION, int(version[2])) if int(version[2]) else ABSENT
+
+
+# --- many
+
+
+async def list_keys(call: Call) -> Response:
+    """All, or some."""
+    pages = _pages(call)
+    if call.wants_json:
+        return await answers.pieces(answers.json_list(_objects(call, pages)), JSON)
+    return await answers.pieces(_lines(pages), TEXT)
+
+
+async def _pages(call: Call) -> AsyncIterator[list[tuple[bytes, int, bytes]]]:
+    prefix, last = call.given.get("prefix", b""), call.given.get("after", b"")
+    left, more = call.given.get("limit"), True
+    while more and left != 0:
+        count = _PAGE if left is None else min(left, _PAGE)
+        more, page = await call.client._perform(calls.page(prefix, last, count, None))
+        if not page:
+            return
+        yield page
+        last = page[-1][0]
+        if left is not None:
+            left -= len(page)
+
+
+async def _objects(call: Call, pages: AsyncIterator[list[tuple[bytes, int, bytes]]],
+                   ) -> AsyncIterator[list[dict[str, Any]]]:
+    index = None                # of the first page: a watch from there misses nothing
+    async for page in pages:
+        index = index or call.client.read_index
+        yield await asyncio.to_thread(_page_objects, page, index)   # values may be long
+
+
+def _page_objects(page: list[tuple[bytes, int, bytes]], index: int | None) -> list[dict[str, Any]]:
+    return [key_object(*item) | {"index": index} for item in page]
+
+
+async def _lines(pages: AsyncIterator[list[tuple[bytes, int, bytes]]]) -> AsyncGenerator[bytes]:
+    async for page in pages:
+        yield "".join([f"{answers.name_text(key, '/')}\n" for key, _, _ in page]).encode()
+
+
+_CONFLICT = "the key has another version, which `version` and the ETag tell"
+_CHANGED = Answer("the new version", LINES | as_json(ref("Version")), ("ETag",))
+ROUTES = (
+    Route("GET", "/kv/{key*}", get_key, "its value, and its version as ETag",
+          {200: Answer("the value", ANY_BYTES | as_json(ref("KeyState")),
+                       ("ETag", nodes.APPLIED_INDEX)),
+           304: Answer("it still has the version of If-None-Match", headers=("ETag",)),
+           404: "it is absent"},
+          (WAIT, nodes.NODE), (_IF_NONE_MATCH,)),
+    Route("PUT", "/kv/{key*}", put_key, "set it to the body", {200: _CHANGED, 412: _CONFLICT},
+          (TTL,), (_IF_MATCH, _IF_NONE_MATCH, IDEMPOTENCY_KEY), "the value; any bytes"),
+    Route("DELETE", "/kv/{key*}", delete_key, "remove it",
+          {204: "done", 404: "it was absent", 412: _CONFLICT},
+          headers=(_IF_MATCH, IDEMPOTENCY_KEY)),
+    Route("GET", "/kv/", list_keys, "all keys, in byte order",
+          {200: Answer("a key per line; as JSON with their values",
+                       LINES | as_json(listed("Key")))},
+          (PREFIX, AFTER, Parameter("limit", number("list_count_max"), "at most so many",
+                                    numbers("list_count_max")))),
+)

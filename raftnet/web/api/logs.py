@@ -1,0 +1,76 @@
+"""The log of the cluster, as `mqclient log` prints it.
+
+Rule: it is read and sent piece by piece, so its length does not matter. The text of an entry with a
+great many commands is made beside the event loop.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from typing import Any
+
+from raftnet.client.entries import entry_commands
+from raftnet.errors import MalformedError
+from raftnet.input.quantities import read_whole
+from raftnet.raft.entry import Entry, EntryKind
+from raftnet.web.api import answers, nodes
+from raftnet.web.api.call import Call
+from raftnet.web.api.routes import Answer, Parameter, Route
+from raftnet.web.api.schemas import LINES, as_json, listed
+from raftnet.web.http.messages import JSON, TEXT, Response
+
+_LARGE_BYTES = 20_000           # of an entry: its text may take longer than a few milliseconds
+_PIECE_BYTES = 100_000
+_INDEX_MAX = 10**18 - 1
+_NUMBER = {"type": "integer", "minimum": 1, "maximum": _INDEX_MAX}
+
+
+def _positive(text: str) -> int:
+    found = read_whole(text)
+    if found is None or not 1 <= found <= _INDEX_MAX:
+        raise MalformedError(f"{text[:50]!a} is not a whole number from 1 on")
+    return found
+
+
+async def read_log(call: Call) -> Response:
+    """Committed entries."""
+    node = await nodes.chosen(call)
+    entries = call.client.log(call.given.get("from", 1), call.given.get("limit"), node)
+    if call.wants_json:
+        return await answers.pieces(answers.json_list(_objects(entries)), JSON)
+    return await answers.pieces(_lines(entries), TEXT)
+
+
+async def _pages(entries: AsyncIterator[Entry]) -> AsyncIterator[list[tuple[Entry, list[str]]]]:
+    """Entries with the text of each command in them, some at a time."""
+    page, size = [], 0
+    async for entry in entries:
+        is_large = len(entry.payload) > _LARGE_BYTES
+        page.append((entry, await asyncio.to_thread(entry_commands, entry) if is_large
+                     else entry_commands(entry)))
+        size += len(entry.payload)
+        if size > _PIECE_BYTES:
+            yield page
+            page, size = [], 0
+    yield page
+
+
+async def _lines(entries: AsyncIterator[Entry]) -> AsyncGenerator[bytes, None]:
+    async for page in _pages(entries):
+        yield "".join([f"{entry.index}.{offset} {entry.term} {text}\n" for entry, texts in page
+                       for offset, text in enumerate(texts)]).encode()
+
+
+async def _objects(entries: AsyncIterator[Entry]) -> AsyncIterator[list[dict[str, Any]]]:
+    async for page in _pages(entries):
+        yield [{"index": entry.index, "offset": offset, "term": entry.term,
+                "kind": EntryKind(entry.kind).name.lower(), "command": text}
+               for entry, texts in page for offset, text in enumerate(texts)]
+
+
+ROUTES = (
+    Route("GET", "/log", read_log, "what the cluster has done, a command per line",
+          {200: Answer("INDEX.N TERM COMMAND, for each command of each entry",
+                       LINES | as_json(listed("LoggedCommand")))},
+          (Parameter("from", _positive, "begin with this entry", _NUMBER),
+           Parameter("limit", _positive, "at most so many entries", _NUMBER), nodes.NODE)),
+)

@@ -1,0 +1,27 @@
+"""One chosen node, instead of the leader.
+
+Rule: it is a member of the cluster, or one of the servers that this process was given. No request
+makes it connect to any other address.
+"""
+
+from raftnet.web.api.call import Call
+from raftnet.web.api.routes import Parameter
+from raftnet.web.http.messages import Problem
+
+APPLIED_INDEX = "Applied-Index"
+NODE = Parameter("node", str.strip, "HOST:PORT of a node: what that one has, leader or not",
+                 {"type": "string", "maxLength": 255})
+
+
+async def chosen(call: Call) -> str | None:
+    """The address of the node that is asked for; None: of none."""
+    address: str | None = call.given.get("node")
+    if address is None or address in call.client.known_nodes:
+        return address
+    sight = await call.service.observer.look()          # a member that is new, perhaps
+    known = dict.fromkeys((*call.client.known_nodes,
+                           *(member.address for member in sight.view.members)))
+    if address not in known:
+        raise Problem(404, f"node: {address[:100]!a} is no node of this cluster: choose one of "
+                      f"{', '.join(known)}")
+    return address

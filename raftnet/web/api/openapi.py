@@ -1,0 +1,105 @@
+"""/openapi.json, out of the table of routes: OpenAPI 3.1.
+
+Rules: it says what is true, no more. Whatever else goes wrong is the `default` answer, a problem.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from raftnet import VERSION
+from raftnet.config import WireConfig
+from raftnet.web import once
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route, Schema
+from raftnet.web.api.schemas import COMPONENTS, ref
+
+_PROBLEM = {"application/problem+json": {"schema": ref("Problem")}}
+_NAME: Schema = {"type": "string", "minLength": 1, "maxLength": WireConfig().queue_name_bytes_max}
+_PARTS: dict[str, tuple[str, Schema]] = {
+    "queue": ("1 to 255 bytes, any of them; a slash as %2F", _NAME),
+    "key": ("1 to 255 bytes, any of them; a slash may stand as it is", _NAME),
+    "address": ("HOST:PORT of a node", {"type": "string", "maxLength": 255}),
+    "receipts": ("ID:DELIVERY, as a lease gives it; several with commas between them",
+                 {"type": "string",
+                  "pattern": r"^[0-9]{1,18}:[0-9]{1,18}(,[0-9]{1,18}:[0-9]{1,18}){0,99}$"})}
+_NONE, _ONLY_NEW = "If-None-Match", "If-None-Match of a PUT"
+_HEADERS: dict[str, tuple[str, Schema]] = {
+    "If-Match": ("do it only where the key has that version; *: where it is there",
+                 {"type": "string", "pattern": r'^((W/)?("[0-9]{1,18}"|[0-9]{1,18})|\*)$'}),
+    _NONE: ("the version that is known: the value comes only where it is another one",
+            {"type": "string"}),
+    _ONLY_NEW: ("do it only where the key is absent", {"const": "*"}),
+    IDEMPOTENCY_KEY: ("what is sent again with the same key is not done twice",
+                      {"type": "string", "maxLength": once.KEY_CHARACTERS_MAX,
+                       "pattern": f"^({once.QUOTED.pattern}|{once.PLAIN.pattern})$"}),
+    "Last-Event-ID": ("go on behind that event", {"type": "string", "pattern": r"^\d{1,18}\.\d+$"})}
+_GIVEN: dict[str, tuple[str, Schema]] = {
+    "ETag": ('the key\'s version, in quotes; "0": it is absent', {"type": "string"}),
+    "Receipt": ("for /ack, /nack and /extend; of more than 100 messages it is not there",
+                {"type": "string"}),
+    "Message-Id": ("", {"type": "integer"}),
+    "Applied-Index": ("the log entry up to which that node had seen everything",
+                      {"type": "integer"})}
+
+
+def document(routes: Iterable[Route]) -> dict[str, Any]:
+    """All of them."""
+    paths: dict[str, dict[str, object]] = {}
+    for route in routes:
+        path = paths.setdefault(route.path.replace("*}", "}"), {})
+        path[route.method.lower()] = _operation(route)
+    return {"openapi": "3.1.0",
+            "info": {"title": "raftnet", "version": VERSION, "description":
+                     "Queues, and keys with their values, that a cluster keeps."},
+            "paths": paths, "components": {"schemas": COMPONENTS}}
+
+
+def _operation(route: Route) -> dict[str, Any]:
+    found: dict[str, Any] = {
+        "operationId": route.answer.__name__, "summary": route.text,
+        "parameters": [*_parts(route), *map(_parameter, route.parameters), *_headers(route)],
+        "responses": {str(status): _answer(status, answer)
+                      for status, answer in sorted(route.answers.items())}
+        | {"default": {"description": "it was refused, or failed", "content": _PROBLEM}}}
+    if route.body:
+        content = ({"application/json": {"schema": route.body_schema}} if route.body_schema else
+                   {"application/octet-stream": {}, "text/plain": {}})
+        found["requestBody"] = {"description": route.body, "content": content,
+                                "required": route.body_schema is not None}
+    return found
+
+
+def _parts(route: Route) -> list[dict[str, Any]]:
+    """Of the path."""
+    return [{"name": name, "in": "path", "required": True, "description": _PARTS[name][0],
+             "schema": _PARTS[name][1]}
+            for name in (word.strip("{*}") for word in route.words if word[:1] == "{")]
+
+
+def _parameter(parameter: Parameter) -> dict[str, Any]:
+    return {"name": parameter.name, "in": "query", "description": parameter.text,
+            "schema": parameter.schema}
+
+
+def _headers(route: Route) -> list[dict[str, Any]]:
+    found = []
+    for name in route.headers:
+        text, schema = _HEADERS[_ONLY_NEW if name == _NONE and route.method == "PUT" else name]
+        found.append({"name": name, "in": "header", "description": text, "schema": schema})
+    return found
+
+
+def _answer(status: int, answer: Answer | str) -> dict[str, Any]:
+    if isinstance(answer, str):
+        answer = Answer(answer)
+    found: dict[str, Any] = {"description": answer.text}
+    if answer.headers:
+        found["headers"] = {name: {"description": _GIVEN[name][0], "schema": _GIVEN[name][1]}
+                            for name in answer.headers}
+    content: Mapping[str, object] = {kind: {"schema": schema}
+                                     for kind, schema in answer.content.items()}
+    if "Receipt" in answer.headers:
+        found["links"] = {each: {"operationId": each, "parameters": {
+            "receipts": "$response.header.Receipt"}} for each in ("ack", "nack", "extend")}
+    if status >= 400:
+        content = _PROBLEM
+    return found | ({"content": content} if content else {})

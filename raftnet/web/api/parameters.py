@@ -1,0 +1,98 @@
+"""Parameters that several routes have. Their values are read as those of mqclient's options, with
+the limits of the library."""
+
+from collections.abc import Callable
+from typing import Any
+
+from raftnet.client.operations import LIMIT_MEANING, short_text
+from raftnet.client.transactions import check_priority
+from raftnet.config import MachineConfig
+from raftnet.errors import ErrorCode, MalformedError, RefusedError
+from raftnet.input.quantities import read_time, read_whole
+from raftnet.web.api.routes import Parameter, Schema
+from raftnet.wire.commands import Status
+
+_LIMITS = MachineConfig()
+_TRUE, _FALSE = ("", "1", "true", "yes", "on"), ("0", "false", "no", "off")
+_TEXT_MAX = 255             # bytes of a short text
+
+
+def _over(text: str, limit: str) -> RefusedError:
+    return RefusedError(ErrorCode.TOO_LARGE, f"{text:.50}: {LIMIT_MEANING[limit]}",
+                        status=Status.LIMIT, limit=limit)
+
+
+def time(limit: str) -> Callable[[str], float]:
+    """What reads seconds: 10, 0.5, 10s, 5m. `limit`: the name of the longest in LIMIT_MEANING."""
+    longest_s, is_lease = getattr(_LIMITS, limit) / 1000, limit == "lease_ms_max"
+
+    def read(text: str) -> float:
+        seconds = read_time(text, _say_nothing)
+        if not (is_lease and not seconds) and seconds <= longest_s:
+            return seconds
+        raise _over(text, limit)
+    return read
+
+
+def _say_nothing(_: str) -> None:
+    """A program that sends 1.125 means that."""
+
+
+def seconds(limit: str) -> Schema:
+    """What such a text looks like to programs; people may write 5m, too."""
+    least = "exclusiveMinimum" if limit == "lease_ms_max" else "minimum"
+    return {"type": "number", least: 0, "maximum": getattr(_LIMITS, limit) / 1000}
+
+
+def number(limit: str) -> Callable[[str], int]:
+    """What reads a count: at least 1, and at most as many as the limit of that name says."""
+    most = getattr(_LIMITS, limit)
+
+    def read(text: str) -> int:
+        found = read_whole(text)
+        if found is None:
+            raise MalformedError(f"{text[:50]!r} is not a whole number")
+        if not 1 <= found <= most:
+            raise _over(text, limit)
+        return found
+    return read
+
+
+def numbers(limit: str) -> Schema:
+    """What such a text looks like."""
+    return {"type": "integer", "minimum": 1, "maximum": getattr(_LIMITS, limit)}
+
+
+def flag(text: str) -> bool:
+    """`?lines`, `?lines=1` and `?lines=true` say yes."""
+    word = text.strip().lower()
+    if word not in (*_TRUE, *_FALSE):
+        raise MalformedError(f"{text[:50]!r} is neither true nor false")
+    return word in _TRUE
+
+
+def _priority(text: str) -> int:
+    found = read_whole(text)
+    return check_priority(text if found is None else found)     # type: ignore[arg-type]
+
+
+def short(text: str) -> bytes:
+    """At most 255 bytes."""
+    return short_text(text, "it is too long")
+
+
+SHORT: dict[str, Any] = {"type": "string", "maxLength": _TEXT_MAX}
+
+PRIORITY = Parameter("priority", _priority, "higher ones come first, 0 to 7",
+                     {"type": "integer", "minimum": 0, "maximum": _LIMITS.priorities - 1})
+DELAY = Parameter("delay", time("delay_ms_max"), "it can be taken only after so long",
+                  seconds("delay_ms_max"))
+TTL = Parameter("ttl", time("ttl_ms_max"), "it vanishes after so long", seconds("ttl_ms_max"))
+WAIT = Parameter("wait", time("wait_ms_max"), "wait so long for something to come, or to change",
+                 seconds("wait_ms_max"))
+COUNT = Parameter("count", number("dequeue_count_max"), "take up to so many; above 1 they come as "
+                  "a JSON list", numbers("dequeue_count_max"))
+SECONDS = Parameter("seconds", time("lease_ms_max"), "how long the lease lasts, at first 30",
+                    seconds("lease_ms_max"))
+PREFIX = Parameter("prefix", short, "only names that begin so", SHORT)
+AFTER = Parameter("after", short, "only names behind this one", SHORT)

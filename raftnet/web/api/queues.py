@@ -1,0 +1,167 @@
+"""Queues as a whole."""
+
+from collections.abc import AsyncGenerator, AsyncIterator
+from typing import Any
+
+from raftnet.client.calls import queues as calls
+from raftnet.client.jsonforms import (
+    description_object,
+    listed_object,
+    message_object,
+    settings_object,
+    text_object,
+)
+from raftnet.client.operations import to_bytes
+from raftnet.client.settings import setting_value
+from raftnet.client.textrows import description_rows
+from raftnet.client.transactions import JsonObject
+from raftnet.config import WireConfig
+from raftnet.errors import MalformedError
+from raftnet.web.api import answers
+from raftnet.web.api.bodies import JSON_BYTES_MAX, read_document
+from raftnet.web.api.call import Call
+from raftnet.web.api.parameters import AFTER, PREFIX, SHORT, number, numbers, short
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
+from raftnet.web.api.schemas import LINES, as_json, listed, ref
+from raftnet.web.http.messages import JSON, TEXT, Problem, Response
+
+_PAGE = 1_000               # queues that are asked for at once
+_PEEKED = 10                # messages, if nothing is said
+_NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
+
+
+async def describe_queue(call: Call) -> Response:
+    """What a queue holds, or with `peek` its first messages."""
+    await call.service.acks.settled()
+    if "peek" in call.given:
+        return answers.messages(await call.queue.peek(call.given["peek"]), message_object)
+    queue = call.queue
+    found = await queue.describe()
+    if call.wants_json:
+        name = text_object("queue", to_bytes(queue.name))
+        return answers.document(description_object(queue.name, found) | name)
+    return answers.rows(description_rows(queue.name, found))
+
+
+def check_another(call: Call, name: object) -> None:
+    """Raises Problem where dead letters are to go to the queue that has them."""
+    if isinstance(name, str) and name == call.queue.name:
+        raise Problem(422, "a queue's dead letters go to another queue: name that one")
+
+
+async def configure_queue(call: Call) -> Response:
+    """Change the settings that the body has."""
+    try:
+        document = await read_document(call)
+    except MalformedError as error:         # of `curl -T FILE`, perhaps, which sends a PUT
+        raise MalformedError(f"{error}; PUT changes the queue's settings, and POST puts a message "
+                             "into it") from error
+    settings = _settings(document)
+    check_another(call, settings.get("dead_letter"))
+    name = call.queue.name
+    changed = dict(setting_value(*item) for item in settings.items())
+    await call.queue.configure(**settings)
+    return answers.document(settings_object(changed, name))
+
+
+def _settings(document: object) -> dict[str, Any]:
+    """Also by the names that a description has: `ttl_ms` for `ttl`."""
+    if not isinstance(document, JsonObject) or not document:
+        raise MalformedError('an object with settings is needed, as {"max_messages": 1000}')
+    if document.twice is not None:
+        raise MalformedError(f'"{document.twice}" is given twice')
+    found: dict[str, Any] = {}
+    for given, value in document.items():
+        name = given.replace("-", "_")
+        if name.endswith("_ms") and type(value) in (int, float):
+            name, value = name.removesuffix("_ms"), value / 1000
+        if name in found:
+            raise MalformedError(f'"{name}" is given twice, by two of its names')
+        found[name] = "" if value is None and name == "dead_letter" else value
+    return found
+
+
+async def delete_queue(call: Call) -> Response:
+    """Forget an empty queue."""
+    if await call.queue.delete():
+        return Response(204)
+    raise Problem(404, "there is no such queue: it is there while it holds messages or settings")
+
+
+async def purge_queue(call: Call) -> Response:
+    """Remove what nobody holds."""
+    await call.queue.purge()
+    return Response(204)
+
+
+async def list_queues(call: Call) -> Response:
+    """All of them, or some."""
+    await call.service.acks.settled()
+    pages = _pages(call)
+    if call.wants_json:
+        return await answers.pieces(answers.json_list(_objects(pages)), JSON)
+    return await answers.pieces(_rows(pages), TEXT)
+
+
+async def _pages(call: Call) -> AsyncIterator[calls.Names]:
+    """Those that are wanted, in the order of their names."""
+    given = call.given
+    prefix, part = given.get("prefix", b""), given.get("search", b"")
+    last, left = max(given.get("after", b""), _before(prefix)), given.get("limit")
+    while left != 0:
+        page, last = await call.client._perform(calls.page(last, _PAGE, None))
+        found = [item for item in page if item[0].startswith(prefix) and part in item[0]][:left]
+        if found:
+            yield found
+        if left is not None:
+            left -= len(found)
+        if not last or last > prefix and not last.startswith(prefix):
+            return
+
+
+def _before(prefix: bytes) -> bytes:
+    """The last name that is in front of all that begin so."""
+    if not prefix:
+        return b""
+    rest, last = prefix[:-1], prefix[-1]
+    return rest + bytes((last - 1,)) + b"\xff" * (_NAME_BYTES_MAX - len(prefix)) if last else rest
+
+
+async def _objects(pages: AsyncIterator[calls.Names]) -> AsyncIterator[list[dict[str, Any]]]:
+    async for page in pages:
+        yield [listed_object(name.decode("utf-8", "surrogateescape"), count)
+               | text_object("queue", name) for name, count in page]
+
+
+async def _rows(pages: AsyncIterator[calls.Names]) -> AsyncGenerator[bytes, None]:
+    async for page in pages:
+        yield "".join([f"{answers.name_text(name)}\t{count}\n" for name, count in page]).encode()
+
+
+def _peeked(text: str) -> int:
+    return number("dequeue_count_max")(text) if text else _PEEKED
+
+
+_ABSENT = "there is no such queue"
+ROUTES = (
+    Route("GET", "/queues/{queue}", describe_queue, "what it holds, and its settings",
+          {200: Answer("lines of name and value; with `peek` a list of messages",
+                       LINES | as_json({"anyOf": [ref("Queue"), listed("Message")]}))},
+          (Parameter("peek", _peeked, f"show the first messages and leave them there, "
+                     f"{_PEEKED} if no number is given", numbers("dequeue_count_max")),)),
+    Route("PUT", "/queues/{queue}", configure_queue, "change settings",
+          {200: Answer("those that were changed", as_json(ref("Settings")))},
+          body="settings in JSON, as {\"max_messages\": 1000}", body_bytes_max=JSON_BYTES_MAX,
+          body_schema=ref("GivenSettings"), headers=(IDEMPOTENCY_KEY,)),
+    Route("DELETE", "/queues/{queue}", delete_queue, "forget an empty queue",
+          {204: "done", 404: _ABSENT, 409: "it holds messages, or somebody waits"},
+          headers=(IDEMPOTENCY_KEY,)),
+    Route("DELETE", "/queues/{queue}/messages", purge_queue, "remove all messages that nobody has",
+          {204: "done"}),
+    Route("GET", "/queues", list_queues, "all queues, in the order of their names",
+          {200: Answer("lines of name and number of ready messages",
+                       LINES | as_json(listed("ListedQueue")))},
+          (Parameter("search", short, "only names that have this in them", SHORT), PREFIX, AFTER,
+           Parameter("limit", number("list_count_max"), "at most so many",
+                     numbers("list_count_max")))),
+)

@@ -1,0 +1,167 @@
+"""What answers look like, as OpenAPI says it: JSON Schema of the forms in client/jsonforms.py."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from raftnet.client.operations import U64_MAX
+from raftnet.client.settings import WORDS
+from raftnet.config import MachineConfig, WireConfig
+from raftnet.web.api.routes import Schema
+from raftnet.wire.queuecommands import Setting
+from raftnet.wire.queueresults import Description, Outcome
+
+Content = dict[str, Schema]         # a schema for each content type
+_NUMBER: dict[str, Any] = {"type": "integer", "minimum": 0}
+_U64: Schema = _NUMBER | {"maximum": U64_MAX}
+_TEXT: Schema = {"type": "string"}
+_BASE64: Schema = {"type": "string", "contentEncoding": "base64",
+                   "description": "all bytes, where they are no UTF-8"}
+_MAYBE_NUMBER: Schema = {"type": ["number", "null"]}
+_OUTCOMES = [outcome.name.lower() for outcome in Outcome]
+
+
+def record(members: Mapping[str, Schema],
+           needed: tuple[str, ...] | None = None) -> dict[str, Any]:
+    """An object with these members, all of them or those that are needed."""
+    return {"type": "object", "properties": members,
+            "required": list(members if needed is None else needed)}
+
+
+def ref(name: str) -> Schema:
+    """One of COMPONENTS."""
+    return {"$ref": f"#/components/schemas/{name}"}
+
+
+def listed(name: str) -> dict[str, Any]:
+    """A list of them."""
+    return {"type": "array", "items": ref(name)}
+
+
+_MESSAGE = {"id": _NUMBER, "text": _TEXT, "base64": _BASE64}
+_VALUE = {"version": _NUMBER, "value": {"type": ["string", "null"]}, "value_base64": _BASE64}
+_KEY = {"key": _TEXT, "key_base64": _BASE64} | _VALUE
+_INDEX = {"index": _NUMBER | {"description": "the log entry up to which that was read"}}
+_SETTING: dict[str, Schema] = {
+    setting.name.lower(): _NUMBER for setting in Setting if setting != Setting.DEAD_LETTER} | {
+    "dead_letter": {"type": ["string", "null"]},
+    "overflow": {"enum": ["refuse", "dead_letter"]}, "expired": {"enum": ["dead_letter", "drop"]}}
+
+
+
+def _words(setting: str) -> Schema:
+    """Its values, as people, /queues/{queue} and the protocol write them."""
+    words = WORDS[setting]
+    return {"enum": [*dict.fromkeys((*words, *(word.replace("-", "_") for word in words))),
+                     *words.values()]}
+
+
+# What one may ask of a queue. Times are a number of seconds, or a text.
+def _time(longest_ms: int) -> Schema:
+    return {"anyOf": [{"type": "number", "minimum": 0, "maximum": longest_ms / 1000},
+                      {"type": "string", "pattern": "^[1-5]?[1-9](ms|s|m|h)$"}]}
+
+
+_DELAY, _TTL = _time(MachineConfig().delay_ms_max), _time(MachineConfig().ttl_ms_max)
+_GIVEN: dict[str, Schema] = {
+    "dead_letter": {"type": ["string", "null"], "maxLength": WireConfig().queue_name_bytes_max},
+    "delivery_limit": _U64, "ttl": _TTL,
+    "max_messages": _U64, "max_bytes": _U64,
+    "overflow": _words("overflow"), "dedup_window": _TTL, "backoff": _DELAY,
+    "backoff_max": _DELAY, "expired": _words("expired")}
+
+# What `execute` takes (client/transactions.py).
+_NAME: Schema = {"type": "string", "minLength": 1, "maxLength": WireConfig().queue_name_bytes_max}
+_SHORT: Schema = {"type": "string", "maxLength": WireConfig().queue_name_bytes_max}
+_RECEIPT: Schema = {"type": "string", "pattern": "^[0-9]{1,18}:[0-9]{1,18}$"}
+_RECEIPTS: Schema = {"anyOf": [_RECEIPT, {"type": "array", "items": _RECEIPT, "minItems": 1}]}
+_COUNT: Schema = {"type": "integer", "minimum": 1, "maximum": MachineConfig().dequeue_count_max}
+_LEASE: Schema = {"type": "number", "minimum": 0.001,
+                  "maximum": MachineConfig().lease_ms_max / 1000}
+_TRUE: Schema = {"const": True}
+
+
+def _exactly(needed: Mapping[str, Schema], more: Mapping[str, Schema] | None = None) -> Schema:
+    return record({**needed, **(more or {})}, tuple(needed)) | {"additionalProperties": False}
+
+
+_OPERATIONS: list[Schema] = [
+    _exactly({"enqueue": _NAME, "messages": {"type": "array", "items": _TEXT, "minItems": 1}},
+             {"priority": {"type": "integer", "minimum": 0,
+                           "maximum": MachineConfig().priorities - 1},
+              "delay": _DELAY, "ttl": _TTL}),
+    _exactly({"enqueue": _NAME, "json": {"type": "array", "minItems": 1}}),
+    _exactly({"dequeue": _NAME}, {"count": _COUNT}),
+    _exactly({"lease": _NAME, "seconds": _LEASE}, {"count": _COUNT, "consumer": _SHORT}),
+    _exactly({"ack": _RECEIPTS}),
+    _exactly({"nack": _RECEIPTS}, {"delay": {"anyOf": [_DELAY, {"const": "backoff"}]},
+                                   "reason": _TEXT}),
+    _exactly({"extend": _RECEIPTS, "seconds": _LEASE}),
+    _exactly({"put": _NAME, "value": _TEXT}, {"ttl": _TTL}),
+    _exactly({"put": _NAME, "json": {}}, {"ttl": _TTL}),
+    _exactly({"get": _NAME}), _exactly({"delete": _NAME}),
+    _exactly({"peek": _NAME}, {"count": _COUNT}), _exactly({"size": _NAME}),
+    _exactly({"purge": _NAME}, {"limit": {"anyOf": [_COUNT, {"type": "null"}]},
+                                "leased": {"type": "boolean"}}),
+]
+_CONDITIONS: list[Schema] = [
+    _exactly({"kv": _NAME, "equals": _TEXT}), _exactly({"kv": _NAME, "absent": _TRUE}),
+    _exactly({"kv": _NAME, "present": _TRUE}), _exactly({"kv": _NAME, "version": _U64}),
+    _exactly({"queue": _NAME, "at_least": _U64}, {"at_most": _U64}),
+    _exactly({"queue": _NAME, "at_most": _U64}), _exactly({"leased": _RECEIPT}),
+]
+
+COMPONENTS: dict[str, Schema] = {
+    "Message": record(_MESSAGE, ("id", "text")),
+    "LeasedMessage": record(_MESSAGE | {
+        "receipt": _TEXT, "deliveries": _NUMBER, "sent": _MAYBE_NUMBER},
+        ("id", "text", "receipt", "deliveries", "sent")),
+    "Enqueued": record({
+        "ids": {"type": "array", "items": _NUMBER},
+        "duplicates": {"type": "array", "items": _NUMBER, "description": "places in `ids`, from 0, "
+                       "of messages that were there before"}}, ("ids",)),
+    "ListedQueue": record({"queue": _TEXT, "messages": _NUMBER, "queue_base64": _BASE64},
+                          ("queue", "messages")),
+    "Queue": record({"queue": _TEXT} | dict.fromkeys(Description._fields, _NUMBER) | {
+        "configured": {"type": "boolean"}, "settings": ref("Settings")}),
+    "Settings": record(_SETTING, ()),
+    "GivenSettings": record(_GIVEN, ()) | {"minProperties": 1, "additionalProperties": False},
+    "Key": record(_KEY | _INDEX, ("key", "version", "value", "index")),
+    "KeyState": record(_KEY | {
+        "expires_ms": _MAYBE_NUMBER, "expires_in_s": _MAYBE_NUMBER} | _INDEX,
+        ("key", "version", "value", "expires_ms", "expires_in_s", "index")),
+    "Version": record({"version": _NUMBER}),
+    "LoggedCommand": record({"index": _NUMBER, "offset": _NUMBER, "term": _NUMBER, "kind": _TEXT,
+                             "command": _TEXT}),
+    "Operation": {"anyOf": _OPERATIONS}, "Condition": {"anyOf": _CONDITIONS},
+    "Operations": listed("Operation") | {
+        "minItems": 1, "maxItems": MachineConfig().execute_operations_max},
+    "Execute": {"anyOf": [ref("Operations"), _exactly(
+        {"do": ref("Operations")}, {"when": listed("Condition") | {
+            "maxItems": MachineConfig().conditions_max}})]},
+    "Result": {"type": "object", "description": "of one operation: `ids`, `messages`, `outcomes`, "
+               "`version`, `value`, `size`, `removed` or `absent`"},
+    "Problem": record({
+        "type": _TEXT, "title": _TEXT, "status": {"type": "integer"},
+        "detail": {"type": "string", "description": "one line that says what to do next"},
+        "code": {"type": "string", "description": "as protocol.md names errors and statuses"},
+        "position": _NUMBER | {"description": "of the condition or operation in its list, from 0"},
+        "limit": {"type": "string", "description": "the limit that is passed"},
+        "version": _NUMBER | {"description": "that the key has; 0: it is absent"},
+        "outcome": {"const": "unknown", "description": "it may have been done, or not"},
+        "ids": {"type": "array", "items": {"type": ["integer", "null"]}, "description": "of "
+                "?lines: null for a line that was refused"},
+        "outcomes": {"type": "array", "items": record({
+            "receipt": _TEXT, "outcome": {"enum": _OUTCOMES}})}},
+        ("type", "title", "status", "detail")),
+}
+
+# --- bodies of answers, by content type
+
+ANY_BYTES: Content = {
+    "text/plain": _TEXT, "application/octet-stream": {"description": "bytes that are no UTF-8"}}
+LINES: Content = {"text/plain": _TEXT}
+
+
+def as_json(schema: Schema) -> Content:
+    """The same as JSON alone."""
+    return {"application/json": schema}

@@ -1,0 +1,184 @@
+"""`raftnet web`: the HTTP API and the page of a cluster, in a process of its own, until Ctrl-C.
+
+Exit status: 0 stopped; 1 cannot listen, with one line; 2 wrong arguments. It says where it is on
+stdout; after that only what is wrong with itself, on stderr.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import errno
+import logging
+import os
+import re
+import signal
+import socket
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from typing import NoReturn
+
+from raftnet import IS_CHECKOUT, VERSION, WEB_COMMAND
+from raftnet.client.aio.client import AsyncClient
+from raftnet.client.servers import SERVERS_DEFAULT, SERVERS_VARIABLE, default_servers
+from raftnet.errors import MalformedError
+from raftnet.input.addresses import is_loopback, read_address, read_addresses
+from raftnet.input.paths import read_path
+from raftnet.input.suggestions import did_you_mean
+from raftnet.input.words import meant_words, names_of
+from raftnet.web.api.api import Api
+from raftnet.web.api.call import Service
+from raftnet.web.api.routes import Router
+from raftnet.web.api.table import ROUTES
+from raftnet.web.guards import ALLOW, Guard
+from raftnet.web.http.limits import Limits
+from raftnet.web.http.messages import Request, Work
+from raftnet.web.http.server import HttpServer
+from raftnet.web.page.rings import default_path
+from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
+from raftnet.web.page.stream import Stream
+from raftnet.wire.address import format_address, parse_address
+
+_PROGRAM = WEB_COMMAND.removeprefix("python3 tools/")
+_HOST, _HOST_6, _PORT = "127.0.0.1", "::1", 8080
+_THREADS_MAX = 1_000            # a look-up of a name may take one of them for half a minute
+_OWN_DESCRIPTORS = 100          # of the client, the log, and clients that are refused
+_EPILOG = """\
+try it, where it says that it listens at 127.0.0.1:8080:
+  curl -d hello localhost:8080/queues/jobs            a message in
+  curl -X POST localhost:8080/queues/jobs/take        and out
+localhost:8080 in a browser shows the cluster, localhost:8080/openapi.json has all addresses.
+"""
+
+
+def main(argv: list[str]) -> int:
+    """Serve until a signal; gives the exit status."""
+    parser = _parser()
+    arguments = parser.parse_args(meant_words(argv, lambda: names_of(parser)))
+    host, port = arguments.listen
+    if not is_loopback(host) and not arguments.insecure:
+        parser.error(f"{format_address(host, port)} is not a loopback address, and this does not "
+                     "check who connects: add --insecure if you trust everybody who can reach it")
+    try:
+        servers = arguments.servers or default_servers()
+    except MalformedError as error:
+        parser.error(str(error))
+    logging.basicConfig(format=f"{_PROGRAM}: %(asctime)s %(levelname)s %(message)s")
+    return asyncio.run(_serve(servers, host, port, arguments))
+
+
+async def _serve(servers: list[str], host: str, port: int, arguments: argparse.Namespace) -> int:
+    loop, stopped = asyncio.get_running_loop(), asyncio.Event()
+    loop.set_default_executor(ThreadPoolExecutor(_THREADS_MAX))
+    for number in (signal.SIGINT, signal.SIGTERM):
+        # not loop.add_signal_handler, which Windows lacks
+        signal.signal(number, lambda *_: loop.call_soon_threadsafe(stopped.set))
+    is_read_only = arguments.read_only
+    if is_read_only is None:
+        is_read_only = not is_loopback(host)
+    async with AsyncClient(servers) as client:
+        service = Service(client)
+        api = Api(service, Router((*ROUTES, *PAGE_ROUTES)))
+        guard = Guard(is_loopback(host), arguments.allowed_host, is_read_only)
+
+        def begin(head: Request) -> Work:
+            guard.check(head)
+            return api.begin(head)
+        limits = Limits(connections_max=_connections_max())
+        server = HttpServer(begin, limits)
+        try:
+            found = await server.listen(host, port)
+        except OSError as error:
+            print(f"{_PROGRAM}: {_reason(error, format_address(host, port))}", file=sys.stderr)
+            return 1
+        if host == _HOST:       # localhost may be both, and some clients try only the first one
+            with contextlib.suppress(OSError):
+                await server.listen(_HOST_6, found[1])
+        plots = arguments.plots or default_path(servers, port)
+        async with Stream(client, service.observer, plots, is_read_only) as service.page:
+            with contextlib.suppress(OSError):      # nobody reads it, and nothing depends on that
+                print(f"raftnet web: open http://{format_address(*_openable(*found))}/", flush=True)
+            await stopped.wait()
+            await server.close()
+            await service.acks.settled(limits.stop_s)
+    os._exit(0)         # the interpreter's own end would wait for look-ups of names
+
+
+def _reason(error: OSError, place: str) -> str:
+    if error.errno == errno.EADDRINUSE:
+        return (f"something listens at {place} already: stop it, or choose another port with "
+                "--listen")
+    if isinstance(error, socket.gaierror):
+        return f"cannot listen at {place}: no address of this machine has that name"
+    return f"cannot listen at {place}: {os.strerror(error.errno or 0)}"
+
+
+def _connections_max() -> int:
+    """As many as there may be sockets."""
+    wanted = Limits().connections_max
+    try:
+        from raftnet.server.descriptors import allow_descriptors
+    except ModuleNotFoundError:             # Windows, which has no such limit
+        return wanted
+    return max(1, allow_descriptors(wanted + _OWN_DESCRIPTORS) - _OWN_DESCRIPTORS)
+
+
+def _openable(host: str, port: int) -> tuple[str, int]:
+    """An address that a browser on this machine can open."""
+    return {"0.0.0.0": _HOST, "::": _HOST_6}.get(host, host), port
+
+
+class _Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        """Ends the process with status 2."""
+        kind, _, words = message.partition(": ")
+        if kind == "unrecognized arguments":
+            message += did_you_mean(words.partition("=")[0].split()[0], self._option_string_actions)
+        super().error(message)
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = _Parser(
+        prog=_PROGRAM, description="Serve a raftnet cluster over HTTP until Ctrl-C: an API for "
+        "curl and any language, and a page that shows the cluster.",
+        epilog=_EPILOG, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("-s", "--servers", metavar="ADDRESS,...", type=_servers,
+                        help="nodes of the cluster, host:port each (default: "
+                        f"${SERVERS_VARIABLE}, else {SERVERS_DEFAULT})")
+    parser.add_argument("--listen", metavar="ADDRESS", type=_place, default=(_HOST, _PORT),
+                        help="where to serve, host:port or a port alone; port 0 is a free one "
+                        f"(default: {_HOST}:{_PORT})")
+    parser.add_argument(ALLOW, metavar="NAME", action="append", default=[],
+                        help="a name under which a proxy makes this known, as queue.example.com; "
+                        "may be given several times")
+    parser.add_argument("--insecure", action="store_true",
+                        help="allow an address other than loopback: everybody who can reach it is "
+                        "trusted")
+    parser.add_argument("--read-only", action=argparse.BooleanOptionalAction,
+                        help="refuse all that changes something, from curl too (default: only "
+                        "where --listen is no loopback address)")
+    parser.add_argument("--plots", metavar="FILE", type=read_path,
+                        help="where the plots of the last hours outlive this process: 3 MB "
+                        "(default: web-PORT.plots "
+                        + ("in raftnet-data, if nodes have their data there)" if IS_CHECKOUT else
+                           "in ~/.local/share/raftnet)"))
+    parser.add_argument("--version", action="version", version=f"raftnet {VERSION}")
+    return parser
+
+
+def _servers(text: str) -> list[str]:
+    try:
+        return read_addresses(text)
+    except MalformedError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+
+
+def _place(text: str) -> tuple[str, int]:
+    """Where to listen: an address whose port may be 0, or a port alone."""
+    port = re.fullmatch(r"\s*:?(\d+)\s*", text)
+    full = f"{_HOST}:{port[1]}" if port else text
+    any_port = re.sub(r":0+(/?\s*)$", r":1\1", full)
+    try:
+        host, number = parse_address(read_address(any_port))
+    except MalformedError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+    return host, number if any_port == full else 0

@@ -1,0 +1,71 @@
+"""Answers a scrape: asks the observer, and writes all metrics.
+
+Rules: the fullest queues have names of their own, and the rest is one whose name is empty, which no
+queue has. Nodes that do not answer have no samples, and no scrape fails for them. What takes long
+with many queues is done beside the event loop.
+"""
+
+import asyncio
+from collections.abc import Iterator, Mapping
+
+from raftnet.web.metrics.format import head, label_of, lines, pairs
+from raftnet.web.metrics.rising import COUNTED, Rising
+from raftnet.web.metrics.table import METRICS, Scrape
+from raftnet.web.observer.observer import Observer
+from raftnet.wire.statistics import QueueStatistics, Statistics
+
+_LINES_A_PIECE = 2_000
+_HELD = ("ready", "leased", "delayed", "held_bytes", "waiting")     # of the rest too
+
+
+class Scraper:
+    """`requests`: how many this process has answered, by route and status."""
+
+    def __init__(self, observer: Observer, requests: Mapping[tuple[str, int], int]) -> None:
+        self._observer = observer
+        self._requests = requests
+        self._fullest, self._all = Rising(), Rising()
+        self._alone = asyncio.Lock()            # who asks for all queues
+
+    async def text(self, with_all_queues: bool) -> Iterator[str]:
+        """In pieces."""
+        sight = await self._observer.look()
+        leader, queues = sight.leader, sight.queues
+        rows: list[tuple[str, QueueStatistics]] = []
+        if leader is not None and queues is not None:
+            if with_all_queues:
+                async with self._alone:
+                    named = await self._observer.every_queue(leader)
+                    rows = await asyncio.to_thread(_rows, self._all, leader, named, queues.sums)
+            else:
+                rows = _rows(self._fullest, leader, queues.queues, queues.sums)
+        # a node may have been asked by two addresses
+        nodes = {told.address: told for told in sight.told.values()}
+        return _pieces(Scrape(list(nodes.values()), rows, self._requests))
+
+
+def _rows(rising: Rising, leader: Statistics, named: Mapping[str, QueueStatistics],
+          sums: Mapping[str, int | None]) -> list[tuple[str, QueueStatistics]]:
+    counters, rest_counters = rising.take(leader, named, sums)
+    rows = [(pairs(queue=label_of(name.encode("utf-8", "surrogateescape"))),
+             queue._replace(**dict(zip(COUNTED, counters[name], strict=True))))  # type: ignore
+            for name, queue in named.items()]
+    held = [max(0, (sums.get(column) or 0)
+                - sum(getattr(queue, column) or 0 for queue in named.values()))
+            for column in _HELD]
+    if (sums.get("queues") or 0) > len(named) or any(held) or any(rest_counters):
+        rest = dict(zip((*_HELD, *COUNTED), (*held, *rest_counters), strict=True))
+        rows.append((pairs(queue=""), QueueStatistics("", **rest)))
+    return rows
+
+
+def _pieces(scrape: Scrape) -> Iterator[str]:
+    piece: list[str] = []
+    for metric in METRICS:
+        piece.append(head(metric.name, metric.kind, metric.text))
+        for line in lines(metric.name, metric.samples(scrape)):
+            piece.append(line)
+            if len(piece) == _LINES_A_PIECE:
+                yield "".join(piece)
+                piece.clear()
+    yield "".join(piece)

@@ -1,0 +1,202 @@
+"""All metrics of `raftnet web`, in the order in which they are told.
+
+Rules (prometheus.io/docs/practices/naming): base units; counters end in _total; no label whose
+values never end, such as ids, clients or keys. What a node does not tell has no sample. The manual
+has the same table (monitoring.md, Metrics), and a test compares them.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from raftnet.web.metrics import process
+from raftnet.web.metrics.format import (
+    COUNTER,
+    GAUGE,
+    HISTOGRAM,
+    Buckets,
+    Number,
+    Sample,
+    pairs,
+)
+from raftnet.wire.durations import EDGES_MS
+from raftnet.wire.statistics import (
+    DURATIONS,
+    PeerStatistics,
+    QueueStatistics,
+    Statistics,
+)
+
+_MS = 1_000
+_US = 1_000_000
+_REFUSED = "refused_"
+
+
+@dataclass(slots=True)
+class Scrape:
+    """What the samples are made of."""
+
+    nodes: list[Statistics]
+    queues: list[tuple[str, QueueStatistics]]   # each with its label, as pairs() has it
+    requests: Mapping[tuple[str, int], int]     # by route and status
+
+
+class Metric(NamedTuple):
+    """`labels`: each with its values, where these are always the same."""
+
+    name: str
+    kind: str
+    labels: Mapping[str, tuple[str, ...]]
+    text: str
+    samples: Callable[[Scrape], Iterable[Sample]]
+
+
+# --- of queues
+
+
+def _queue(name: str, kind: str, columns: str | dict[str, str], text: str,
+           label: str = "reason") -> Metric:
+    """`columns`: the one that it is, or one for each value of the other label."""
+    its = {"": columns} if isinstance(columns, str) else {
+        f",{pairs(**{label: value})}": column for value, column in columns.items()}
+
+    def samples(scrape: Scrape) -> Iterator[Sample]:
+        for more, column in its.items():
+            in_ms = column.endswith("_ms")
+            for queue_label, queue in scrape.queues:
+                number = getattr(queue, column)
+                if number is not None:
+                    yield queue_label + more, number / _MS if in_ms else number
+    labels: dict[str, tuple[str, ...]] = {"queue": ()}
+    if not isinstance(columns, str):
+        labels[label] = tuple(columns)
+    return Metric(f"raftnet_queue_{name}", kind, labels, text, samples)
+
+
+def _by_reason(event: str, *reasons: str) -> dict[str, str]:
+    return {reason: f"{event}_{reason}" for reason in reasons}
+
+
+# --- of nodes
+
+
+def _node(name: str, kind: str, number: str, text: str) -> Metric:
+    """`number`: its name among the numbers of a node."""
+    def samples(scrape: Scrape) -> Iterator[Sample]:
+        for node in scrape.nodes:
+            value = node.numbers.get(number)
+            if value is not None:
+                yield pairs(node=node.address), value
+    return Metric(f"raftnet_{name}", kind, {"node": ()}, text, samples)
+
+
+def _peer(name: str, number: Callable[[PeerStatistics], Number | None], text: str) -> Metric:
+    def samples(scrape: Scrape) -> Iterator[Sample]:
+        for node in scrape.nodes:
+            for peer in node.peers:
+                value = number(peer)
+                if value is not None:
+                    yield pairs(node=node.address, peer=peer.address), value
+    return Metric(f"raftnet_raft_peer_{name}", GAUGE, {"node": (), "peer": ()}, text, samples)
+
+
+def _duration(name: str, row: bytes, text: str) -> Metric:
+    def samples(scrape: Scrape) -> Iterator[Sample]:
+        for node in scrape.nodes:
+            numbers = node.rows(DURATIONS).get(row)
+            if numbers is not None:
+                counts = [numbers.get(f"up_to_{edge}_ms") or 0 for edge in EDGES_MS]
+                yield pairs(node=node.address), Buckets(
+                    [edge / _MS for edge in EDGES_MS], counts, (numbers.get("total_us") or 0) / _US,
+                    numbers.get("count") or 0)
+    return Metric(f"raftnet_{name}_duration_seconds", HISTOGRAM, {"node": ()}, text, samples)
+
+
+def _requests(scrape: Scrape) -> Iterator[Sample]:
+    """Each ErrorCode is a result."""
+    for node in scrape.nodes:
+        numbers = node.numbers
+        done = numbers.get("requests_executed", 0) + numbers.get("reads_answered", 0)
+        for result, count in ((f"{_REFUSED}ok", done), *numbers.items()):
+            if result.startswith(_REFUSED):
+                yield pairs(node=node.address, protocol="raftnet",
+                            result=result.removeprefix(_REFUSED)), count
+
+
+def _connections(scrape: Scrape) -> Iterator[Sample]:
+    for node in scrape.nodes:
+        for kind in ("client", "peer"):
+            count = node.numbers.get(f"{kind}_connections")
+            if count is not None:
+                yield pairs(node=node.address, kind=kind), count
+
+
+# --- of this process
+
+
+def _process(name: str, look: Callable[[], int | None], text: str) -> Metric:
+    def samples(_: Scrape) -> Iterator[Sample]:
+        value = look()
+        if value is not None:
+            yield "", value
+    return Metric(f"process_{name}", GAUGE, {}, text, samples)
+
+
+METRICS = (
+    _queue("messages", GAUGE, {"ready": "ready", "leased": "leased", "delayed": "delayed"},
+           "Messages in the queue.", "state"),
+    _queue("message_bytes", GAUGE, "held_bytes", "Bytes of all messages in the queue."),
+    _queue("waiting_consumers", GAUGE, "waiting", "Consumers that wait for a message."),
+    _queue("oldest_ready_age_seconds", GAUGE, "oldest_ready_ms",
+           "How long ago the next message was sent; 0: none is ready."),
+    _queue("enqueued_total", COUNTER, "enqueued",
+           "Messages that came in, also as dead letters, or sent back."),
+    _queue("delivered_total", COUNTER, "delivered",
+           "Messages that were taken or leased, each time."),
+    _queue("acknowledged_total", COUNTER, "acknowledged",
+           "Messages that consumers were done with."),
+    _queue("returned_total", COUNTER, _by_reason("returned", "nack", "lease_expired"),
+           "Leases that ended without acknowledgement."),
+    _queue("dead_lettered_total", COUNTER,
+           _by_reason("dead_lettered", "delivery_limit", "ttl", "overflow"),
+           "Messages that became dead letters."),
+    _queue("dropped_total", COUNTER, _by_reason("dropped", "ttl", "purge"),
+           "Messages that nobody took, and that are gone."),
+    _node("raft_is_leader", GAUGE, "is_leader", "1: the node leads."),
+    _node("raft_has_leader", GAUGE, "has_leader", "1: the node knows a leader."),
+    _node("raft_leader_changes_total", COUNTER, "leader_changes",
+          "Terms in which the node came to know a leader."),
+    _node("raft_commit_index", GAUGE, "commit_index", "Entries of the log that are committed."),
+    _node("raft_applied_index", GAUGE, "applied_index", "Entries of the log that are executed."),
+    _node("raft_requests_pending", GAUGE, "requests_pending",
+          "Requests that the leader has accepted, and not executed yet."),
+    _duration("raft_commit", b"commit",
+              "From when requests became an entry of the leader until it was executed."),
+    _peer("lag_entries", lambda peer: peer.lag,
+          "Entries that a member lacks, as the leader knows it."),
+    _peer("reachable", lambda peer: peer.reachable,
+          "1: the node heard that member within an election timeout."),
+    _peer("round_trip_seconds",
+          lambda peer: None if peer.rtt_ms is None else peer.rtt_ms / _MS,
+          "The usual round trip to that member."),
+    _duration("disk_sync", b"disk_sync",
+              "From an order to the disk until all of it was durable."),
+    _node("disk_full", GAUGE, "disk_full", "1: the disk of the node is full."),
+    _node("disk_free_bytes", GAUGE, "disk_free_bytes", "What the disk has left for the node."),
+    _node("log_bytes", GAUGE, "log_bytes", "Size of the log's files."),
+    Metric("raftnet_requests_total", COUNTER, {"node": (), "protocol": (), "result": ()},
+           "Requests to the node: ok, or the name of the error with which it refused.", _requests),
+    Metric("raftnet_connections", GAUGE, {"node": (), "kind": ("client", "peer")},
+           "Connections that others have opened to the node.", _connections),
+    Metric("raftnet_build_info", GAUGE, {"node": (), "version": ()}, "1; the node's version.",
+           lambda scrape: [(pairs(node=node.address, version=node.version), 1)
+                           for node in scrape.nodes]),
+    Metric("raftnet_http_requests_total", COUNTER, {"route": (), "status": ()},
+           "Requests that this web process answered; without a route: of none that it has.",
+           lambda scrape: [(pairs(route=route, status=str(status)), count)
+                           for (route, status), count in sorted(scrape.requests.items())]),
+    _process("resident_memory_bytes", process.resident_memory_bytes,
+             "Memory of this web process."),
+    _process("open_fds", process.open_fds, "Open file descriptors of this web process."),
+    _process("max_fds", process.max_fds, "How many it may open."),
+)

@@ -1,0 +1,252 @@
+"""Observer: knows what all nodes of the cluster tell, for the pages, the metrics and the checks of
+one web process.
+
+    observer.look()             how all is now
+    observer.explained()        the same, where `findings` are read: what only seems to stand still
+                                is looked at twice, a second apart
+    observer.follow()           for a page that stays open: how all is, then every 2 s
+    observer.queues(...)        a page of queues, sorted and searched by the leader
+    observer.health()           whether a leader serves, at once
+
+What they give is a Sight: `sight.document` is all of it as a dictionary (sight.py has the names),
+`sight.json` the same as bytes.
+
+Rules: nodes are asked only while somebody wants to know, and nothing is written to the log. All who
+want to know at one time share one look: 20 pages and a scraper cost what one page costs. Looking at
+a great many queues takes the leader long, so it rests ten times as long in between.
+"""
+
+import asyncio
+import time
+from collections import OrderedDict
+from collections.abc import AsyncIterator
+from math import inf
+from typing import NamedTuple
+
+from raftnet.client import why
+from raftnet.client.aio.client import AsyncClient
+from raftnet.client.clocks import clock
+from raftnet.client.clusterview import ClusterView, Look
+from raftnet.client.jsonforms import Object
+from raftnet.client.numbers import BY_NAME
+from raftnet.errors import NoAnswerError
+from raftnet.web.observer.asking import Asking
+from raftnet.web.observer.past import APART_S, Counted, Past
+from raftnet.web.observer.sight import Moment, Sight, queues_object
+from raftnet.wire.requests import NodeStatus
+from raftnet.wire.statistics import QueueStatistics, Statistics
+
+PAUSE_S = 2.0               # between what a page is given
+QUEUES_SHOWN = 500          # the fullest
+EVERY_MAX = 100_000         # of those who want all
+_EXPLAINS_S = 10.0          # an older look does not show what stands still now
+_RATES_S = 60.0             # nor older counters how fast something is
+_REST = 10                  # times as long as a look at all queues took
+_HEALTH_S = 0.7             # a check waits no longer
+_LED_S = 1.0                # a leader that answered within it is not asked again
+_LED_S_MAX = 3.0            # nor given up, while nobody says otherwise
+_PAGES_MAX = 100            # of queues, that are remembered
+
+
+class Health(NamedTuple):
+    """Of the cluster, as a client sees it."""
+
+    serves: bool
+    text: str               # one line
+
+
+class _Page:
+    """One question for queues, and its newest answer."""
+
+    def __init__(self) -> None:
+        self.past: Past[Counted] = Past(_RATES_S)
+        self.asked: asyncio.Task[tuple[Moment, Counted]] | None = None
+        self.fresh_until = 0.0
+
+
+class Observer:
+    """Belongs to the event loop that uses it."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+        self._asking = Asking(client)
+        # looks
+        self._newest: Sight | None = None
+        self._looking: asyncio.Task[Sight] | None = None
+        self._has_asked = False                     # it has
+        self._looks: Past[Look] = Past(_EXPLAINS_S)
+        self._counts: Past[Counted] = Past(_RATES_S)
+        self._answered: dict[str, float] = {}       # when each node did last, by address
+        self._rests_until = 0.0
+        self._pages: OrderedDict[tuple[object, ...], _Page] = OrderedDict()
+        # health
+        self._leader: NodeStatus | None = None      # the newest that heard a quorum
+        self._led_at = -inf                         # when it said so
+        self._checking: asyncio.Task[None] | None = None
+        self._found: dict[str, NodeStatus | str] = {}       # by the check
+        self._led: asyncio.Future[None] | None = None       # somebody waits for a leader
+
+    # --- how all is
+
+    async def look(self) -> Sight:
+        """As it is after this call began."""
+        running = self._looking
+        if running is not None and self._has_asked:
+            await asyncio.wait([running])
+            if self._looking is running:        # else others have begun a new one
+                self._begin()
+        return await self._joined()
+
+    async def explained(self) -> Sight:
+        """The same, with findings that hold."""
+        return await self._sure(await self.look())
+
+    async def follow(self) -> AsyncIterator[Sight]:
+        """How it is, then the newest every PAUSE_S, for as long as somebody asks for the next."""
+        newest = self._newest
+        while True:
+            if newest is None or clock() - newest.moment.at >= PAUSE_S:
+                newest = await self._sure(await self._joined())
+            yield newest
+            await asyncio.sleep(newest.moment.at + PAUSE_S - clock())
+            newest = self._newest
+
+    async def _sure(self, sight: Sight) -> Sight:
+        while not sight.is_sure:
+            await asyncio.sleep(sight.moment.at + APART_S - clock())
+            sight = await self._joined()
+        return sight
+
+    async def _joined(self) -> Sight:
+        """What the look that is under way finds, or a new one."""
+        if self._looking is None or self._looking.done():
+            self._begin()
+        assert self._looking is not None
+        return await asyncio.shield(self._looking)      # others may wait for it too
+
+    def _begin(self) -> None:
+        self._has_asked = False
+        self._looking = asyncio.create_task(self._look())
+
+    async def _look(self) -> Sight:
+        await asyncio.sleep(self._rests_until - clock())
+        self._has_asked = True
+        moment, asking = Moment(clock(), time.time()), self._asking
+        found: dict[str, NodeStatus | str] = {}
+        await asking.statuses(found, self._heard)
+        answered = {a: s for a, s in found.items() if isinstance(s, NodeStatus)}
+        self._answered |= dict.fromkeys(answered, moment.time)
+        leader = ClusterView(Look([], found)).leader
+        outside = [a for a, s in answered.items() if s.role in ("founding", "joining")]
+        told, said = await asyncio.gather(
+            asyncio.gather(*(self._numbers(address, status is leader)
+                             for address, status in answered.items())),
+            asyncio.gather(*map(asking.reason, outside)))
+        numbers = {a: each for a, each in zip(answered, told, strict=True)
+                   if isinstance(each, Statistics)}
+        look = Look(self._client.servers, found, dict(zip(outside, said, strict=True)),
+                    {a: use for a, each in numbers.items() if (use := why.memory_of(each))},
+                    {a: each.limits for a, each in numbers.items()})
+        counted = None
+        for address, each in numbers.items():
+            if answered[address] is leader:
+                counted = Counted(each, self._counts.before(moment.at), moment.at)
+                self._counts.note(moment.at, counted)
+        earlier = self._looks.before(moment.at)
+        self._looks.note(moment.at, look)
+        self._newest = Sight(moment, look, earlier and earlier[1], numbers, counted,
+                             dict(self._answered))
+        return self._newest
+
+    async def _numbers(self, address: str, leads: bool) -> Statistics | str:
+        began = clock()
+        told = await self._asking.statistics(address, QUEUES_SHOWN if leads else 0)
+        if leads:
+            self._rest(began)
+        return told
+
+    def _rest(self, began: float) -> None:
+        """The leader has looked at all queues."""
+        now = clock()
+        self._rests_until = now + _REST * (now - began) if now - began > 0.1 else 0.0
+
+    # --- queues
+
+    async def queues(self, count: int = 100, order: str = "ready", prefix: str = "",
+                     part: str = "", has_ready: bool = False,
+                     after: QueueStatistics | None = None) -> Object:
+        """`time`, `queues` and `all_queues` as a Sight has them, of those that are asked for as
+        Client.statistics has it. Raises NoAnswerError where no leader answers."""
+        question = count, order, prefix, part, has_ready, after
+        page = self._pages.pop(question, None) or _Page()
+        self._pages[question] = page
+        if len(self._pages) > _PAGES_MAX:
+            self._pages.popitem(last=False)
+        if page.asked is None or page.asked.done() and clock() >= page.fresh_until:
+            page.asked = asyncio.create_task(self._ask_queues(page, *question))
+        moment, counted = await asyncio.shield(page.asked)
+        return {"time": round(moment.time, 3)} | queues_object(counted)
+
+    async def _ask_queues(self, page: _Page, count: int, order: str, prefix: str, part: str,
+                          has_ready: bool, after: QueueStatistics | None) -> tuple[Moment, Counted]:
+        leader = self._leader if clock() - self._led_at <= _LED_S_MAX else None
+        address = (leader or await self._client.leader_status()).address
+        moment = Moment(clock(), time.time())
+        told = await self._asking.statistics(address, count, order=order, prefix=prefix,
+                                             part=part, has_ready=has_ready, after=after)
+        if isinstance(told, str):
+            raise NoAnswerError(told, True)
+        counted = Counted(told, page.past.before(moment.at), moment.at)
+        page.past.note(moment.at, counted)
+        now = clock()
+        page.fresh_until = now + max(APART_S, _REST * (now - moment.at))
+        return moment, counted
+
+    async def every_queue(self, leader: Statistics) -> dict[str, QueueStatistics]:
+        """All that the leader has, EVERY_MAX at most; {} where it does not tell them. Takes the
+        leader a look at all queues for each few thousand."""
+        found: dict[str, QueueStatistics] = {}
+        last = None
+        while len(found) < EVERY_MAX:
+            told = await self._asking.statistics(leader.address, EVERY_MAX, order=BY_NAME,
+                                                 after=last)
+            if isinstance(told, str):
+                return {}
+            queues = await asyncio.to_thread(getattr, told, "queues")       # it is long
+            if not queues:
+                break
+            found |= {queue.name: queue for queue in queues}
+            last = queues[-1]
+        return found
+
+    # --- health
+
+    async def health(self) -> Health:
+        """Whether a leader serves, within a second."""
+        if clock() - self._led_at > _LED_S:
+            await self._check()
+        leader = self._leader
+        if leader is not None and clock() - self._led_at <= _LED_S_MAX:
+            return Health(True, f"{leader.address} leads in term {leader.term}")
+        return Health(False, why.explain(Look(self._client.servers, self._found))[0].line)
+
+    async def _check(self) -> None:
+        """Until a leader is heard, or there is none, or time is up."""
+        if self._checking is None or self._checking.done():
+            self._found = {}
+            self._checking = asyncio.create_task(self._asking.statuses(self._found, self._heard))
+        if self._led is None or self._led.done():
+            self._led = asyncio.get_running_loop().create_future()
+        await asyncio.wait([self._checking, self._led], timeout=_HEALTH_S,
+                           return_when=asyncio.FIRST_COMPLETED)
+        if self._checking.done() and not self._led.done():
+            self._leader = None
+
+    def _heard(self, status: NodeStatus) -> None:
+        """A node has said how it is."""
+        if ClusterView(Look([], {status.address: status})).leader is not None:
+            self._leader, self._led_at = status, clock()
+            if self._led is not None and not self._led.done():
+                self._led.set_result(None)
+        elif self._leader is not None and self._leader.node_id == status.node_id:
+            self._leader = None

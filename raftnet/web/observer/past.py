@@ -1,0 +1,65 @@
+"""What was so a moment ago: to know what moves, and how fast."""
+
+from typing import Generic, TypeVar
+
+from raftnet.wire.statistics import EVENT_COLUMNS, QueueStatistics, Statistics
+
+APART_S = 1.0               # what moves within it does not stand still
+RATED = EVENT_COLUMNS[:EVENT_COLUMNS.index("returned_nack")]
+Rates = dict[str, float | None]
+_Value = TypeVar("_Value")
+
+
+class Past(Generic[_Value]):
+    """Remembers two moments, so that one is old enough however often somebody looks. What is older
+    than `far_s` tells nothing of now."""
+
+    def __init__(self, far_s: float) -> None:
+        self._far_s = far_s
+        self._kept: list[tuple[float, _Value]] = []
+
+    def before(self, at: float) -> tuple[float, _Value] | None:
+        """The newest that is `APART_S` older or more, with its time."""
+        return next((kept for kept in reversed(self._kept)
+                     if APART_S <= at - kept[0] <= self._far_s), None)
+
+    def note(self, at: float, value: _Value) -> None:
+        """So it is now."""
+        if not self._kept or at - self._kept[-1][0] >= APART_S:
+            self._kept = [*self._kept[-1:], (at, value)]
+
+
+class Counted:
+    """The counters of one answer, and rates since an earlier one."""
+
+    def __init__(self, told: Statistics, earlier: "tuple[float, Counted] | None",
+                 at: float) -> None:
+        self._source = told.address, told.numbers.get("starts")     # others count for themselves
+        self.queues = {queue.name: queue for queue in told.queues}
+        self.sums = told.all_queues
+        self._earlier: Counted | None = None
+        self._since_s = 0.0
+        if earlier is not None and earlier[1]._source == self._source:
+            self._since_s, self._earlier = at - earlier[0], earlier[1]
+            self._earlier._earlier = None       # or all that ever was would be kept
+
+    def rates(self, queue: QueueStatistics) -> Rates:
+        """How often a second each thing happened; None: not known yet."""
+        before = self._earlier.queues.get(queue.name) if self._earlier is not None else None
+        return self._differences(queue._asdict(), None if before is None else before._asdict())
+
+    @property
+    def all_rates(self) -> Rates:
+        """The same of all queues."""
+        return self._differences(self.sums, None if self._earlier is None else self._earlier.sums)
+
+    def _differences(self, now: dict[str, int | None],
+                     before: dict[str, int | None] | None) -> Rates:
+        found: Rates = dict.fromkeys(RATED)
+        if before is None:
+            return found
+        for column in RATED:
+            new, old = now.get(column), before.get(column)
+            if new is not None and old is not None and new >= old:
+                found[column] = round((new - old) / self._since_s, 3)
+        return found

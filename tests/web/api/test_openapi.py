@@ -1,0 +1,62 @@
+"""/openapi.json and the tables of the manual. Whether the former is true: .ci/openapi/check.py."""
+
+import json
+import os
+import unittest
+from collections.abc import Iterator
+from typing import Any
+
+from raftnet.web.api import manual, openapi
+from raftnet.web.api.routes import Parameter, Route
+from raftnet.web.api.table import ROUTES
+from tools.processes import ROOT
+
+
+def references(value: Any) -> Iterator[str]:
+    """All that a document refers to."""
+    if isinstance(value, dict):
+        if "$ref" in value:
+            yield value["$ref"]
+        value = list(value.values())
+    if isinstance(value, (list, tuple)):
+        for each in value:
+            yield from references(each)
+
+
+class DocumentTest(unittest.TestCase):
+    """Made of the table of routes."""
+
+    def test_all_routes_are_there_and_all_references_lead_somewhere(self) -> None:
+        found = json.loads(json.dumps(openapi.document(ROUTES)))
+        operations = [operation for path in found["paths"].values() for operation in path.values()]
+        self.assertEqual(len(operations), len(ROUTES))
+        names = [operation["operationId"] for operation in operations]
+        self.assertEqual(len(set(names)), len(names))
+        for reference in references(found):
+            place = found
+            for word in reference.removeprefix("#/").split("/"):
+                place = place[word]
+        for path, methods in found["paths"].items():
+            for operation in methods.values():
+                parts = {each["name"] for each in operation["parameters"] if each["in"] == "path"}
+                self.assertEqual(parts, {part.partition("}")[0] for part in path.split("{")[1:]})
+
+    def test_the_manual_has_the_same_tables(self) -> None:
+        with open(os.path.join(ROOT, "raftnet/docs/http.md"), encoding="utf-8") as file:
+            page = file.read()
+        self.assertTrue(page.endswith("\n\n" + manual.tables(ROUTES)),
+                        "python3 -m raftnet.web.api.manual prints the end of http.md")
+
+    def test_a_table(self) -> None:
+        async def answer(_: object) -> None: ...
+        routes = [Route(method, "/a/{key*}", answer, "does", {200: "x"}, (
+            Parameter("wait", str, "so long"),), ("If-Match",)) for method in ("GET", "PUT")]
+        self.assertEqual(manual.tables(routes).splitlines()[2:], [
+            "| `GET /a/KEY` | does | `wait`, `If-Match` | 200 x |",
+            "| `PUT /a/KEY` | does | `wait`, `If-Match` | 200 x |", "",
+            "| parameter | of | meaning |", "|---|---|---|",
+            "| `wait` | `GET /a/KEY`, `PUT /a/KEY` | so long |"])
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,1 @@
+"""raftnet/web/http: a server in the test's own event loop, clients as raw bytes."""

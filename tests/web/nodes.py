@@ -1,0 +1,39 @@
+"""Web processes, played in this process, in front of real nodes."""
+
+import asyncio
+import unittest
+from typing import Any
+
+from raftnet.client import AsyncClient
+from raftnet.web.api.api import Api
+from raftnet.web.api.call import Service
+from raftnet.web.api.routes import Router
+from raftnet.web.api.table import ROUTES
+from tests.web.api.asking import ApiCase
+from tools.processes import LocalCluster
+
+
+class NodesCase(ApiCase):
+    """A module starts its cluster with `start_cluster`."""
+
+    cluster: Any
+
+    def setUp(self) -> None:
+        """There are nodes already."""
+
+    async def asyncSetUp(self) -> None:
+        asyncio.get_running_loop().set_debug(False)
+        self.client, self.api = self.web()
+
+    def web(self) -> tuple[AsyncClient, Api]:
+        """One more web process."""
+        client = AsyncClient(self.cluster.addresses, 10.0)
+        self.addAsyncCleanup(client.close)
+        service = Service(client)
+        self.addAsyncCleanup(service.acks.settled)
+        return client, Api(service, Router(ROUTES))
+
+
+def start_cluster(count: int) -> None:
+    """For setUpModule."""
+    NodesCase.cluster = unittest.enterModuleContext(LocalCluster(count).start())

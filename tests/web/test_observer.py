@@ -1,0 +1,143 @@
+"""The observer, on nodes that are played in this process: whom it asks, and how often."""
+
+import asyncio
+import contextlib
+import unittest
+from collections import Counter
+from collections.abc import AsyncIterator
+from unittest import mock
+
+from raftnet.client.aio.wire import Wire
+from raftnet.web.observer import asking, observer, past
+from raftnet.web.observer.observer import Observer
+from raftnet.web.observer.sight import Sight
+from raftnet.wire.frames import Kind
+from raftnet.wire.statistics import (
+    ALL_QUEUES,
+    NUMBERS,
+    QUEUES,
+    Statistics,
+    Table,
+    decode_statistics,
+    encode_statistics_reply,
+)
+from tests.client.fakenode import SILENT_AFTER, FakeNode
+from tests.web.api.asking import ApiCase
+
+PAGES = 20
+
+
+class ObserverTest(ApiCase):
+    """Of a cluster of three."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.asked: Counter[str] = Counter()        # questions for numbers, by node
+        self.enqueued = 0
+        for node in (self.node, self.cluster.node(), self.cluster.node()):
+            node.handlers[Kind.STATISTICS] = lambda body, node=node: self._numbers(node, body)
+
+    def _numbers(self, node: FakeNode, body: bytes) -> tuple[int, bytes]:
+        self.asked[node.address] += 1
+        tables = [Table(NUMBERS, ("value",), [(b"starts", (1,)), (b"voted_for", (2**63,))])]
+        if decode_statistics(body).limit:
+            tables += [Table(QUEUES, ("ready", "enqueued"), [(b"jobs", (5, self.enqueued))]),
+                       Table(ALL_QUEUES, ("queues", "ready"), [(b"", (1, 5))])]
+        return Kind.STATISTICS_REPLY, encode_statistics_reply(
+            Statistics(node.address, "1", tables))
+
+    @property
+    def observer(self) -> Observer:
+        """That of the web process."""
+        return self.api._service.observer
+
+    async def test_many_who_ask_at_once_share_an_answer(self) -> None:
+        sights = await asyncio.gather(*(self.observer.look() for _ in range(PAGES)))
+        self.assertEqual(self.asked, dict.fromkeys(self.asked, 1))
+        self.assertEqual(len(self.asked), 3)
+        self.assertEqual(len(set(map(id, sights))), 1)
+        await self.observer.look()
+        self.assertEqual(set(self.asked.values()), {2}, "later it is another moment")
+
+    async def test_open_pages_share_all_answers(self) -> None:
+        async def read(pages: AsyncIterator[Sight]) -> list[int]:
+            return [id(await anext(pages)) for _ in range(4)]
+        with (mock.patch.object(observer, "PAUSE_S", 0.05),
+              mock.patch.object(observer, "APART_S", 0.02),
+              mock.patch.object(past, "APART_S", 0.02)):
+            found = await asyncio.gather(*(read(self.observer.follow()) for _ in range(PAGES)))
+        self.assertLessEqual(max(self.asked.values()), 5)
+        self.assertEqual(len(set(found[0])), 4)
+        asked = self.asked.copy()
+        await asyncio.sleep(0.1)
+        self.assertEqual(self.asked, asked, "nobody wants to know")
+
+    async def test_connections_are_used_again(self) -> None:
+        for _ in range(4):
+            await self.observer.look()
+        self.assertEqual([len(node.connections) for node in self.cluster.nodes], [1, 1, 1])
+        for is_seen, connections in ((True, 2), (False, 3)):
+            self.node.connections[-1].close()       # as a node does that has many clients
+            with contextlib.nullcontext() if is_seen else mock.patch.object(
+                    Wire, "has_ended", False):
+                document = (await self.observer.look()).document
+            self.assertEqual([node["reachable"] for node in document["nodes"]], [True] * 3)
+            self.assertEqual(len(self.node.connections), connections)
+
+    async def test_what_is_told(self) -> None:
+        document = (await self.observer.look()).document
+        self.assertEqual(document["leader"], self.node.address)
+        self.assertEqual(document["nodes"][1]["numbers"],
+                         {"starts": 1, "voted_for": "8000000000000000"})
+        (queue,) = document["queues"]
+        self.assertEqual((queue["queue"], queue["ready"], queue["delivered"],
+                          queue["rates"]["enqueued"]), ("jobs", 5, None, None))
+
+    async def test_rates(self) -> None:
+        now = 100.0
+        with mock.patch.object(observer, "clock", lambda: now):
+            await self.observer.look()
+            for seconds, more, rate in ((0.1, 5, None), (1.9, 5, 5), (2, 30, 15)):
+                now += seconds
+                self.enqueued += more
+                (queue,) = (await self.observer.look()).document["queues"]
+                self.assertEqual(queue["rates"]["enqueued"], rate)
+
+    async def test_a_silent_node_costs_one_short_time(self) -> None:
+        silent = self.cluster.nodes[2]
+        answered = (await self.observer.look()).document["nodes"][2]["answered"]
+        silent.handlers[Kind.STATUS] = lambda _: SILENT_AFTER
+        with mock.patch.object(asking, "NODE_S", 0.05):
+            node = (await self.observer.look()).document["nodes"][2]
+        self.assertEqual((node["reachable"], node["numbers"], node["answered"]),
+                         (False, {}, answered))
+        self.assertIn("no answer within 0.05 s", node["error"])
+
+    async def test_health(self) -> None:
+        answer = await self.get("/healthz")
+        self.assertEqual((answer.status, answer.body),
+                         (200, f"{self.node.address} leads in term 3\n".encode()))
+        self.cluster.leader = ""
+        self.assertEqual((await self.get("/healthz")).status, 200, "known from a moment ago")
+        with mock.patch.object(observer, "_LED_S", 0.0):
+            answer = await self.get("/healthz")
+            self.assertEqual(answer.status, 503)
+            self.assertEqual(answer.body.count(b"\n"), 1)
+            for node in self.cluster.nodes:
+                node.handlers[Kind.STATUS] = lambda _: SILENT_AFTER
+            with mock.patch.object(observer, "_HEALTH_S", 0.05):
+                answer = await self.get("/healthz")
+        self.assertEqual((answer.status, answer.body.count(b"\n")), (503, 1))
+        self.assertIn(b"no answer yet", answer.body)
+
+    async def test_a_scrape_without_nodes(self) -> None:
+        for node in self.cluster.nodes:
+            node.close()
+        answer = await self.get("/metrics")
+        self.assertEqual(answer.status, 200)
+        self.assertNotIn(b"node=", answer.body)
+        self.assertIn(b"\nprocess_open_fds ", answer.body)
+
+
+if __name__ == "__main__":
+    unittest.main()
