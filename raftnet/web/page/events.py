@@ -1,0 +1,108 @@
+"""Events: what happened to the cluster while this process looked: a time line for people.
+
+A new leader is told with its price, the time without one. The nodes know it best: the new leader
+says since when it leads, and when it heard the old one last.
+"""
+
+from typing import Any
+
+from raftnet.client.clusterview import ClusterView
+from raftnet.client.statusview import duration
+from raftnet.web.observer.sight import Sight
+from raftnet.web.page.rings import Rings
+from raftnet.wire.requests import MemberStatus, NodeStatus
+
+_KEPT = 300
+_NEWS_S = 60.0              # so long the page tells of a new leader
+Event = dict[str, Any]      # time, text; term: of a new leader
+
+
+class Events:
+    """`look` is called with one sight after the other."""
+
+    def __init__(self, rings: Rings) -> None:
+        self._rings = rings
+        self.all: list[Event] = rings.read_events()     # the newest first
+        self.number = 0                     # rises with each
+        self.silent: dict[str, float] = {}  # since when, by address
+        self._led: tuple[str, int] | None = None        # address and term of the newest leader
+        self._lost: tuple[str, float] | None = None     # the last one that died, and when
+        self._members: dict[int, MemberStatus] = {}
+
+    def look(self, sight: Sight) -> None:
+        """Note what is another than the last time."""
+        view, now = sight.view, sight.moment.time
+        if view.view is not None and self._rings.begin(view.cluster_id):
+            self.all = []
+        found: list[Event] = []
+        if view.leader is not None:
+            led = view.leader.address, view.leader.term
+            if led != self._led:
+                found.append(self._new_leader(sight, *led))
+                self._led = led
+            found += self._changes(view, now)
+        found += self._silent(sight)
+        found = [event for event in found if event["text"]]
+        if found:
+            self.all = sorted(found + self.all, key=lambda event: -event["time"])[:_KEPT]
+            self.number += 1
+            self._rings.write_events(self.all)
+
+    def _new_leader(self, sight: Sight, address: str, term: int) -> Event:
+        now = sight.moment.time
+        since_ms = sight.leader.numbers.get("leader_known_ms", 0) if sight.leader else 0
+        at = now - since_ms / 1000
+        known = next((event for event in self.all if event.get("term") is not None), None)
+        if known is not None and known["term"] == term:
+            return {"time": at, "text": ""}             # from before this process began
+        text = f"{address} leads in term {term}"
+        old = sight.view.member_at(self._led[0]) if self._led is not None else None
+        silent_ms = sight.view.silent_ms(old) if old is not None else None
+        if (old is not None and silent_ms is not None
+                and not isinstance(sight.look.found.get(old.address), NodeStatus)):
+            text += f", after {duration(max(0, silent_ms - since_ms))} without a leader"
+            self._lost = old.address, now - silent_ms / 1000
+        return {"time": round(at, 3), "text": text, "term": term}
+
+    def _changes(self, view: ClusterView, now: float) -> list[Event]:
+        """Of the members."""
+        before, self._members = self._members, {member.node_id: member for member in view.members}
+        texts = []
+        for node_id, member in self._members.items() if before else ():
+            old = before.get(node_id)
+            if old is None:
+                texts.append(f"{member.address} joined")
+            elif member.voter and not old.voter:
+                texts.append(f"{member.address} has a vote now")
+            elif old.address != member.address:
+                texts.append(f"{old.address} is at {member.address} now")
+        texts += [f"{old.address} was removed" for node_id, old in before.items()
+                  if node_id not in self._members]
+        return [{"time": round(now, 3), "text": text} for text in texts]
+
+    def _silent(self, sight: Sight) -> list[Event]:
+        """Members that do not run, and those that do again."""
+        found, view, now = [], sight.view, sight.moment.time
+        answered = {node["address"]: node["answered"] or 0.0 for node in sight.status["nodes"]}
+        members = view.members or self._members.values()        # of before, if nobody answers
+        gone = {member.address: member for member in members if not view.runs(member)}
+        for address, member in gone.items():
+            if address not in self.silent:
+                silent_ms = view.silent_ms(member)
+                heard = 0.0 if silent_ms is None else now - silent_ms / 1000
+                if self._lost is not None and self._lost[0] == address:
+                    heard = self._lost[1]       # its successor counts from its own beginning
+                # Without a leader nodes hear each other seldom.
+                self.silent[address] = round(max(heard, answered.get(address, 0.0)) or now, 3)
+                found.append({"time": self.silent[address], "text": f"{address} fell silent"})
+        for address in [address for address in self.silent if address not in gone]:
+            since = self.silent.pop(address)
+            if view.member_at(address) is not None:
+                away = duration(int(1000 * (now - since)))
+                found.append({"time": round(now, 3), "text": f"{address} is back, after {away}"})
+        return found
+
+    def news(self, now: float) -> Event | None:
+        """Of a leader that is new."""
+        event = next((event for event in self.all if event.get("term") is not None), None)
+        return event if event is not None and now - event["time"] < _NEWS_S else None

@@ -1,0 +1,111 @@
+"""The logs of all nodes side by side, the newest entry first.
+
+Rules: entries are read from each node's own log, some at a time, and no more than a few megabytes
+for one answer. What they say is worked out beside the event loop, which others wait for.
+"""
+
+import asyncio
+from collections import Counter
+from typing import Any
+
+from raftnet.client.entries import entry_commands
+from raftnet.errors import RaftnetError
+from raftnet.raft.entry import Entry, EntryKind
+from raftnet.web.http.messages import Problem
+from raftnet.web.page.stream import Stream
+
+Object = dict[str, Any]
+Logs = dict[str, dict[int, Entry]]          # by address and index
+_FIRST_ASKED = 16
+_ASKED_MAX = 256
+_BYTES_MAX = 2_000_000      # that all nodes may give for an answer, about
+_SEARCHED_MAX = 5_000       # entries
+_LINES_MAX = 20             # of an entry
+
+
+async def read_logs(stream: Stream, before: int | None, limit: int, find: str,
+                    node: str | None) -> Object:
+    """`limit` entries below `before`, or the newest: those that have the text in what they do.
+    `node`: of that one alone. In the answer `before` is where to go on, or null. Raises Problem
+    where nobody answers."""
+    sight = await stream.newest()
+    commits = {status.address: status.commit_index for status in sight.look.answered.values()
+               if node in (None, status.address)}
+    if not commits:
+        who = f"{node} does not answer" if node else "No node answers"
+        raise Problem(503, f"{who} just now. This is asked again by itself.")
+    found: list[Object] = []
+    end = min(before or 2**63, max(commits.values()) + 1)
+    asked, size, searched = _FIRST_ASKED, 0, 0
+    silent = sorted({member.address for member in sight.view.members
+                     if node in (None, member.address)} - set(commits))
+    is_held = True
+    while end > 1 and is_held and len(found) < limit and (
+            size < _BYTES_MAX and searched < _SEARCHED_MAX):
+        first = max(1, end - asked)
+        logs = await _ask(stream, commits, first, end)
+        size += sum(len(entry.data) for log in logs.values() for entry in log.values())
+        entries = await asyncio.to_thread(_compare, logs, first, end, find)
+        is_held = any(logs.values())
+        taken = entries[:limit - len(found)]
+        found += taken
+        searched += end - first
+        end = taken[-1]["index"] if len(taken) < len(entries) else first
+        asked = min(2 * asked, _ASKED_MAX)
+    return {"entries": found, "silent": silent, "before": end if end > 1 and is_held else None}
+
+
+async def _ask(stream: Stream, commits: dict[str, int], first: int, end: int) -> Logs:
+    """Entries from `first` to below `end`, of each node; those that it still has."""
+    async def ask(address: str) -> dict[int, Entry]:
+        if commits[address] < first:
+            return {}
+        try:
+            return {entry.index: entry async for entry in stream.client.log(
+                first, end - first, address) if entry.index < end}
+        except RaftnetError:
+            return {}
+    return dict(zip(commits, await asyncio.gather(*map(ask, commits)), strict=True))
+
+
+def _compare(logs: Logs, first: int, end: int, find: str) -> list[Object]:
+    """What most nodes have, and who has another entry there, or none yet; the newest first."""
+    found = []
+    last = {address: max(log, default=0) for address, log in logs.items()}
+    for index in range(end - 1, first - 1, -1):
+        entries = {address: log[index] for address, log in logs.items() if index in log}
+        if not entries:
+            continue
+        (usual, _), *others = Counter(entry.data for entry in entries.values()).most_common()
+        entry = next(entry for entry in entries.values() if entry.data == usual)
+        lines = _lines(entry)
+        if find and not any(find.casefold() in line.casefold() for line in lines):
+            continue
+        found.append({
+            "index": index, "term": entry.term, "lines": _some(lines),
+            "absent": sorted(address for address in logs if last[address] < index),
+            "others": [_other(data, entries) for data, _ in others]})
+    return found
+
+
+def _other(data: bytes, entries: dict[str, Entry]) -> Object:
+    """What some nodes have instead."""
+    nodes = sorted(address for address, entry in entries.items() if entry.data == data)
+    entry = entries[nodes[0]]
+    return {"nodes": nodes, "term": entry.term, "lines": _some(_lines(entry))}
+
+
+def _lines(entry: Entry) -> list[str]:
+    """What it does, as people call that."""
+    if entry.kind == EntryKind.EMPTY:
+        return [f"a leader begins term {entry.term}"]
+    found = []
+    for text in entry_commands(entry):
+        name, space, rest = text.partition(" ")
+        found.append(name.removesuffix("_with").replace("_", " ") + space + rest)
+    return found
+
+
+def _some(lines: list[str]) -> list[str]:
+    more = len(lines) - _LINES_MAX
+    return [*lines[:_LINES_MAX], f"and {more:,} more"] if more > 0 else lines

@@ -1,0 +1,85 @@
+"""A moment: what the page shows of the cluster at one time, as one object. It has names, numbers
+and short texts; what a view shows beside it, the view asks for."""
+
+from typing import Any
+
+from raftnet import NODE_COMMAND
+from raftnet.client.clusterview import Finding
+from raftnet.client.findings import may_fail
+from raftnet.client.statusview import start_command
+from raftnet.web.observer.sight import Sight
+from raftnet.web.page.events import Events
+from raftnet.web.page.files import version
+from raftnet.web.page.sentences import finding_object
+from raftnet.wire.address import parse_address
+
+Object = dict[str, Any]
+_COPIED = ("address", "term", "voter", "lag", "rtt_ms", "match_index", "next_index", "log_bytes",
+           "disk_full", "note", "commit_index", "applied_index", "last_index")
+
+
+def moment_object(sight: Sight, events: Events, is_read_only: bool) -> Object:
+    """`index`: where it is the same, no queue and no key has changed."""
+    status = sight.status
+    leader = sight.view.leader
+    statuses = sight.look.answered.values()
+    contact = leader.address if leader else next(iter(sight.look.found), "ADDRESS")
+    return {
+        "time": status["time"], "page": version(), "read_only": is_read_only,
+        "index": max((status.applied_index for status in statuses), default=0),
+        "term": status["term"],
+        "findings": [_finding(sight, finding) for finding in sight.findings],
+        "news": events.news(sight.moment.time) if leader is not None else None,
+        "events": events.number,
+        "join": f"{NODE_COMMAND} NEW-ADDRESS --join {contact}",
+        "nodes": nodes(sight, events)}
+
+
+def _finding(sight: Sight, finding: Finding) -> Object:
+    found = finding_object(finding)
+    view = sight.view
+    if finding.kind == "all_well" and view.leader is not None:
+        text = f"{view.leader.address} leads" + (
+            f". Of {len(view.voters)} nodes with a vote, {may_fail(view)}."
+            if len(view.voters) > 1 else ", and no other node has a vote.")
+        found["steps"] = [(text, None)]
+    elif finding.kind == "nobody_answers":
+        found["steps"] = [("Start the nodes, each on its machine:", None),
+                          *(("", start_command(address)) for address in sight.look.found),
+                          ("If they run elsewhere, give their addresses to raftnet web with -s.",
+                           None)]
+    return found
+
+
+def nodes(sight: Sight, events: Events) -> list[Object]:
+    """Members, and others that answer or should; in the order of their addresses for ever."""
+    view, status = sight.view, sight.status
+    names = {node["node_id"]: node["address"] for node in status["nodes"] if node["node_id"]}
+    members = {f"{member.node_id:016x}": member for member in view.members}
+    found: dict[str, Object] = {}
+    for node in status["nodes"]:
+        node_id = node["node_id"]
+        member = members.get(node_id)
+        key = node_id or node["address"]
+        if key in found and (member is None or node["address"] != member.address):
+            continue                        # one node that was asked by two names
+        if member is None and not node["reachable"] and view.view is not None:
+            continue                        # `why` says that somebody gave a wrong server
+        is_silent = member is not None and not view.runs(member)
+        numbers, limits = node["numbers"], node["limits"]
+        found[key] = {name: node.get(name) for name in _COPIED} | {
+            "role": node.get("state"),
+            "leads": view.leader is not None and node_id == f"{view.leader.node_id:016x}",
+            "member": member is not None,
+            "dead": is_silent or member is None and not node["reachable"],
+            "since": events.silent.get(member.address if member else node["address"]),
+            "error": None if node["reachable"] else node["error"],
+            "voted_for": names.get(numbers.get("voted_for")),
+            "disk_free": numbers.get("disk_free_bytes"),
+            "memory": limits.get("memory", {}).get("used")}
+    return sorted(found.values(), key=lambda node: _place(node["address"]))
+
+
+def _place(address: str) -> tuple[str, int]:
+    host, port = parse_address(address)
+    return host, port

@@ -1,0 +1,135 @@
+"""The routes of the page. What it does to queues, keys and nodes it asks of the public ones."""
+
+from typing import Any
+
+from raftnet.client.numbers import ORDERS
+from raftnet.errors import MalformedError
+from raftnet.web.api import answers
+from raftnet.web.api.call import Call
+from raftnet.web.api.routes import Parameter, Route
+from raftnet.web.http.messages import Problem, Response
+from raftnet.web.page import files, keys, log, queues
+from raftnet.web.page.stream import Stream
+
+_EVENTS = "text/event-stream; charset=utf-8"
+_COUNT_MAX = 500
+_DAY_S = 86_400
+
+
+def _number(most: int) -> Any:
+    def read(text: str) -> int:
+        if not (text.isascii() and text.isdecimal() and int(text[:20]) <= most):
+            raise MalformedError(f"a number up to {most} is needed")
+        return int(text)
+    return read
+
+
+def _order(text: str) -> str:
+    if text not in ORDERS:
+        raise MalformedError(f"one of {', '.join(ORDERS)} is needed")
+    return text
+
+
+def _bytes(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")
+
+
+def _shown(call: Call) -> Stream:
+    page = call.service.page
+    if page is None:
+        raise Problem(404, "this process has no page")
+    return page
+
+
+async def index(call: Call) -> Response:
+    """The page itself."""
+    return files.serve(files.INDEX, call.request)
+
+
+async def file(call: Call) -> Response:
+    """What it is made of."""
+    return files.serve(call.names["file"].decode(errors="replace"), call.request)
+
+
+async def stream(call: Call) -> Response:
+    """One moment after the other."""
+    return Response(200, _shown(call).follow(), {"Content-Type": _EVENTS})
+
+
+async def events(call: Call) -> Response:
+    """What happened to the cluster."""
+    return answers.document(_shown(call).events.all)
+
+
+async def list_queues(call: Call) -> Response:
+    """A page of the list."""
+    given = call.given
+    return answers.document(await queues.list_queues(
+        _shown(call), given.get("limit", 100), given.get("order", "ready"),
+        given.get("find", ""), "backlog" in given, given.get("after", "")))
+
+
+async def plot_all(call: Call) -> Response:
+    """Of all queues together."""
+    return answers.document(queues.plot(_shown(call), b"", call.given.get("span", 0)))
+
+
+async def plot_queue(call: Call) -> Response:
+    """Of one."""
+    return answers.document(queues.plot(_shown(call), call.names["queue"],
+                                        call.given.get("span", 0)))
+
+
+async def queue(call: Call) -> Response:
+    """All that the page of a queue shows."""
+    return answers.document(await queues.one_queue(_shown(call), call.names["queue"]))
+
+
+async def message(call: Call) -> Response:
+    """The whole text of one."""
+    text = await queues.whole_message(_shown(call), call.names["queue"],
+                                      _number(2**64)(call.names["id"].decode(errors="replace")))
+    if text is None:
+        raise Problem(404, "this message is not among the first of its queue any more")
+    return answers.document({"text": text})
+
+
+async def read_log(call: Call) -> Response:
+    """Entries, the newest first."""
+    given = call.given
+    return answers.document(await log.read_logs(
+        _shown(call), given.get("before"), given.get("limit", 100), given.get("find", ""),
+        given.get("node") or None))
+
+
+async def folder(call: Call) -> Response:
+    """Keys of one."""
+    return answers.document(await keys.list_folder(
+        _shown(call), call.given.get("in", b""), call.given.get("after", b"")))
+
+
+def _get(path: str, answer: Any, *parameters: Parameter) -> Route:
+    return Route("GET", path, answer, "for the page", {200: "as the page needs it"}, parameters)
+
+
+_LIMIT = Parameter("limit", _number(_COUNT_MAX), "at most so many")
+_SPAN = Parameter("span", _number(_DAY_S), "of the last so many seconds")
+_FIND = Parameter("find", str, "only what has this text")
+
+ROUTES = (
+    _get("/", index),
+    _get("/page/stream", stream),
+    _get("/page/events", events),
+    _get("/page/queues", list_queues, _LIMIT, _FIND, Parameter("order", _order, "by this number"),
+         Parameter("backlog", str, "only with ready messages"),
+         Parameter("after", str, "as `more` of an earlier page")),
+    _get("/page/plot", plot_all, _SPAN),
+    _get("/page/queues/{queue}", queue),
+    _get("/page/queues/{queue}/plot", plot_queue, _SPAN),
+    _get("/page/queues/{queue}/messages/{id}", message),
+    _get("/page/log", read_log, _LIMIT, _FIND, Parameter("before", _number(2**64), "older ones"),
+         Parameter("node", str, "of this one alone")),
+    _get("/page/keys", folder, Parameter("in", _bytes, "the folder"),
+         Parameter("after", _bytes, "those behind this key")),
+    _get("/page/{file}", file),
+)

@@ -1,0 +1,205 @@
+// The page: the bar, one view at a time, keys, and what happens when the stream is down.
+
+import {draw, h} from "./dom.js";
+import {listen} from "./live.js";
+import {clock} from "./text.js";
+import {open as overview, sentence} from "./overview.js";
+import {open as queues} from "./queues.js";
+import {open as queue} from "./queue.js";
+import {open as cluster} from "./cluster.js";
+import {open as log} from "./log.js";
+import {open as keys} from "./keys.js";
+
+const VIEWS = [
+  ["", "Overview", overview],
+  ["queues", "Queues", queues],
+  ["cluster", "Cluster", cluster],
+  ["log", "Log", log],
+  ["keys", "Keys", keys],
+];
+const bar = document.getElementById("bar"),
+  main = document.getElementById("main");
+const live = document.getElementById("live"),
+  question = document.getElementById("question");
+
+let moment = null; // the newest
+let isLive = false;
+let place = ""; // of VIEWS
+let view = null;
+let waits = false; // for the next frame
+
+function redraw() {
+  if (waits || document.hidden) return;
+  waits = true;
+  requestAnimationFrame(() => {
+    waits = false;
+    drawAll();
+  });
+}
+
+function state() {
+  if (isLive) return `live, ${clock(moment.time)}`;
+  return moment ? `Stale: as of ${clock(moment.time)}, trying again` : "Trying to connect";
+}
+
+// Hidden tabs have one too, which tells of problems.
+function drawTitle() {
+  const wrong = moment ? moment.findings.filter(each => each.level === "now").length : 0;
+  const title = view.title === "Overview" ? "raftnet" : `${view.title} – raftnet`;
+  document.title = (moment && !isLive ? "(stale) " : wrong ? `(${wrong}) ` : "") + title;
+}
+
+// In the place of what is wrong, while nobody knows.
+const lost = () => ({
+  ...moment,
+  news: null,
+  findings: [
+    {
+      kind: "lost",
+      level: "lost",
+      headline: `No news since ${clock(moment.time)}.`,
+      steps: [["The web process does not answer. This page goes on by itself when it does."]],
+    },
+  ],
+});
+
+// What is wrong, where a view is about something else.
+const brief = ({findings: [first]}) =>
+  first.level !== "well" &&
+  h(
+    "p",
+    {class: `sentence ${first.level}`},
+    h("a", {href: "#/"}, h("b", {}, first.headline)),
+  );
+
+function drawAll() {
+  document.documentElement.classList.toggle("stale", !isLive && moment !== null);
+  draw(
+    bar,
+    h("b", {}, "raftnet"),
+    h(
+      "nav",
+      {"aria-label": "Views"},
+      VIEWS.map(([path, name]) =>
+        h(
+          "a",
+          {key: path, href: `#/${path}`, "aria-current": path === place ? "page" : null},
+          name,
+        ),
+      ),
+    ),
+    h(
+      "span",
+      {class: `state ${isLive ? "live" : ""}`},
+      h("i", {
+        made: node => {
+          beat.dot = node;
+        },
+      }),
+      state(),
+    ),
+  );
+  const shown = isLive || !moment ? moment : lost();
+  draw(live, shown?.findings[0].headline);
+  if (!moment) return draw(main, h("p", {class: "empty"}, "Waiting for the first figures …"));
+  const canAct = isLive && !moment.read_only;
+  draw(
+    main,
+    moment.page !== page &&
+      h(
+        "p",
+        {class: "notice"},
+        "raftnet web was updated. ",
+        h("button", {onclick: () => location.reload()}, "Load the new page"),
+      ),
+    moment.read_only && h("p", {class: "about"}, "Read only: nothing can be changed here."),
+    ["", "cluster"].includes(place) ? sentence(shown) : brief(shown),
+    view.draw(shown, canAct),
+  );
+}
+
+function beat() {
+  if (!matchMedia("(prefers-reduced-motion: reduce)").matches) {
+    beat.dot?.animate([{transform: "scale(1.6)"}, {transform: "none"}], 300);
+  }
+}
+
+// --- where we are
+
+// Browsers take these names for folders, wherever they stand in an address.
+const isUnnameable = name => name === "." || name === "..";
+
+const unnameable = name => ({
+  title: name,
+  look() {},
+  end() {},
+  draw: () =>
+    h("p", {class: "empty"}, `No browser can ask for the name "${name}". mqclient.py can.`),
+});
+
+function go() {
+  question.close(); // it was about something else
+  const [path = "", ...rest] = location.hash.replace(/^#\/?/, "").split("/");
+  view?.end();
+  const known = VIEWS.find(([each]) => each === path) || VIEWS[0];
+  place = known[0];
+  view = isUnnameable(rest.at(-1))
+    ? unnameable(rest.at(-1))
+    : (path === "queues" && rest[0] ? queue : known[2])(rest, redraw);
+  draw(main);
+  if (moment) view.look(moment);
+  drawTitle();
+  redraw();
+  scrollTo(0, 0);
+}
+
+// --- what comes
+
+let page = null; // which version of it this is
+
+listen(news => {
+  isLive = news !== null;
+  if (news) {
+    moment = news;
+    page ??= news.page;
+    if (!document.hidden) view.look(moment);
+    beat();
+  }
+  drawTitle();
+  redraw();
+});
+
+document.addEventListener("visibilitychange", () => {
+  if (!document.hidden && moment) view.look(moment);
+  redraw();
+});
+
+// --- keys
+
+addEventListener("keydown", event => {
+  if (event.ctrlKey || event.metaKey || event.altKey || question.open) return;
+  const types = event.target.matches("input, textarea, select");
+  const search = document.getElementById("search");
+  if (event.key === "/" && !types && search) {
+    event.preventDefault();
+    search.focus();
+    search.select();
+  } else if (event.key === "Escape") {
+    if (event.target === search && search.value) {
+      event.preventDefault();
+      search.value = "";
+      search.dispatchEvent(new Event("input"));
+    } else if (types) event.target.blur();
+    else if (view.back) location.hash = view.back;
+  } else view.keys?.[event.key]?.(event);
+});
+
+document.querySelector(".skip").onclick = event => {
+  event.preventDefault();
+  main.focus();
+};
+addEventListener("hashchange", () => {
+  go();
+  main.focus({preventScroll: true}); // so that a screen reader begins there
+});
+go();

@@ -1,0 +1,372 @@
+// Keys as a tree, by their slashes; and one key. Saving names the version that was read, so it is
+// refused where somebody else was faster.
+
+import {h} from "./dom.js";
+import {act, feed, problemOf, question, read as request, say, sure} from "./ask.js";
+import {count, encode, name, readable, size} from "./text.js";
+
+// --- one key
+
+const versionOf = response => +response.headers.get("ETag").replaceAll('"', "");
+
+// `path`: the key, as it stands in an address.
+function editor(path, redraw, changed) {
+  let read = null,
+    typed = null,
+    node = "",
+    error = "",
+    index;
+  const url = () => `kv/${path}${node && `?node=${encodeURIComponent(node)}`}`;
+
+  const asked = question(async isOld => {
+    try {
+      const headers = read?.version ? {"If-None-Match": `"${read.version}"`} : {};
+      const response = await request(url(), headers);
+      if (!response.ok && ![304, 404].includes(response.status))
+        throw new Error(await problemOf(response));
+      const bytes = await response.arrayBuffer();
+      if (isOld()) return;
+      if (response.status !== 304) read = found(response, bytes);
+      error = "";
+      if (typed === read.text) typed = null;
+    } catch (failure) {
+      error = failure.message;
+    }
+  }, redraw);
+  const load = asked.load;
+
+  function found(response, bytes) {
+    if (!response.ok) return {version: 0, text: "", size: 0};
+    const version = versionOf(response);
+    try {
+      return {
+        version,
+        text: new TextDecoder("utf-8", {fatal: true, ignoreBOM: true}).decode(bytes),
+        size: bytes.byteLength,
+      };
+    } catch {
+      return {version, text: null, size: bytes.byteLength};
+    }
+  }
+
+  let base = 0; // the version that was there when typing began
+
+  async function save(event) {
+    event.preventDefault();
+    const sent = typed ?? read.text;
+    const condition = base ? {"If-Match": `"${base}"`} : {"If-None-Match": "*"};
+    const answer = await act("PUT", `kv/${path}`, {
+      body: sent,
+      headers: condition,
+      done: version => `Saved: version ${version.trim()}.`,
+      refused: ({status}) => {
+        if (status === 412)
+          say("Not saved: somebody else was faster. Compare, then save again.", true);
+        return status === 412;
+      },
+    });
+    if (answer?.ok) {
+      base = versionOf(answer);
+      read = {...read, version: base, text: sent};
+      if (typed === sent) typed = null; // else there is more by now
+    }
+    load();
+    changed();
+  }
+
+  async function remove() {
+    if (
+      !(await sure({
+        title: "Delete this key?",
+        name: readable(path),
+        button: "Delete it",
+        text: "Its value will be gone for good.",
+      }))
+    )
+      return;
+    await act("DELETE", `kv/${path}`, {
+      headers: {"If-Match": `"${read.version}"`},
+      done: () => "The key was deleted.",
+    });
+    load();
+    changed();
+  }
+
+  function type(event) {
+    if (typed === null) base = read.version;
+    typed = event.target.value;
+    redraw();
+  }
+
+  function conflict() {
+    if (typed === null || read.version === base) return null;
+    return h(
+      "div",
+      {class: "conflict", role: "alert"},
+      h(
+        "p",
+        {},
+        h(
+          "b",
+          {},
+          read.version
+            ? `Somebody saved version ${read.version} meanwhile:`
+            : "Somebody deleted the key meanwhile.",
+        ),
+      ),
+      read.version > 0 && h("p", {class: "text", dir: "auto"}, read.text ?? "(no text)"),
+      h(
+        "p",
+        {class: "buttons"},
+        h(
+          "button",
+          {
+            type: "button",
+            onclick: () => {
+              typed = null;
+              redraw();
+            },
+          },
+          "Take theirs",
+        ),
+        h(
+          "button",
+          {
+            type: "button",
+            onclick: () => {
+              base = read.version;
+              redraw();
+            },
+          },
+          "Keep mine",
+        ),
+      ),
+    );
+  }
+
+  function form(canAct) {
+    const isText = read.text !== null,
+      isOwn = !node;
+    return h(
+      "form",
+      {onsubmit: save},
+      h(
+        "p",
+        {class: "about"},
+        read.version
+          ? `Version ${read.version}, ${size(read.size)}`
+          : node
+            ? "It is not there."
+            : "It is not there yet. Saving creates it.",
+      ),
+      isText
+        ? h(
+            "label",
+            {},
+            h("span", {}, "Value"),
+            h("textarea", {
+              rows: 12,
+              dir: "auto",
+              class: "value",
+              value: typed ?? read.text,
+              readonly: !isOwn || !canAct,
+              oninput: type,
+            }),
+          )
+        : h(
+            "p",
+            {class: "empty"},
+            "This value is no text. ",
+            h("a", {href: url(), download: readable(path).split("/").at(-1)}, "Save it as a file"),
+          ),
+      conflict(),
+      isOwn &&
+        h(
+          "p",
+          {class: "buttons"},
+          isText &&
+            h(
+              "button",
+              {
+                class: "main",
+                disabled:
+                  !canAct ||
+                  (typed === null && read.version > 0) ||
+                  (typed !== null && base !== read.version),
+              },
+              "Save",
+            ),
+          read.version > 0 &&
+            h(
+              "button",
+              {type: "button", class: "danger", disabled: !canAct, onclick: remove},
+              "Delete",
+            ),
+        ),
+    );
+  }
+
+  load();
+  return {
+    end: asked.end,
+    look: moment => {
+      if ((moment.index === index && !error) || asked.busy) return;
+      index = moment.index;
+      load();
+    },
+    draw: (moment, canAct) =>
+      h(
+        "section",
+        {key: path, class: "editor"},
+        h("h2", {}, h("bdi", {}, readable(path))),
+        h(
+          "label",
+          {},
+          "as ",
+          h(
+            "select",
+            {
+              onchange: event => {
+                node = event.target.value;
+                load();
+              },
+            },
+            h("option", {value: "", selected: !node}, "the cluster has it"),
+            moment.nodes
+              .filter(each => !each.error)
+              .map(({address}) =>
+                h(
+                  "option",
+                  {key: address, value: address, selected: node === address},
+                  `${address} has it`,
+                ),
+              ),
+          ),
+        ),
+        error && h("p", {class: "error", role: "alert"}, error),
+        read ? form(canAct) : !error && h("p", {class: "empty"}, "Asking …"),
+      ),
+  };
+}
+
+// --- the tree
+
+export function open([folder = "", key], redraw) {
+  let after = [""];
+  const url = () =>
+    `page/keys?${new URLSearchParams({...(after.at(-1) && {after: after.at(-1)})})}&in=${folder}`;
+  const list = feed(url(), redraw);
+  const one = key ? editor(key, redraw, () => list.again()) : null;
+  const turn = change => {
+    change();
+    list.ask(url());
+  };
+
+  // Each folder above this one, and where it leads.
+  function way() {
+    const parts = readable(folder).split("/").slice(0, -1);
+    return h(
+      "nav",
+      {class: "way", "aria-label": "Folders"},
+      h("a", {href: "#/keys"}, "All keys"),
+      parts.map((part, at) => [
+        " / ",
+        h(
+          "a",
+          {key: at, href: `#/keys/${encode(parts.slice(0, at + 1).join("/") + "/")}`},
+          name(part || "(empty)"),
+        ),
+      ]),
+    );
+  }
+
+  function create(event) {
+    event.preventDefault();
+    location.hash = `#/keys/${folder}/${folder}${encode(event.target.elements.key.value)}`;
+  }
+
+  const tree = ({folders, keys, more}) => [
+    folders.length + keys.length === 0 && h("p", {class: "empty"}, "There are no keys here yet."),
+    h(
+      "ul",
+      {class: "tree"},
+      folders.map(each =>
+        h(
+          "li",
+          {key: `/${each.path}`, class: "folder"},
+          h("a", {href: `#/keys/${each.path}`}, name(`${each.name}/`)),
+        ),
+      ),
+      keys.map(each =>
+        h(
+          "li",
+          {key: each.path},
+          h(
+            "a",
+            {
+              href: `#/keys/${folder}/${each.path}`,
+              "aria-current": each.path === key ? "true" : null,
+            },
+            name(each.name),
+            h("span", {class: "value"}, each.text ?? count(each.size, "byte")),
+          ),
+        ),
+      ),
+    ),
+    (more || after.length > 1) &&
+      h(
+        "p",
+        {class: "pager"},
+        h(
+          "button",
+          {disabled: after.length === 1, onclick: () => turn(() => after.pop())},
+          "Previous",
+        ),
+        h("button", {disabled: !more, onclick: () => turn(() => after.push(more))}, "Next"),
+      ),
+  ];
+
+  return {
+    title: "Keys",
+    back: key ? `#/keys/${folder}` : "#/keys",
+    look: moment => {
+      list.look(moment);
+      one?.look(moment);
+    },
+    end: () => {
+      list.end();
+      one?.end();
+    },
+    draw: (moment, canAct) => [
+      h("div", {class: "tools"}, h("h1", {}, "Keys"), way()),
+      list.error && h("p", {class: "error", role: "alert"}, list.error),
+      h(
+        "div",
+        {class: one ? "columns with-editor" : ""},
+        h(
+          "section",
+          {"aria-label": "Keys of this folder"},
+          list.data ? tree(list.data) : !list.error && h("p", {class: "empty"}, "Asking …"),
+          h(
+            "form",
+            {class: "send", onsubmit: create},
+            h(
+              "label",
+              {class: "grows"},
+              h("span", {}, "New key here"),
+              h("input", {
+                name: "key",
+                required: true,
+                dir: "auto",
+                autocomplete: "off",
+                disabled: !canAct,
+              }),
+            ),
+            h("button", {disabled: !canAct}, "Write it"),
+          ),
+        ),
+        one?.draw(moment, canAct),
+      ),
+    ],
+  };
+}

@@ -1,0 +1,36 @@
+// The moments of the cluster, as they come. `told` gets each, and null when the stream is down.
+
+import {follow} from "./stream.js";
+
+export function listen(told) {
+  if (!window.SharedWorker) {
+    listenAlone(told);
+    return;
+  }
+  const policy = window.trustedTypes?.createPolicy("raftnet", {createScriptURL: url => url});
+  const url = new URL("worker.js", import.meta.url).href;
+  let port;
+  const begin = () => {
+    const worker = new SharedWorker(policy ? policy.createScriptURL(url) : url, {type: "module"});
+    worker.onerror = () => listenAlone(told);
+    port = worker.port;
+    port.onmessage = event => {
+      told(event.data);
+      port.postMessage("taken");
+    };
+  };
+  begin();
+  addEventListener("pagehide", () => port.postMessage("closed"));
+  addEventListener("pageshow", event => event.persisted && begin());
+}
+
+// A hidden tab lets its connection go, so that the others have one.
+function listenAlone(told) {
+  let end = null;
+  const look = () => {
+    if (!document.hidden && !end) end = follow(new URL("stream", import.meta.url), told);
+    else if (document.hidden && end) end = end();
+  };
+  document.addEventListener("visibilitychange", look);
+  look();
+}

@@ -1,0 +1,127 @@
+// Is all well, who leads, and where does work pile up?
+
+import {h} from "./dom.js";
+import {command} from "./ask.js";
+import {queueTable} from "./queues.js";
+import {clock, count, duration, number, moment as time} from "./text.js";
+
+export const termFill = term => (term ? `term-${term % 6}` : "");
+
+// --- the sentence
+
+// What to do: texts, some with a command to copy.
+const steps = finding =>
+  finding.steps.map(([text, typed]) => [text && h("p", {}, text), typed && command(typed)]);
+
+export function sentence({findings, news}) {
+  const [first, ...others] = findings;
+  return h(
+    "section",
+    {class: `sentence ${first.level}`, "aria-label": "State of the cluster"},
+    h("h1", {}, first.headline),
+    steps(first),
+    news && h("p", {}, `${clock(news.time)}: ${news.text}.`),
+    others.length > 0 &&
+      h(
+        "ul",
+        {class: "findings"},
+        others.map(finding =>
+          h(
+            "li",
+            {key: finding.kind + finding.headline, class: finding.level},
+            h("b", {}, finding.headline),
+            steps(finding),
+          ),
+        ),
+      ),
+  );
+}
+
+// --- the nodes
+
+const MANY = 100; // entries that a node is behind; fewer are on their way
+
+function votes(node, nodes) {
+  const voters = nodes.filter(each => each.voter);
+  const given = voters.filter(each => each.term === node.term && each.voted_for === node.address);
+  return h(
+    "span",
+    {
+      class: "votes",
+      role: "img",
+      "aria-label": `${given.length} of ${count(voters.length, "vote")}`,
+    },
+    voters.map((_, at) => h("i", {class: at < given.length ? "given" : ""})),
+  );
+}
+
+// What differs from a healthy node, in words.
+function facts(node, {term}) {
+  if (node.dead) return node.since ? [`silent since ${time(node.since)}`] : [];
+  return [
+    node.term !== term && `term ${node.term}`,
+    node.lag >= MANY && !node.leads && `${number(node.lag)} behind`,
+    node.rtt_ms >= 5 && `${duration(node.rtt_ms / 1000)} away`,
+    node.disk_full && "disk full",
+    node.note,
+  ].filter(Boolean);
+}
+
+export const role = node =>
+  node.leads
+    ? "leads"
+    : node.dead
+      ? "dead"
+      : node.error
+        ? "does not answer here"
+        : {
+            follower: "follows",
+            candidate: "asks for votes",
+            learner: "learns",
+            joining: "joins",
+            founding: "founds",
+            removed: "removed",
+          }[node.role] || "not known";
+
+function tile(node, moment) {
+  const kind = node.dead ? "dead" : node.leads ? "leads" : "";
+  return h(
+    "li",
+    {key: node.address, class: `tile ${kind} ${node.dead ? "" : termFill(node.term)}`},
+    h(
+      "a",
+      {href: "#/cluster"},
+      h(
+        "span",
+        {class: "head"},
+        h("b", {}, node.address),
+        " ",
+        h("span", {class: "role"}, node.leads ? `leads, term ${node.term}` : role(node)),
+      ),
+      h(
+        "span",
+        {class: "facts"},
+        node.role === "candidate" && !node.dead && votes(node, moment.nodes),
+        facts(node, moment).join(" · "),
+      ),
+    ),
+  );
+}
+
+const tiles = moment =>
+  h(
+    "ul",
+    {class: "tiles", "aria-label": "Nodes"},
+    moment.nodes.map(node => tile(node, moment)),
+  );
+
+export function open(_, redraw) {
+  const table = queueTable(redraw, 25, "Queues");
+  return {
+    title: "Overview",
+    look: table.look,
+    end: table.end,
+    keys: table.keys,
+    draw: moment => [tiles(moment), table.draw(moment)],
+  };
+}

@@ -1,0 +1,35 @@
+// The server's stream of moments; ended and begun again until it works. Used by worker.js for all
+// tabs, and by live.js where a browser has no shared workers.
+
+const SILENT_MS = 5000; // the server says something every second
+const AGAIN_MS = 1000;
+
+// `tell` gets each moment, whole, and null when the stream is down. Returns what ends it.
+export function follow(url, tell) {
+  let source, timer, moment;
+  const wait = (next, ms) => {
+    clearTimeout(timer);
+    timer = setTimeout(next, ms);
+  };
+  const lost = () => {
+    source.close();
+    tell(null);
+    wait(begin, AGAIN_MS);
+  };
+  const begin = () => {
+    moment = {};
+    source = new EventSource(url);
+    source.onerror = lost;
+    source.onmessage = event => {
+      wait(lost, SILENT_MS);
+      moment = {...moment, ...JSON.parse(event.data)}; // only what has changed is sent
+      tell(moment);
+    };
+    wait(lost, SILENT_MS);
+  };
+  begin();
+  return () => {
+    clearTimeout(timer);
+    source.close();
+  };
+}

@@ -1,0 +1,74 @@
+// Numbers, times and names as people read them.
+
+import {h} from "./dom.js";
+
+const grouped = new Intl.NumberFormat("en");
+
+export const number = value =>
+  value === null || value === undefined ? "–" : grouped.format(value);
+
+export const count = (value, one, many = `${one}s`) =>
+  `${number(value)} ${value === 1 ? one : many}`;
+
+export function rate(value) {
+  if (value === null || value === undefined) return "–";
+  return value && value < 10
+    ? String(Math.max(0.1, Math.round(value * 10) / 10))
+    : number(Math.round(value));
+}
+
+export const clock = seconds => new Date(seconds * 1000).toLocaleTimeString("en-GB");
+
+// With the day, where it is another one.
+export function moment(seconds) {
+  const time = new Date(seconds * 1000);
+  const isToday = time.toDateString() === new Date().toDateString();
+  const day = time.toLocaleDateString("en-GB", {day: "numeric", month: "short"});
+  return isToday ? clock(seconds) : `${day}, ${clock(seconds)}`;
+}
+
+export function duration(seconds) {
+  if (seconds < 1) return `${Math.round(seconds * 1000)} ms`;
+  if (seconds < 100) return `${Math.round(seconds)} s`;
+  for (const [size, unit] of [
+    [86400, "days"],
+    [3600, "h"],
+    [60, "min"],
+  ]) {
+    if (seconds >= 2 * size || unit === "min") return `${Math.floor(seconds / size)} ${unit}`;
+  }
+}
+
+export function size(bytes) {
+  if (bytes === null || bytes === undefined) return "–";
+  if (bytes < 1000) return count(bytes, "byte");
+  for (const unit of ["kB", "MB", "GB", "TB"]) {
+    bytes /= 1000;
+    if (bytes < 999.5 || unit === "TB")
+      return `${bytes < 10 ? bytes.toFixed(1) : Math.round(bytes)} ${unit}`;
+  }
+}
+
+// A name as one part of an address, as the server writes it; and back.
+export const encode = text =>
+  encodeURIComponent(text).replace(
+    /[!'()*]/g,
+    each => `%${each.charCodeAt(0).toString(16).toUpperCase()}`,
+  );
+
+export const readable = path =>
+  path.replace(/%[CD].%[89AB].|%E.(%[89AB].){2}|%F.(%[89AB].){3}|%../gi, character => {
+    try {
+      return decodeURIComponent(character);
+    } catch {
+      return character.replaceAll("%", "\\x").toLowerCase(); // bytes that are no UTF-8
+    }
+  });
+
+// A name may be in any script and as long as it likes: it never changes the order of what is
+// around it.
+export const name = text => h("bdi", {class: "name", title: text}, text);
+
+// A figure in a table: a zero is dim, so that the others stand out.
+export const figure = (value, text = number(value)) =>
+  h("span", {class: value ? null : "zero", flash: value ?? undefined}, text);

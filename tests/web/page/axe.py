@@ -1,0 +1,54 @@
+"""`python3 -m tests.web.page.axe PATH/axe.min.js`: whether everybody can use the page, as axe-core
+finds it (npm, in .ci/run only): every view, in both schemes, wide and narrow. Exit status 1 where
+something is serious."""
+
+import json
+import sys
+
+from tests.web.page.browser import Browser, Page
+from tests.web.page.whole import Whole
+
+_VIEWS = ("", "queues", "queues/jobs", "cluster", "log", "keys/a%2F/a%2Fb")
+_BAD = ("serious", "critical")
+
+
+def _faults(page: Page, script: str) -> list[str]:
+    """What it finds on the page as it is."""
+    page.run(f"{script}; 0")
+    found = json.loads(page.run("axe.run().then(found => JSON.stringify(found.violations))"))
+    return [f"{each['impact']}: {each['help']}: {node['html'][:200]}"
+            for each in found if each["impact"] in _BAD for node in each["nodes"]]
+
+
+def main() -> int:
+    """Fill a cluster, and look at each view."""
+    with open(sys.argv[1], encoding="utf-8") as file:
+        script = file.read()
+    faults: set[str] = set()
+    with Whole(3) as whole, Browser() as browser:
+        client = whole.client
+        client.queue("jobs").configure(delivery_limit=1)
+        client.queue("jobs").enqueue_many(["first", "second", "x" * 5_000])
+        client.queue("jobs").lease(60)[0].nack(reason="it failed")
+        client.queue("jobs").lease(60)
+        client.kv_put("a/b", "c")
+        whole.cluster.nodes[0].kill()
+        page = browser.open(whole.url)
+        page.sees("does not answer")
+        for view in _VIEWS:
+            page.run(f"location.hash = '#/{view}'")
+            page.wait("document.querySelector('main h1')")
+            page.wait("!document.body.innerText.includes('Asking')")
+            for width in (390, 1440):
+                for scheme in ("light", "dark"):
+                    page.resize(width, 900, scheme, calm=True)
+                    faults |= {f"{view or 'overview'}, {width}, {scheme}: {fault}"
+                               for fault in _faults(page, script)}
+    for fault in sorted(faults):
+        print(fault)
+    print(f"{len(_VIEWS)} views in 4 forms: {len(faults)} serious faults")
+    return 1 if faults else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

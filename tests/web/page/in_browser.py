@@ -1,0 +1,314 @@
+"""The page in a real browser, as its reader sees and uses it.
+
+`python3 -m unittest tests.web.page.in_browser`; .ci/run does that. Not found by the suite: a
+browser takes long to start.
+"""
+
+import os
+import time
+import unittest
+from urllib.parse import quote
+
+from raftnet.localcluster.processes import free_ports
+from tests.web.page.browser import MISSING, PROGRAM, Browser
+from tests.web.page.whole import Whole
+
+THERE_S = 1.0               # until the page is there
+SHOWN_S = 2.0               # until a new leader is shown
+TRIES = 5
+LOOKED_S = 12.0             # the page asks more seldom when nothing happens
+LISTED_S = 0.5              # until a page of MANY queues is there
+MANY = 10_000
+MARKUP = "<img src=x onerror=alert(1)><b>x</b>"
+HEADLINE = "document.querySelector('.sentence h1')?.innerText"
+
+
+@unittest.skipIf(PROGRAM is None, MISSING)
+class PageTest(unittest.TestCase):
+    """One cluster and one browser for all; each test has a tab."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.whole = cls.enterClassContext(Whole(3))
+        cls.browser = cls.enterClassContext(Browser())
+
+    def setUp(self):
+        self.page = self.open()
+
+    def open(self, path: str = "", window: bool = False):
+        page = self.browser.open(f"{self.whole.url}#/{path}", window=window)
+        self.addCleanup(page.close)
+        page.wait("document.querySelector('main h1')")
+        return page
+
+    def go(self, path: str) -> None:
+        self.page.run(f"location.hash = '#/{path}'")
+
+    def tearDown(self):
+        self.assertEqual(self.page.errors, [])
+        self.assertEqual(self.page.run("document.querySelectorAll('main img, main script').length"),
+                         0)
+
+    def test_it_is_there_in_a_second(self):
+        took = []
+        for _ in range(TRIES):
+            began = time.monotonic()
+            self.page.go(self.whole.url + f"?{began}")
+            self.page.wait(HEADLINE)
+            took.append(time.monotonic() - began)
+            if took[-1] < THERE_S:
+                return
+        self.fail(f"the page was there after {took} s")
+
+    def test_a_life_of_a_message(self):
+        client, page = self.whole.client, self.page
+        client.queue("bills").configure(delivery_limit=1)
+        self.go("queues")
+        page.type("form input[name=queue]", "bills")
+        page.press("Enter")
+        page.type("textarea[name=message]", f"pay {MARKUP}")
+        page.click("text=Send")
+        page.sees("Sent: message")
+        page.wait("document.querySelector('.figures .name, .figures dd').innerText === '1'")
+        (message,) = client.queue("bills").lease(60)
+        message.nack(reason=f"ValueError: {MARKUP}")
+        page.sees(f"ValueError: {MARKUP}")
+        page.sees(f"pay {MARKUP}")
+        self.assertEqual(client.queue("bills").size().messages, 0)
+        page.click("text=Send back")
+        page.sees("was sent back")
+        page.sees("None. Messages that fail too often come here.")
+        self.assertEqual(client.queue("bills").peek()[0].text, f"pay {MARKUP}")
+
+        page.click("text=Remove all messages")
+        page.wait("document.querySelector('dialog[open] input')")
+        self.assertTrue(page.run("document.querySelector('dialog button.danger').disabled"))
+        page.type("dialog input", "bill")
+        page.press("Enter")
+        self.assertEqual(client.queue("bills").size().messages, 1)
+        page.type("dialog input", "bills")
+        page.click("text=Remove them")
+        page.sees("The messages were removed.")
+        self.assertEqual(client.queue("bills").size().messages, 0)
+
+    def test_odd_names(self):
+        client, page = self.whole.client, self.page
+        for name in ("a/b.dead", "two\nlines", "🎉 \udcff", "ü" * 127 + "x"):
+            client.queue(name).enqueue("x")
+            self.go("queues/" + quote(os.fsencode(name), ""))
+            page.wait("document.querySelector('.figures dd')?.innerText === '1'")
+            page.run("[...document.querySelectorAll('button')].find("
+                     "each => each.innerText === 'Remove all messages').click()")
+            shown = page.wait("document.querySelector('dialog .exact')?.innerText")
+            self.assertEqual(shown, page.run("document.querySelector('h1').textContent"))
+            page.type("dialog input", shown)
+            page.press("Enter")
+            page.wait("document.querySelector('.figures dd')?.innerText === '0'")
+            self.assertEqual(client.queue(name).size().messages, 0)
+        self.go("queues/..")
+        page.sees('No browser can ask for the name ".."')
+
+    def test_pressed_twice_it_is_sent_once(self):
+        self.go("queues/twice")
+        self.page.type("textarea[name=message]", "x")
+        self.page.run("for (const _ of '12') document.querySelector('button.main').click()")
+        self.page.sees("Sent: message")
+        self.assertEqual(self.whole.client.queue("twice").size().messages, 1)
+
+    def test_what_comes_beside_it_leaves_a_field_alone(self):
+        self.assertTrue(self.page.run("""import('./page/dom.js').then(({draw, h}) => {
+            const box = document.createElement('div'), find = () => box.querySelector('input');
+            const form = () => h('form', {}, h('input', {}));
+            draw(box, h('p', {}), form(), h('p', {key: 1}));
+            const input = find();
+            draw(box, h('div', {}), h('p', {key: 1}), form(), 'text');
+            return input === find() && box.innerHTML ===
+                '<div></div><p></p><form><input></form>text';
+        })"""))
+
+    def test_a_queue_moves_and_is_found(self):
+        client, page = self.whole.client, self.page
+        for name in ("slow", "fast", MARKUP):
+            client.queue(name).enqueue("x")
+        row = f"""[...document.querySelectorAll('.queues tbody tr')].find(
+                  each => each.innerText.startsWith({MARKUP!r}))"""
+        page.wait(row)
+        client.queue(MARKUP).enqueue_many(["x"] * 41)
+        page.wait(f"{row}.querySelector('.ready').innerText === '42'")
+        page.press("/")
+        for key in "fas":
+            page.press(key)
+        page.wait("document.querySelectorAll('.queues tbody tr').length === 1")
+        page.press("Enter")
+        page.wait("document.querySelector('h1')?.innerText === 'fast'")
+        page.run("document.activeElement.blur()")
+        page.press("Escape")
+        page.wait("location.hash === '#/queues'")
+
+    def test_a_key(self):
+        client, page = self.whole.client, self.page
+        client.kv_put("settings/colour", "blue")
+        self.go("keys")
+        page.click("text=settings/")
+        page.click(".tree a[href$='colour']")
+        page.wait("document.querySelector('textarea.value')?.value === 'blue'")
+        page.type("textarea.value", "green")
+        page.click("text=Save")
+        page.sees("Saved: version")
+        self.assertEqual(client.kv_get("settings/colour").text, "green")
+        page.type("textarea.value", "red")
+        client.kv_put("settings/colour", MARKUP)
+        page.wait(f"document.querySelector('.conflict')?.innerText.includes('{MARKUP}')")
+        self.assertTrue(page.run(
+            "[...document.querySelectorAll('button')].find(b => b.innerText === 'Save').disabled"))
+        page.click("text=Keep mine")
+        page.click("text=Save")
+        page.wait("[...document.querySelectorAll('.notice')].filter("
+                  "each => each.innerText.startsWith('Saved')).length === 2")
+        self.assertEqual(client.kv_get("settings/colour").text, "red")
+        follower = next(address for address in self.whole.cluster.addresses
+                        if address != self.whole.cluster.leader().address)
+        page.run(f"""(select => {{ select.value = {follower!r};
+                     select.dispatchEvent(new Event('change')); }})(
+                     document.querySelector('.editor select'))""")
+        page.wait("document.querySelector('textarea.value').readOnly")
+        page.wait("document.querySelector('textarea.value').value === 'red'")
+
+    def test_looking_changes_nothing(self):
+        client = self.whole.client
+        client.queue("looked.at").enqueue_many(["x", "y"])
+        client.queue("looked.at").lease(600)
+        client.kv_put("looked/at", "x")
+        before = client.leader_status().last_index
+        pages = [self.open(path, window=True) for path in (
+            "", "queues", "queues/looked.at", "cluster", "log", "keys/looked%2F/looked%2Fat")]
+        time.sleep(LOOKED_S)
+        for page in pages:
+            self.assertFalse(page.run("document.hidden"), "a hidden page asks nothing")
+            self.assertNotIn("Asking", page.text)
+        self.assertEqual(client.leader_status().last_index, before)
+
+    def test_many_tabs(self):
+        pages = [self.open("queues") for _ in range(8)]
+        for page in pages:
+            page.call("Page.bringToFront")      # the others are hidden, and draw nothing
+            page.wait("document.querySelector('.state.live')")
+            page.wait("document.querySelector('.total')")
+
+    def test_another_leader(self):
+        page, cluster = self.page, self.whole.cluster
+        page.wait(f"{HEADLINE} === 'All is well.'")
+        old = cluster.leader()
+        old.kill()
+        began = time.monotonic()
+        try:
+            page.wait(f"{HEADLINE} === '{old.address} does not answer.' && "
+                      "document.querySelector('.tile.leads') && "
+                      f"!document.querySelector('.tile.leads').innerText.includes('{old.address}')")
+            took = time.monotonic() - began
+            page.sees("without a leader.")
+            self.assertTrue(page.run("document.title").startswith("(1) "))
+        finally:
+            old.start()
+            cluster.wait_settled()
+        self.assertLess(took, SHOWN_S)
+        page.wait(f"{HEADLINE} === 'All is well.'")
+        self.go("cluster")
+        page.sees(f"{old.address} is back, after ")
+
+    def test_the_web_process_is_away(self):
+        page, whole = self.page, self.whole
+        self.go("queues/away")
+        page.wait("document.querySelector('button.main:enabled')")
+        whole.web.kill()
+        page.sees("Stale: as of")
+        page.sees("No news since")
+        page.sees("trying again")
+        self.assertTrue(page.run("document.documentElement.classList.contains('stale')"))
+        self.assertTrue(page.run("document.querySelector('button.main').disabled"))
+        whole.start()
+        page.wait("document.querySelector('.state.live') && "
+                  "document.querySelector('button.main:enabled')")
+        # What the browser itself says of connections that it did not get.
+        page.errors = [error for error in page.errors if "ERR_" not in error]
+
+
+@unittest.skipIf(PROGRAM is None, MISSING)
+class MembersTest(unittest.TestCase):
+    """What changes the cluster."""
+
+    def test_lead_snapshot_add_and_remove(self):
+        with Whole(3) as whole, Browser() as browser:
+            page = browser.open(f"{whole.url}#/cluster")
+            page.click("text=Let it lead")
+            page.sees("leads now.")
+            page.sees("leads in term 3")
+            page.click("text=Make a snapshot")
+            page.sees("has made a snapshot.")
+            (port,) = free_ports(1)
+            new = f"127.0.0.1:{port}"
+            whole.cluster.add(new, [new]).start().wait_ready()
+            page.click("text=Add a node")
+            page.type("input[name=address]", new)
+            page.press("Enter")
+            page.sees(f"{new} joined")
+            self.assertEqual(len(whole.client.members()), 4)
+            page.click(f"[aria-label='Remove: {new}']")
+            page.type("dialog input", new)
+            page.press("Enter")
+            page.sees(f"{new} was removed")
+            self.assertEqual(len(whole.client.members()), 3)
+            self.assertEqual(page.errors, [])
+
+
+@unittest.skipIf(PROGRAM is None, MISSING)
+class ManyQueuesTest(unittest.TestCase):
+    """More than fit on a page."""
+
+    def test_they_are_listed_soon(self):
+        with Whole(1) as whole, Browser() as browser:
+            client = whole.client
+            for start in range(0, MANY, 1_000):
+                client.execute([{"enqueue": f"queue {number:05}", "messages": ["x"]}
+                                for number in range(start, start + 1_000)])
+            page = browser.open(f"{whole.url}#/queues")
+            page.sees("10,000 queues")
+            took = []
+            for text in ("04", "1234", "9", "99", "999"):
+                began = time.monotonic()
+                page.type("#search", text)
+                page.wait("[...document.querySelectorAll('.queues tbody tr')].every("
+                          f"each => each.innerText.includes('{text}')) && "
+                          "document.querySelector('.total').innerText !== '10,000 queues'")
+                took.append(time.monotonic() - began)
+            self.assertLess(min(took), LISTED_S, took)
+            page.run("document.querySelector('#search').value = ''; "
+                     "document.querySelector('#search').dispatchEvent(new Event('input'))")
+            page.sees("1 to 100")
+            page.click("text=Next")
+            page.sees("101 to 200")
+            self.assertEqual(page.errors, [])
+
+
+@unittest.skipIf(PROGRAM is None, MISSING)
+class ReadOnlyTest(unittest.TestCase):
+    """`raftnet web --read-only`."""
+
+    def test_nothing_can_be_changed(self):
+        with Whole(1, "--read-only") as whole, Browser() as browser:
+            whole.client.queue("jobs").enqueue("x")
+            page = browser.open(f"{whole.url}#/queues/jobs")
+            page.sees("Read only")
+            page.sees("First messages")
+            self.assertEqual(page.run("document.querySelectorAll("
+                                      "'.danger:enabled, .main:enabled, textarea:enabled').length"),
+                             0)
+            for method, path in (("POST", "queues/jobs"), ("PUT", "kv/a"), ("DELETE", "kv/a"),
+                                 ("POST", "queues/jobs/take"), ("POST", "execute")):
+                status, found = whole.ask(path, method, b"x")
+                self.assertEqual(status, 403, found)
+            self.assertEqual(whole.client.queue("jobs").size().messages, 1)
+
+
+if __name__ == "__main__":
+    unittest.main()

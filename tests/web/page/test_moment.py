@@ -1,0 +1,189 @@
+"""What the page says of a cluster: sentences, nodes, events; and the logs side by side."""
+
+import asyncio
+import contextlib
+import json
+import unittest
+from unittest import mock
+
+from raftnet.client.clusterview import Finding, Look
+from raftnet.raft.entry import EntryKind, encode_entry
+from raftnet.web.observer.sight import Moment, Sight
+from raftnet.web.page import log
+from raftnet.web.page.events import Events
+from raftnet.web.page.moment import moment_object
+from raftnet.web.page.rings import Rings
+from raftnet.web.page.sentences import finding_object
+from raftnet.web.page.stream import Stream
+from raftnet.wire.statistics import NUMBERS, Statistics, Table
+from tests.client.test_why import Play, address
+
+NOW = 1_800_000_000.0
+
+
+class MomentCase(unittest.TestCase):
+    """Looks at a play, one after the other."""
+
+    def setUp(self):
+        self.play = Play()
+        self.now = NOW
+        self.rings = self.enterContext(Rings())
+        self.events = Events(self.rings)
+        self.earlier: Look | None = None
+
+    def look(self, seconds: float = 1.0, led_ms: int = 500) -> Sight:
+        """The next one."""
+        self.now += seconds
+        look = self.play.look()
+        told = {address: Statistics(status.address, "1", [
+            Table(NUMBERS, ("value",), [(b"leader_known_ms", (led_ms,))])])
+            for address, status in look.answered.items()}
+        sight = Sight(Moment(self.now, self.now), look, self.earlier or look, told, None, {})
+        self.earlier = look
+        self.events.look(sight)
+        return sight
+
+    def moment(self, seconds: float = 1.0) -> dict:
+        """What the page is told."""
+        found = moment_object(self.look(seconds), self.events, False)
+        return json.loads(json.dumps(found))
+
+
+class MomentTest(MomentCase):
+    """Of a cluster of three."""
+
+    def test_all_is_well(self):
+        found = self.moment()
+        self.assertEqual([(each["level"], each["headline"]) for each in found["findings"]],
+                         [("well", "All is well.")])
+        self.assertEqual([node["address"] for node in found["nodes"]],
+                         [address(number) for number in (1, 2, 3)])
+        self.assertEqual([node["leads"] for node in found["nodes"]], [True, False, False])
+
+    def test_a_node_that_does_not_answer(self):
+        self.moment()
+        self.play.kill(3, 2_000)
+        found = self.moment()
+        first = found["findings"][0]
+        self.assertEqual((first["level"], first["headline"]),
+                         ("now", f"{address(3)} does not answer."))
+        commands = [command for _, command in first["steps"]]
+        self.assertEqual(commands, [f"python3 node.py {address(3)}",
+                                    f"python3 mqclient.py remove {address(3)}"])
+        node = found["nodes"][2]
+        self.assertEqual((node["dead"], node["since"]), (True, self.now - 2))
+        self.assertEqual(self.moment(5)["nodes"][2]["since"], self.now - 7, "that stays")
+        self.assertEqual([event["text"] for event in self.events.all],
+                         [f"{address(1)} leads in term 3", f"{address(3)} fell silent"], "by time")
+
+    def test_whatever_why_says_has_a_sentence(self):
+        found = finding_object(Finding("new", "x {} y", "Do this: mqclient.py add a:1; or that",
+                                       address="a:1"))
+        self.assertEqual(found["headline"], "X {} y.")
+        self.assertEqual(found["steps"], [("Do this:", "python3 mqclient.py add a:1"),
+                                          ("Or that.", None)])
+
+
+class EventsTest(MomentCase):
+    """The time line."""
+
+    def test_a_new_leader_and_its_price(self):
+        self.look()
+        self.play.kill(1, 1_200)
+        self.play.follow(term=4, leader=address(2))
+        self.play.node(2).role = "leader"
+        self.look(led_ms=1_100)
+        event = self.events.news(self.now)
+        self.assertEqual(event["text"],
+                         f"{address(2)} leads in term 4, after 100 ms without a leader")
+        self.assertAlmostEqual(event["time"], self.now - 1.1, places=3)
+        self.assertIsNone(self.events.news(self.now + 100))
+        again = Events(self.rings)
+        again.look(self.look())
+        self.assertEqual([each["text"] for each in again.all if each.get("term") == 4],
+                         [event["text"]], "a restart of the web process is no news")
+
+
+    def test_a_leader_dies_before_another_leads(self):
+        self.look()
+        self.play.kill(1, 200)
+        self.play.follow(term=4, leader=address(2))
+        self.play.node(2).role = "leader"
+        self.play.member(1, at=2).reachable = True      # not given up yet
+        self.look(led_ms=100)
+        self.play.kill(1, 100)              # since the new one leads
+        self.look(seconds=0.1)
+        self.assertEqual([each["text"] for each in self.events.all[:2]],
+                         [f"{address(2)} leads in term 4, after 100 ms without a leader",
+                          f"{address(1)} fell silent"])
+
+    def test_all_die(self):
+        self.look()
+        died = self.now
+        for number in (1, 2, 3):
+            self.play.kill(number, 0)
+        found = self.moment()
+        self.assertEqual([node["since"] for node in found["nodes"]], [died + 1] * 3)
+        steps = found["findings"][0]["steps"]
+        self.assertEqual([command for _, command in steps if command],
+                         [f"python3 node.py {address(number)}" for number in (1, 2, 3)])
+
+
+class LogsTest(unittest.TestCase):
+    """Side by side."""
+
+    def test_differing_entries_are_marked(self):
+        same = {n: encode_entry(n, 1, EntryKind.EMPTY, b"") for n in (1, 2, 3)}
+        other = {**same, 3: encode_entry(3, 2, EntryKind.EMPTY, b"")}
+        behind = {1: same[1]}
+        found = log._compare({"a:1": same, "b:1": same, "c:1": other, "d:1": behind}, 1, 4, "")
+        self.assertEqual([(each["index"], each["term"], each["absent"]) for each in found],
+                         [(3, 1, ["d:1"]), (2, 1, ["d:1"]), (1, 1, [])])
+        marked = {"nodes": ["c:1"], "term": 2, "lines": ["a leader begins term 2"]}
+        self.assertEqual([each["others"] for each in found], [[marked], [], []])
+
+
+class StreamTest(unittest.IsolatedAsyncioTestCase):
+    """Who gets what."""
+
+    async def asyncSetUp(self):
+        self.case = MomentCase()
+        self.case.setUp()
+        self.addCleanup(self.case.doCleanups)
+        observer = mock.Mock()
+        observer.look = mock.AsyncMock(side_effect=lambda: self.case.look(1.0))
+        self.enterContext(mock.patch("raftnet.web.page.stream.PAUSE_S", 0.001))
+        self.stream = await self.enterAsyncContext(Stream(mock.Mock(), observer, None, False))
+
+    async def test_only_changes_are_sent(self):
+        async with contextlib.aclosing(self.stream.follow()) as first:
+            whole = await self.read(first)
+            self.assertLess({"time", "findings", "nodes", "index"}, set(whole))
+            self.assertEqual(set(await self.read(first)), {"time"})
+            self.case.play.kill(3, 2_000)
+            async with asyncio.timeout(5):
+                while "nodes" not in (found := await self.read(first)):
+                    pass
+            self.assertTrue(found["nodes"][2]["dead"])
+            async with contextlib.aclosing(self.stream.follow()) as second:
+                self.assertEqual(set(await self.read(second)), set(whole))
+
+    async def test_a_slow_reader_misses_nothing(self):
+        async with (contextlib.aclosing(self.stream.follow()) as slow,
+                    contextlib.aclosing(self.stream.follow()) as quick):
+            await self.read(slow)
+            self.case.play.kill(3, 2_000)
+            async with asyncio.timeout(5):
+                while not (await self.read(quick)).get("nodes", [{}] * 3)[2].get("dead"):
+                    pass
+                await self.read(quick)
+            self.assertTrue((await self.read(slow))["nodes"][2]["dead"])
+
+    async def read(self, pieces) -> dict:
+        piece = await anext(pieces)
+        self.assertTrue(piece.endswith(b"\n\n"))
+        return json.loads(piece.removeprefix(b"data: "))
+
+
+if __name__ == "__main__":
+    unittest.main()

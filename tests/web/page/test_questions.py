@@ -1,0 +1,151 @@
+"""What the page asks of the web process, without a browser."""
+
+import os
+import re
+import unittest
+from html.parser import HTMLParser
+from urllib.parse import quote
+
+from raftnet.web.page import files
+from tests import forks
+from tests.web.page.whole import Whole
+
+setUpModule = forks.instead_of_starts
+
+ODD = "a/b <i>ü</i> \udcff"
+ODD_PATH = quote(os.fsencode(ODD), "")
+BYTES_MAX = 100_000
+
+
+class FilesTest(unittest.TestCase):
+    """Those of static/."""
+
+    def test_they_are_small_and_complete(self):
+        names = os.listdir(files.FOLDER)
+        texts = {}
+        for name in names:
+            with open(os.path.join(files.FOLDER, name), encoding="utf-8") as file:
+                texts[name] = file.read()
+        self.assertLess(sum(len(text.encode()) for text in texts.values()), BYTES_MAX)
+        found = set()
+
+        class Links(HTMLParser):
+            def handle_starttag(self, tag, attrs):
+                found.update(value for name, value in attrs if name in ("href", "src"))
+                assert not any(name.startswith("on") or name == "style" for name, _ in attrs), tag
+        Links().feed(texts[files.INDEX])
+        used = {link.removeprefix("page/") for link in found if not link.startswith("#")}
+        for name, text in texts.items():
+            if name.endswith(".js"):
+                used |= set(re.findall(r'(?:from |URL\()"(?:\./)?(\w+\.js)"', text))
+                self.assertNotRegex(text, r"innerHTML|insertAdjacent|document\.write|eval\(", name)
+                self.assertNotRegex(text, r"https?://(?!www\.w3\.org/2000/svg)", name)
+        self.assertEqual(used, set(names) - {files.INDEX})
+
+
+class QuestionsTest(unittest.TestCase):
+    """Of one node's cluster."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.whole = cls.enterClassContext(Whole(1))
+
+    def get(self, path: str):
+        status, found = self.whole.ask(path)
+        self.assertEqual(status, 200, found)
+        return found
+
+    def last_index(self) -> int:
+        return self.whole.client.status(self.whole.cluster.addresses[0]).last_index
+
+    def test_the_list_and_a_queue(self):
+        client = self.whole.client
+        client.queue(ODD).configure(delivery_limit=1)
+        client.queue(ODD).enqueue_many(["<b>no</b>", "x" * 5_000, "third"])
+        client.queue(ODD).lease(60)[0].nack(reason="<script>")
+        client.queue(ODD).lease(60, consumer="me")
+        before = self.last_index()
+        pages, more = [], ""
+        while more is not None:
+            page = self.get(f"page/queues?limit=1&order=ready&find=b&after={quote(more)}")
+            pages += page["queues"]
+            more = page["more"]
+        self.assertEqual([(each["path"], each["ready"], each["leased"], each["dead_letters"])
+                          for each in pages],
+                         [(ODD_PATH, 1, 1, 1), (f"{ODD_PATH}.dead", 1, 0, 0)])
+        found = self.get(f"page/queues/{ODD_PATH}")
+        self.assertEqual((found["ready"], found["leased"], found["configured"]), (1, 1, True))
+        self.assertEqual([each["text"] for each in found["messages"]], ["third"])
+        self.assertEqual([each["consumer"] for each in found["leases"]], ["me"])
+        self.assertAlmostEqual(found["leases"][0]["until"] - found["now"], 60, delta=20)
+        (dead,) = found["dead"]["messages"]
+        self.assertEqual((dead["text"], dead["reason"]), ("<b>no</b>", "<script>"))
+        self.assertAlmostEqual(dead["sent"], found["now"], delta=20)
+        self.assertEqual(self.last_index(), before, "looking has written something")
+
+        path = f"queues/{found['dead']['path']}/redrive?ids={dead['id']}"
+        self.assertEqual(self.whole.ask(path, "POST"), (200, 1))
+        self.assertEqual(self.get(f"page/queues/{ODD_PATH}")["dead"]["count"], 0)
+
+    def test_a_long_message(self):
+        (number,) = self.whole.client.queue("long").enqueue_many(["é" * 5_000])
+        (message,) = self.get("page/queues/long")["messages"]
+        self.assertEqual((message["size"], message["cut"]), (10_000, True))
+        self.assertLess(len(message["text"]), 1_000)
+        whole = self.get(f"page/queues/long/messages/{number}")
+        self.assertEqual(whole, {"text": "é" * 5_000})
+        self.assertEqual(self.whole.ask("page/queues/long/messages/999")[0], 404)
+
+    def test_a_tree_of_keys(self):
+        client = self.whole.client
+        for name in ("a", "b/1", "b/2/x", "b/2/y", "b0", "c//d", "b"):
+            client.kv_put(name, f"<{name}>")
+        for number in range(130):
+            client.kv_put(f"m/{number:03}", "")
+            client.kv_put(f"n{number:03}/x", "")
+
+        def names(path: str) -> tuple[list[str], list[str]]:
+            found = self.get(f"page/keys?in={path}")
+            folders, keys = found["folders"], found["keys"]
+            while found["more"] is not None:
+                found = self.get(f"page/keys?in={path}&after={found['more']}")
+                folders, keys = folders + found["folders"], keys + found["keys"]
+            return [each["name"] for each in folders], [each["name"] for each in keys]
+        folders, keys = names("")
+        self.assertEqual(keys, ["a", "b", "b0"])
+        self.assertEqual(folders, ["b", "c", "m", *(f"n{number:03}" for number in range(130))])
+        self.assertEqual(names("b%2F"), (["2"], ["1"]))
+        self.assertEqual(names("c%2F"), ([""], []))
+        self.assertEqual(names("m%2F"), ([], [f"{number:03}" for number in range(130)]))
+        client.kv_put("o/bytes", b"\xff")
+        client.kv_put("o/long", "é" * 500)
+        self.assertEqual([key["text"] for key in self.get("page/keys?in=o%2F")["keys"]],
+                         [None, "é" * 60])
+        (key,) = self.get("page/keys?in=b%2F")["keys"]
+        self.assertEqual((key["path"], key["text"]), ("b%2F1", "<b/1>"))
+
+    def test_the_log(self):
+        client = self.whole.client
+        for number in range(60):
+            client.queue("logged").enqueue(f"needle {number}")
+        last = self.last_index()
+        found = self.get("page/log?limit=30")
+        self.assertEqual([entry["index"] for entry in found["entries"]],
+                         list(range(last, last - 30, -1)))
+        self.assertEqual(found["before"], last - 29)
+        older = self.get(f"page/log?limit=5&before={found['before']}")
+        self.assertEqual(older["entries"][0]["index"], last - 30)
+        found = self.get("page/log?find=NEEDLE%201&limit=100")
+        self.assertEqual(len(found["entries"]), 11)
+        self.assertIsNone(found["before"])
+
+    def test_wrong_questions(self):
+        for path in ("page/queues?limit=x", "page/queues?order=colour", "page/queues?after=x",
+                     "page/log?before=-1", f"page/queues/{'x' * 256}"):
+            status, found = self.whole.ask(path)
+            self.assertEqual(status, 400, (path, found))
+        self.assertEqual(self.whole.ask("page/other.js")[0], 404)
+
+
+if __name__ == "__main__":
+    unittest.main()

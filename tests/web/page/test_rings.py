@@ -1,0 +1,94 @@
+"""Figures of the last hours, in a file that outlives the process."""
+
+import os
+import tempfile
+import unittest
+
+from raftnet.web.page import rings
+from raftnet.web.page.rings import ALL, POINTS, SIZE, SLOTS, STEPS, Point, Rings
+
+NOW = 1_800_000_000.0
+ONE = Point(1, 2, 3, 4)
+
+
+class RingsTest(unittest.TestCase):
+    """Each with a file of its own."""
+
+    def setUp(self):
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        self.path = os.path.join(folder.name, "plots")
+
+    def open(self) -> Rings:
+        return self.enterContext(Rings(self.path))
+
+    def test_a_point_in_each_step(self):
+        found = self.open()
+        found.add([(b"jobs", ONE)], NOW)
+        for step in STEPS:
+            line = found.line(b"jobs", step, NOW)
+            self.assertEqual(line, [None] * (POINTS - 1) + [ONE])
+            self.assertEqual(found.line(b"jobs", step, NOW + step)[-2:], [ONE, None])
+            self.assertEqual(found.line(b"jobs", step, NOW + POINTS * step), [None] * POINTS)
+        self.assertEqual(found.line(b"other", STEPS[0], NOW), [None] * POINTS)
+
+    def test_several_points_of_a_step_are_one(self):
+        found = self.open()
+        found.add([(ALL, Point(5, 0, 2, 0))], NOW)
+        found.add([(ALL, Point(1, 7, 4, 9))], NOW + 1)
+        self.assertEqual(found.line(ALL, STEPS[0], NOW)[-1], Point(5, 7, 3, 4.5))
+
+    def test_a_restart(self):
+        with Rings(self.path) as before:
+            before.begin(b"c" * 16)
+            before.add([(b"jobs", ONE), (ALL, ONE)], NOW)
+            before.write_events([{"time": NOW, "text": "<b>é"}])
+        self.assertEqual(os.path.getsize(self.path), SIZE)
+        after = self.open()
+        self.assertFalse(after.begin(b"c" * 16))
+        self.assertEqual(after.line(b"jobs", STEPS[0], NOW)[-1], ONE)
+        self.assertEqual(after.read_events(), [{"time": NOW, "text": "<b>é"}])
+
+    def test_another_cluster(self):
+        with Rings(self.path) as before:
+            before.begin(b"c" * 16)
+            before.add([(b"jobs", ONE)], NOW)
+            before.write_events([{}])
+        after = self.open()
+        self.assertTrue(after.begin(b"d" * 16))
+        self.assertEqual(after.line(b"jobs", STEPS[0], NOW), [None] * POINTS)
+        self.assertEqual(after.read_events(), [])
+
+    def test_more_queues_than_slots(self):
+        found = self.open()
+        names = [b"%d" % number for number in range(SLOTS + 9)]
+        for at, name in enumerate(names):
+            found.add([(name, ONE), (ALL, ONE)], NOW + at)
+        lines = [found.line(name, STEPS[2], NOW + len(names)) for name in names]
+        self.assertEqual([any(line) for line in lines], [False] * 10 + [True] * (SLOTS - 1))
+        self.assertTrue(any(found.line(ALL, STEPS[2], NOW + len(names))))
+
+    def test_two_processes(self):
+        self.open()
+        with self.assertRaises(BlockingIOError):
+            Rings(self.path)
+
+    def test_a_damaged_file(self):
+        with open(self.path, "wb") as file:
+            file.write(rings._MAGIC + b"\xff" * (SIZE - len(rings._MAGIC)))
+        found = self.open()
+        self.assertEqual(found.read_events(), [])
+        found.line(ALL, STEPS[0], NOW)
+        found.add([(b"jobs", ONE)], NOW)
+        self.assertEqual(found.line(b"jobs", STEPS[0], NOW)[-1], ONE)
+
+    def test_events_that_are_too_many(self):
+        found = self.open()
+        found.write_events([{"text": "x" * 1_000, "number": number} for number in range(200)])
+        kept = found.read_events()
+        self.assertGreater(len(kept), 20)
+        self.assertEqual([event["number"] for event in kept], list(range(len(kept))))
+
+
+if __name__ == "__main__":
+    unittest.main()
