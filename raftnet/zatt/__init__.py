@@ -1,0 +1,30 @@
+"""zatt's interface on a raftnet cluster: a replicated dictionary, for programs written for zatt.
+docs/zatt.md says what to change.
+
+    from raftnet.zatt import DistributedDict
+
+    d = DistributedDict("127.0.0.1", 5254)
+    d["colour"] = "blue"
+
+`zattd` (zattd.py) starts a node, which serves zatt's own clients too (helper.py).
+"""
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from raftnet.zatt.client import refresh_policies
+    from raftnet.zatt.client.distributedDict import DistributedDict
+
+__all__ = ["DistributedDict", "refresh_policies"]
+
+
+def __getattr__(name: str) -> object:
+    """Loaded when it is asked for: a node needs neither."""
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from raftnet.zatt.client import distributedDict, refresh_policies
+    return refresh_policies if name == "refresh_policies" else distributedDict.DistributedDict
+
+
+def __dir__() -> list[str]:
+    return __all__

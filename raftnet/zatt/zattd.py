@@ -1,0 +1,24 @@
+"""The command `zattd`. In a checkout: python3 -m raftnet.zatt.zattd"""
+
+import os
+import signal
+import sys
+from typing import NoReturn
+
+
+def main() -> NoReturn:
+    """Run a node until it is stopped."""
+    # As in node.py: even the imports take a moment.
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda number, frame: os._exit(0))
+    try:
+        from raftnet.zatt.command import run
+    except ModuleNotFoundError as error:
+        if error.name not in ("fcntl", "resource", "termios"):
+            raise
+        sys.exit("zattd: a node needs Linux, macOS or WSL; raftnet.zatt runs here too")
+    run(sys.argv[1:])
+
+
+if __name__ == "__main__":
+    main()
