@@ -1,0 +1,3 @@
+"""What macOS, WSL 1 and shared folders refuse, and what Python lacks on Windows, imitated;
+installing.
+"""

@@ -3,18 +3,21 @@ with a real cluster."""
 
 import json
 import os
+import signal
 import subprocess
 import sys
 import tempfile
 import unittest
+import urllib.request
 
 from raftnet.client import Client
-from tools.processes import ROOT, LocalCluster
+from tests.thorough import only_thorough
+from tools.processes import HOST, ROOT, LocalCluster, free_ports
 
 LIMIT_S = 60
 WINDOWS = os.path.join(ROOT, "tests", "systems", "windows.py")
 _PROMPT = """
-import argparse, sys
+import argparse, sys, threading
 sys.path.insert(1, "tests/systems")
 import windows
 windows.become_windows()
@@ -22,6 +25,9 @@ from raftnet.client import Client
 from raftnet.cli.output import Output
 from raftnet.cli.shell import Prompt
 with Client(["{server}"]) as client:
+    loop = client.queue("loop").consume()
+    threading.Timer(0.1, loop.stop).start()
+    assert not list(loop)
     options = argparse.Namespace(servers=["{server}"], timeout=20.0, no_redirect=False)
     prompt = Prompt(client, options, Output(sys.stdout.buffer, sys.stderr))
     prompt.use_rawinput = False
@@ -61,6 +67,19 @@ class WithoutACluster(unittest.TestCase):
         self.assertEqual((status, errors), (0, b""))
         self.assertIn(b'"hello"', text)
 
+    def test_the_web_process(self):
+        servers = f"{HOST}:{free_ports(1)[0]}"
+        with start("tools/dashboard.py", "--listen", "0", "-s", servers) as web:
+            try:
+                url = web.stdout.readline().decode().split()[-1]
+                with urllib.request.urlopen(url + "openapi.json", timeout=LIMIT_S) as answer:
+                    self.assertEqual(answer.status, 200)
+                web.send_signal(signal.SIGINT)
+                self.assertEqual(web.communicate(timeout=LIMIT_S), (b"", b""))
+                self.assertEqual(web.returncode, 0)
+            finally:
+                web.kill()
+
 
 class WithACluster(unittest.TestCase):
     @classmethod
@@ -76,6 +95,7 @@ class WithACluster(unittest.TestCase):
         self.assertEqual((status, errors), (0, b""), words)
         return output
 
+    @only_thorough
     def test_commands(self):
         self.ask("enqueue", "-q", "first", "hello", "world")
         self.assertEqual(self.ask("dequeue", "-q", "first", "-n", "2"), b"hello\nworld\n")
@@ -110,12 +130,13 @@ class WithACluster(unittest.TestCase):
         ids = self.ask("enqueue", "-q", "many", "-", given=b"x\r\n" * 5_000)
         self.assertEqual(len(ids.split()), 5_000)
 
-    def test_prompt(self):
+    def test_a_loop_that_is_stopped_and_the_prompt(self):
         status, output, errors = run("-c", _PROMPT.format(server=self.server),
                                      given=b"enqueue -q prompt hello\ndequeue -q prompt\nexit\n")
         self.assertEqual((status, errors), (0, b""))
         self.assertIn(b"hello\n", output)
 
+    @only_thorough
     def test_a_backup(self):
         with tempfile.TemporaryDirectory() as folder:
             path = os.path.join(folder, "saved")

@@ -9,6 +9,7 @@ binary, line ends would change on their way: that fails here.
 """
 
 import errno
+import functools
 import os
 import runpy
 import select
@@ -106,7 +107,15 @@ def _select_sockets_only() -> None:
                 raise OSError(errno.ENOTSOCK, "an operation was attempted on something that is not "
                               "a socket")
         return select_(readers, writers, others, timeout)
-    select.select = select_sockets
+    # What a class may have as an attribute without getting itself as an argument, as with C's.
+    select.select = functools.partial(select_sockets)
+
+
+def _socketpair() -> tuple[socket.socket, socket.socket]:
+    """Over loopback, as Python makes one where the system has none."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        ours = socket.create_connection(listener.getsockname())
+        return ours, listener.accept()[0]
 
 
 def become_windows() -> None:
@@ -120,6 +129,7 @@ def become_windows() -> None:
                 delattr(module, name)
     for name in ("sendmsg", "recvmsg", "recvmsg_into"):
         setattr(socket.socket, name, property())        # an AttributeError
+    socket.socketpair = _socketpair
     os.linesep = "\r\n"
     _keep_open_files()
     _open_binary_files_only()

@@ -1,7 +1,7 @@
 """A rolling restart of the nodes that a localcluster runs: one after the other, the leader last.
 
 Rules: the nodes belong to the process that started them, so that process restarts them (Rolling),
-asked by SIGUSR1; `localcluster.py restart` (ask) only waits. Between them are two files in the
+asked by SIGUSR1; the command `restart` (ask) only waits. Between them are two files in the
 cluster's directory: `localcluster.pid`, locked for as long as that process lives, and
 `localcluster.restart`, into which it writes its steps, a line each, from BEGINS to DONE or FAILED;
 it is locked by the one who waits. The next node is stopped only when the one before holds and has
@@ -14,9 +14,10 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 
+from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND
 from raftnet.errors import RaftnetError
+from raftnet.localcluster.processes import STOP_S, LocalCluster, NodeProcess
 from raftnet.wire.requests import NodeStatus
-from tools.processes import STOP_S, LocalCluster, NodeProcess
 
 PID_FILE = "localcluster.pid"
 STEPS_FILE = "localcluster.restart"
@@ -48,7 +49,7 @@ def claim(directory: str) -> Iterator[None]:
 
 def _lock(file) -> bool:
     """Whether nobody else has it locked; the lock ends with the process, or with the file."""
-    import fcntl            # not on Windows, where tools.processes has said what is needed
+    import fcntl            # not on Windows, where processes.py has said what is needed
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -92,7 +93,7 @@ def ask(directory: str, say: Callable[[str], None]) -> None:
 
 def _nobody(directory: str) -> RaftnetError:
     return RaftnetError(f"no localcluster runs the nodes of {directory}: start one with "
-                        f"python3 tools/localcluster.py --data {directory}")
+                        f"{CLUSTER_COMMAND} --data {directory}")
 
 
 def _follow(steps, pid_file, pid: str, say: Callable[[str], None]) -> None:
@@ -230,6 +231,6 @@ def _not_caught_up(node: NodeProcess, status: NodeStatus | None,
     if status is None:
         return f"{node.address} does not answer for {STANDS_S:g} s; its log: {node.log_path}"
     if leader is None:
-        return f"no leader serves for {STANDS_S:g} s; `python3 mqclient.py why` says why"
+        return f"no leader serves for {STANDS_S:g} s; `{CLIENT_COMMAND} why` says why"
     return (f"{node.address} stays at index {status.applied_index} for {STANDS_S:g} s, committed "
             f"are {leader.commit_index}; its log: {node.log_path}")

@@ -1,0 +1,1 @@
+"""A cluster on this machine: real node processes, for people, tools and tests."""
