@@ -20,6 +20,7 @@ from collections.abc import Iterator
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
+from raftnet.cli import arguments as kinds
 from raftnet.errors import MalformedError, RaftnetError
 from tools.benchdelay import CLIENTS, MTU, OUTSTANDING, RUNS, measure_delays, parse_delays
 from tools.benchload import measure
@@ -63,7 +64,8 @@ def reference() -> dict:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="bench.py", description=__doc__.split("\n")[0])
     where = parser.add_mutually_exclusive_group(required=True)
-    where.add_argument("-s", "--servers", help="addresses of a running cluster")
+    where.add_argument("-s", "--servers", metavar="ADDRESS,...", type=kinds.server_list,
+                       help="of a running cluster")
     where.add_argument("--local", type=int, metavar="N", help="start N nodes on this machine")
     where.add_argument("--reference", action="store_true", help="measure this machine alone: "
                        "fdatasync of 256 bytes, a loopback round trip")
@@ -78,11 +80,11 @@ def _parser() -> argparse.ArgumentParser:
                         f"each client (default: {OUTSTANDING}; with --delay what fills the pipe)")
     parser.add_argument("--batch", type=int, default=1, metavar="B",
                         help="messages a request (default: %(default)s)")
-    parser.add_argument("--payload", type=int, default=100, metavar="BYTES",
-                        help="bytes a message (default: %(default)s)")
-    parser.add_argument("--seconds", type=float, default=5.0, metavar="S",
+    parser.add_argument("--payload", type=kinds.size, default=100, metavar="SIZE",
+                        help="of a message (default: %(default)s)")
+    parser.add_argument("--seconds", type=kinds.wait, default=5.0, metavar="TIME",
                         help="measured time (default: %(default)s)")
-    parser.add_argument("--warmup", type=float, default=1.0, metavar="S",
+    parser.add_argument("--warmup", type=kinds.wait, default=1.0, metavar="TIME",
                         help="load before it (default: %(default)s)")
     parser.add_argument("--fill", type=int, default=1_000_000, metavar="MESSAGES",
                         help="messages put into the queue before deq, lease-ack and execute "
@@ -92,11 +94,11 @@ def _parser() -> argparse.ArgumentParser:
                         "one-way delays: 1ms,20ms,100ms; a line each")
     parser.add_argument("--runs", type=int, default=RUNS, metavar="R", help="with --delay: the "
                         "median of so many (default: %(default)s)")
-    parser.add_argument("--mtu", type=int, default=MTU, metavar="BYTES", help="with --delay: of a "
-                        "packet (default: %(default)s, as on loopback)")
-    parser.add_argument("--send-buffer", type=int, default=0, metavar="BYTES", help="with --delay: "
-                        "how far the kernel's send buffers grow, the end of net.ipv4.tcp_wmem "
-                        "(default: as the system has it)")
+    parser.add_argument("--mtu", type=kinds.size, default=MTU, metavar="SIZE", help="with "
+                        "--delay: of a packet (default: %(default)s, as on loopback)")
+    parser.add_argument("--send-buffer", type=kinds.size, default=0, metavar="SIZE", help="with "
+                        "--delay: how far the kernel's send buffers grow, the end of "
+                        "net.ipv4.tcp_wmem (default: as the system has it)")
     parser.add_argument("--json", action="store_true", help="one line, as by default")
     return parser
 
@@ -134,7 +136,7 @@ def _results(arguments: argparse.Namespace) -> Iterator[dict]:
             pids = [cluster.node(address).pid for address in cluster.addresses]
             yield measure(cluster.addresses, pids, arguments)
     else:
-        yield measure(arguments.servers.split(","), [], arguments)
+        yield measure(arguments.servers, [], arguments)
 
 
 def main() -> int:

@@ -317,8 +317,9 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def _percentile(latencies: list[tuple[float, int]], share: float) -> float:
-    """Weighted by operations; milliseconds."""
+def percentile(latencies: list[tuple[float, int]], share: float) -> float:
+    """The latency below which that share of the operations lies, in ms; 0 without any.
+    `latencies`: seconds, and how many operations had it."""
     ordered = sorted(latencies)
     limit = share * sum(count for _, count in ordered)
     for latency, count in ordered:
@@ -351,8 +352,8 @@ def _measured(load: Load, pids: list[int], arguments: argparse.Namespace) -> dic
     seconds = load.run(arguments.seconds)
     operations = max(1, load.operations)
     result = {"work": arguments.work, "ops_per_s": round(load.operations / seconds),
-              "p50_ms": _percentile(load.latencies, 0.5),
-              "p99_ms": _percentile(load.latencies, 0.99), "errors": load.errors,
+              "p50_ms": percentile(load.latencies, 0.5),
+              "p99_ms": percentile(load.latencies, 0.99), "errors": load.errors,
               "empty": load.empty, "clients": arguments.clients,
               "outstanding": arguments.outstanding, "batch": arguments.batch,
               "payload": arguments.payload, "nodes": len(load.addresses),

@@ -16,6 +16,7 @@ due, never depends on how fast this machine is.
 import ctypes
 import json
 import os
+import queue
 import runpy
 import select
 import selectors
@@ -133,6 +134,20 @@ class Steps:
         selectors.DefaultSelector.select = stepped  # type: ignore[assignment, method-assign]
         time.monotonic = self.clock
         time.monotonic_ns = lambda: int(self.clock() * 1e9)
+        clock = self.clock
+
+        class SteppedQueue(queue.SimpleQueue):
+            """A thread's wait ends by that clock too. Else a slow machine counts more of them."""
+
+            def get(self, block: bool = True, timeout: float | None = None) -> Any:
+                deadline = clock() + (timeout or 0.0)
+                while True:
+                    try:
+                        return super().get(block, timeout)
+                    except queue.Empty:
+                        if not (block and timeout) or clock() >= deadline:
+                            raise
+        queue.SimpleQueue = SteppedQueue    # type: ignore[assignment, misc]
 
     def clock(self) -> float:
         """In the place of time.monotonic."""
@@ -220,9 +235,9 @@ def run_client(control: socket.socket, calls: Calls | None, checkout: str) -> No
         calls.start()       # before the library can start a thread
     from raftnet.client import Client  # the checkout's, which leads sys.path
     with Client(sys.argv[1].split(",")) as client:
-        queue = client.queue("count-client")
+        jobs = client.queue("count-client")
         operations: dict[str, Callable[[], object]] = {
-            "enqueue": lambda: queue.enqueue(_MESSAGE), "dequeue": queue.dequeue,
+            "enqueue": lambda: jobs.enqueue(_MESSAGE), "dequeue": jobs.dequeue,
             "kv_put": lambda: client.kv_put("count-client", _MESSAGE)}
         while command := control.recv(_COMMAND_BYTES).decode():
             _, name, count = command.split()

@@ -23,6 +23,8 @@ ANSWER_S = 30.0             # until a measured process answers a command
 _MESSAGE_BYTES = 1 << 20
 _SETTLE_S = 5.0             # of the nodes' time, after their start
 _ROUND_S = 0.0001           # that the nodes' clocks move in a round
+_CLEAR_S = 0.04             # without a timer: enough for a series
+_SEARCH_S = 1.0             # for such a while
 _STALLED_ROUNDS = 20        # without a turn, though answers are missing: then a timer must be due
 _STALLED_S = 0.001          # between two of these
 _ROUNDS_MAX = 20_000        # for one load
@@ -133,7 +135,7 @@ class MeasuredCluster(LocalCluster):
         """Let at least so much of the nodes' time pass without any request, up to the moment when
         a timer was due and all that it caused is done: then the next one is as far as can be."""
         passed, turned, left_s = 0.0, True, 0.0
-        while turned or passed < seconds:
+        while turned or passed < seconds + (_SEARCH_S if left_s < _CLEAR_S else 0.0):
             step = _ROUND_S if turned else max(_ROUND_S, left_s)
             turned, left_s = self._round(step)
             passed += step

@@ -4,10 +4,11 @@
 Six servers and one client: joining through a contact, heartbeats, requests through a redirect, the
 leader and one more killed, an election among the remaining four, their return from their own files,
 and one log on all six. Each step says what it did and what it saw; exit 0 only if every step held.
-On failure the logs are kept, and the last line says where.
+On failure the logs are kept, and the last line says where. It takes some five seconds.
 
 With --netem all of it happens over a network that delays, loses, damages, doubles and reorders
-packets: by tc on the loopback where the kernel can do that, else on seven hosts of netem.py.
+packets: between seven hosts of netem.py, so that this machine's own network stays as it is. That
+takes some nine minutes, half of it for the six to join at round trips of 2 s and more.
 """
 
 import argparse
@@ -24,7 +25,8 @@ from collections.abc import Callable
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from raftnet.cli.entries import entry_lines
+from raftnet.cli.arguments import path
+from raftnet.client.entries import entry_lines
 from raftnet.client import Client
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.raft.entry import Entry, EntryKind
@@ -32,8 +34,8 @@ from raftnet.wire.address import PORT_MAX, parse_address
 from raftnet.wire.requests import NodeStatus
 from tools.emulatednetwork import Network
 from tools.linkprofile import LinkProfile
-from tools.netem import TrafficControl, count_text
-from tools.processes import (READY_S, ROOT, STATUS_S, LocalCluster, NodeProcess, check_digests,
+from tools.netem import count_text
+from tools.processes import (READY_S, ROOT, LocalCluster, NodeProcess, check_digests,
                              port_is_taken, wait_until)
 
 NODES = 6
@@ -313,20 +315,17 @@ class Demo:
 
     def compare_logs(self) -> None:
         """request_log, everywhere."""
-        cluster = self._cluster
         leader = self._leader()
         self.step(f"request_log from the leader {leader.address}")
-        statuses = cluster.wait_settled(self._ready_s)
-        log = self._log()
+        statuses, log, copies = wait_until(self._logs_at_rest, self._ready_s, "the log is at rest")
         for line in (line for entry in log for line in entry_lines(entry)):
             print(f"            {line}", flush=True)
         index = log[-1].index if log else 0
         self.check([entry.index for entry in log] == list(range(1, index + 1))
                    and index == statuses[leader.address].commit_index,
                    f"it is complete, entries 1 to {index}")
-        for node in cluster.nodes:
-            self.check(self._log(node.address) == log,
-                       f"{node.address} has the same {len(log)} entries, byte for byte")
+        for address, copy in copies.items():
+            self.check(copy == log, f"{address} has the same {len(log)} entries, byte for byte")
         check_digests(statuses.values())
         digests = {status.digest for status in statuses.values()}
         self.check(len(statuses) == NODES and len(digests) == 1,
@@ -334,6 +333,17 @@ class Demo:
         found, _ = self.mqclient("-s", leader.address, "peek", "-q", QUEUE, "-n", "100")
         self.check(found == FIRST[len(DEQUEUED):] + SECOND + THIRD,
                    f"the queue holds {' '.join(found)}")
+
+    def _logs_at_rest(self) -> tuple[dict[str, NodeStatus], list[Entry], dict] | None:
+        """(statuses, the leader's log, that of each node); None where an entry came meanwhile. On a
+        bad network the CLOSE of a client arrives after the client has gone."""
+        cluster = self._cluster
+        before = cluster.wait_settled(self._ready_s)
+        log = self._log()
+        copies = {node.address: self._log(node.address) for node in cluster.nodes}
+        after = cluster.wait_settled(self._ready_s)
+        ends = {status.last_index for status in (*before.values(), *after.values())}
+        return (after, log, copies) if len(ends) == 1 else None
 
     def _log(self, local: str | None = None) -> list[Entry]:
         with Client([self._leader().address], self._client_s) as client:
@@ -359,10 +369,9 @@ def main(argv: list[str]) -> int:
     with contextlib.ExitStack() as stack:
         try:
             hosts, counts = _prepare_network(arguments.netem, stack)
-            is_slow = arguments.netem is not None and not hosts
             cluster = stack.enter_context(LocalCluster(
                 NODES, arguments.port, arguments.data, founders=False, hosts=hosts[:NODES],
-                ask_inside=bool(hosts), status_s=PATIENCE_S if is_slow else STATUS_S))
+                ask_inside=bool(hosts)))
             _refuse_used(cluster)
             print(f"{NODES} servers, 1 client; files and logs: {cluster.directory}", flush=True)
             Demo(cluster, arguments.ctrl_c, arguments.netem is not None, counts).run()
@@ -381,16 +390,10 @@ def _prepare_network(profile: str | None, stack: contextlib.ExitStack):
     """([hosts] and the packets counted so far in words), set up until the stack's end."""
     if profile is None:
         return [], lambda: ""
-    try:
-        control = stack.enter_context(TrafficControl("lo", profile))
-    except RaftnetError as error:
-        print(f"no tc: {str(error).split(';')[0]}")
-        network = stack.enter_context(Network(NODES + 1, profile))
-        stack.enter_context(network.hosts[NODES].inside())      # the client's host is the last
-        print(f"{NODES + 1} hosts, joined by an emulated network: {profile}")
-        return network.hosts, lambda: count_text(network.counts())
-    print(f"tc on this machine's loopback: {profile}")
-    return [], control.counts
+    network = stack.enter_context(Network(NODES + 1, profile))
+    stack.enter_context(network.hosts[NODES].inside())      # the client's host is the last
+    print(f"{NODES + 1} hosts, joined by an emulated network: {profile}")
+    return network.hosts, lambda: count_text(network.counts())
 
 
 def _refuse_used(cluster: LocalCluster) -> None:
@@ -413,7 +416,7 @@ def _parser() -> argparse.ArgumentParser:
                         f"(default: {BAD_NETWORK.replace('%', '%%')})")
     parser.add_argument("--port", metavar="PORT", type=_port, default=0,
                         help="of the first server, the others follow (default: free ones)")
-    parser.add_argument("--data", metavar="DIR",
+    parser.add_argument("--data", metavar="DIR", type=path,
                         help="keep directories and logs there (default: a temporary directory)")
     return parser
 

@@ -15,12 +15,14 @@ import sys
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from raftnet.cli import actions, kvactions, memberactions, queueactions, watchactions
+from raftnet.cli import (actions, kvactions, memberactions, queueactions, statsactions,
+                         watchactions)
 from raftnet.cli.arguments import mark_literals, means_stdin
 from raftnet.cli.lineinput import read_lines
 from raftnet.cli.parsers import add_commands
 from raftnet.client import operations, receipts
-from raftnet.client.queue import setting_value
+from raftnet.client.numbers import encode_question
+from raftnet.client.settings import setting_value
 from raftnet.client.transactions import encode_list, split_document
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RaftnetError
@@ -63,10 +65,15 @@ def _request(words: argparse.Namespace, pieces: list[bytes], waits: bool = False
     return Kind.REQUEST, requests.encode_request(session, first, first - 1, pieces)
 
 
+def _say(text: str) -> None:
+    print(f"encode.py: {text}", file=sys.stderr)
+
+
 def _enqueue(words: argparse.Namespace) -> tuple[int, bytes]:
     queue = operations.queue_name(words.queue)
     if list(map(means_stdin, words.message)) == [True]:
-        lines = [line for line in read_lines(sys.stdin.fileno()) if line is not None]
+        lines = [line for line in read_lines(
+            sys.stdin.fileno(), say=None if words.raw else _say) if line is not None]
         if not lines:
             raise RaftnetError("there is no message: stdin is empty")
         return _request(words, [_enqueue_command(words, queue, [line]) for line in lines])
@@ -90,13 +97,14 @@ def _enqueue_command(words: argparse.Namespace, queue: bytes, messages: list[byt
 def _dequeue(words: argparse.Namespace) -> tuple[int, bytes]:
     wait_ms = min(round(words.wait * 1000), operations.COUNT_MAX)
     queue = operations.queue_name(words.queue)
+    count = words.count or MachineConfig().dequeue_count_max    # all: as many as one request may
     if words.lease is None:
-        command = commands.encode_dequeue(queue, words.count, wait_ms)
+        command = commands.encode_dequeue(queue, count, wait_ms)
     else:
         consumer = receipts.default_consumer() if words.consumer is None else words.consumer
-        command = queuecommands.encode_lease(
-            queue, operations.milliseconds(words.lease, "--lease"), words.count, wait_ms,
-            operations.short_text(consumer, "--consumer"))
+        command = queuecommands.newest_form(queuecommands.encode_lease(
+            queue, operations.milliseconds(words.lease, "--lease"), count, wait_ms,
+            operations.short_text(consumer, "--consumer")))
     return _request(words, [command], wait_ms > 0)
 
 
@@ -130,15 +138,19 @@ def _delete(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _purge(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _request(words, [queuecommands.encode_purge(operations.queue_name(words.queue),
-                                                       MachineConfig().purge_count_max)])
+    what = operations.queue_name(words.queue), MachineConfig().purge_count_max
+    return _request(words, [queuecommands.encode_purge_with(*what, True) if words.leased
+                            else queuecommands.encode_purge(*what)])
 
 
 def _redrive(words: argparse.Namespace) -> tuple[int, bytes]:
     limit = min(words.count or operations.COUNT_MAX, MachineConfig().redrive_count_max)
     to = operations.queue_name(words.to) if words.to else b""
-    return _request(words, [queuecommands.encode_redrive(operations.queue_name(words.queue), to,
-                                                         limit)])
+    queue = operations.queue_name(words.queue)
+    return _request(words, [
+        queuecommands.encode_redrive(queue, to, limit) if words.ids is None
+        else queuecommands.encode_redrive_with(
+            queue, to, limit, ids=operations.check_ids(words.ids))])
 
 
 def _put(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -172,7 +184,7 @@ def _delete_where(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _execute(words: argparse.Namespace) -> tuple[int, bytes]:
-    command, _ = encode_list(*split_document(actions.read_document(words.file)))
+    command, _ = encode_list(*split_document(actions.read_document(words.file, _say)))
     return _request(words, [command])
 
 
@@ -192,7 +204,8 @@ def _queues(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _describe(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _read(words, queuecommands.encode_describe(operations.queue_name(words.queue)))
+    return _read(words, queuecommands.newest_form(
+        queuecommands.encode_describe(operations.queue_name(words.queue))))
 
 
 def _leases(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -201,8 +214,8 @@ def _leases(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _inspect(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _read(words, queuecommands.encode_inspect(operations.queue_name(words.queue),
-                                                     words.count))
+    return _read(words, queuecommands.newest_form(
+        queuecommands.encode_inspect(operations.queue_name(words.queue), words.count)))
 
 
 def _get(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -231,6 +244,12 @@ def _watch(words: argparse.Namespace) -> tuple[int, bytes]:
 
 def _status(words: argparse.Namespace) -> tuple[int, bytes]:
     return Kind.STATUS, b""
+
+
+def _stats(words: argparse.Namespace) -> tuple[int, bytes]:
+    return Kind.STATISTICS, encode_question(
+        words.count or operations.COUNT_MAX, words.order, words.prefix, words.find, words.backlog,
+        None)
 
 
 def _members(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -286,6 +305,7 @@ _ENCODERS = {
     watchactions.watch: _watch,
     actions.log: _log,
     memberactions.status: _status,
+    statsactions.stats: _stats,
     memberactions.members: _members,
     memberactions.remove: _remove,
     memberactions.transfer: _transfer,

@@ -21,6 +21,7 @@ from collections.abc import Callable
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
+from raftnet.cli.arguments import path, wait
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
 from tools.exactlyonceworker import SOURCE, SUM, TARGET
@@ -248,19 +249,19 @@ def build_parser() -> argparse.ArgumentParser:
                         help="processes (default: %(default)s)")
     parser.add_argument("--nodes", type=int, default=3, metavar="N",
                         help="(default: %(default)s); with 1 or 2 none is killed")
-    parser.add_argument("--kill-every", type=float, default=0.5, metavar="S",
-                        help="seconds between two kills, more or less (default: %(default)s)")
+    parser.add_argument("--kill-every", type=wait, default=0.5, metavar="TIME",
+                        help="between two kills, more or less (default: %(default)s)")
     parser.add_argument("--kills-min", type=int, default=0, metavar="N", help="go on killing until "
                         "it were so many, also when all is moved (default: %(default)s)")
-    parser.add_argument("--lease", type=float, default=3.0, metavar="S",
-                        help="seconds until a message comes back (default: %(default)s)")
+    parser.add_argument("--lease", type=wait, default=3.0, metavar="TIME",
+                        help="until a message comes back (default: %(default)s)")
     parser.add_argument("--batch", type=int, default=10, metavar="N",
                         help="messages a transaction (default: %(default)s)")
-    parser.add_argument("--pause", type=float, default=0.0, metavar="S",
-                        help="seconds that a worker computes for each batch (default: %(default)s)")
+    parser.add_argument("--pause", type=wait, default=0.0, metavar="TIME",
+                        help="that a worker computes for each batch (default: %(default)s)")
     parser.add_argument("--seed", type=int, default=None, metavar="N",
                         help="of who is killed when (default: another one each time)")
-    parser.add_argument("--data", metavar="DIR",
+    parser.add_argument("--data", metavar="DIR", type=path,
                         help="files of the nodes and workers (default: temporary)")
     return parser
 

@@ -17,6 +17,7 @@ import time
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
+from raftnet.cli.arguments import wait
 from raftnet.client import Client, LeasedMessage, StateRefusedError, Status
 
 SOURCE, TARGET, SUM = "a", "b", "sum"
@@ -61,12 +62,12 @@ def main() -> int:
     """Work until killed."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("servers", help="addresses of the cluster's nodes")
-    parser.add_argument("--lease", type=float, default=3.0, metavar="S",
-                        help="seconds until a message comes back (default: %(default)s)")
+    parser.add_argument("--lease", type=wait, default=3.0, metavar="TIME",
+                        help="until a message comes back (default: %(default)s)")
     parser.add_argument("--batch", type=int, default=10, metavar="N",
                         help="messages taken at a time (default: %(default)s)")
-    parser.add_argument("--pause", type=float, default=0.0, metavar="S",
-                        help="seconds that the work on a batch takes (default: %(default)s)")
+    parser.add_argument("--pause", type=wait, default=0.0, metavar="TIME",
+                        help="that the work on a batch takes (default: %(default)s)")
     arguments = parser.parse_args()
     with Client(arguments.servers) as client:
         work(client, arguments.lease, arguments.batch, arguments.pause)

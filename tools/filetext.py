@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from typing import BinaryIO
 from zlib import crc32
 
-from raftnet.cli.entries import entry_lines
+from raftnet.client.entries import entry_lines
 from raftnet.errors import CorruptFileError
 from raftnet.raft.entry import EntryKind
 from raftnet.raft.membership import Membership, decode_membership

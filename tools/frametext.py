@@ -6,13 +6,13 @@ a FrameError with the offset. Line: `offset KIND id request-id: fields`.
 
 from collections.abc import Iterator
 
-from raftnet.cli.entries import entry_lines
+from raftnet.client.entries import entry_lines
 from raftnet.errors import ERROR_MEANING, FrameError, MalformedError
 from raftnet.raft.describe import describe_entries
 from raftnet.raft.entry import Entry, decode_entries
 from raftnet.raft.membership import QUORUM_RULE_NAMES
-from raftnet.wire import (commands, joining, kvcommands, queueresults, requests, snapshots,
-                          watches)
+from raftnet.wire import (commands, joining, kvcommands, memory, queuecommands, queueresults,
+                          requests, snapshots, statistics, watches)
 from raftnet.wire.commands import Operation, Status
 from raftnet.wire.describe import describe_bytes, describe_command, describe_name
 from raftnet.wire.describeresults import describe_result, describe_status
@@ -180,6 +180,14 @@ def _outcomes(payload: bytes) -> list[int]:
     return outcomes
 
 
+def _description_with(payload: bytes) -> queueresults.Description:
+    """More may follow, so that much else would fit."""
+    found = queueresults.decode_describe_with_result(payload)
+    if len(found.settings) != len(queuecommands.SETTING_DEFAULTS):
+        raise MalformedError("settings are missing")
+    return found
+
+
 def _kv_item(payload: bytes) -> kvcommands.KvItem:
     """The value is what is left, so that everything long enough would fit."""
     item = kvcommands.decode_kv_get_result(payload)
@@ -195,6 +203,9 @@ _LAYOUTS = [
     (Operation.EXECUTE, commands.decode_execute_result),
     (Operation.QUEUES, commands.decode_queue_list),
     (Operation.LEASE, queueresults.decode_lease_result),
+    (Operation.DESCRIBE_WITH, _description_with),
+    (Operation.LEASE_WITH, queueresults.decode_lease_with_result),
+    (Operation.INSPECT_WITH, queueresults.decode_inspect_with_result),
     (Operation.ENQUEUE_WITH, queueresults.decode_enqueue_with_result),
     (Operation.ACK, _outcomes),
     (Operation.DESCRIBE, queueresults.decode_describe_result),
@@ -202,6 +213,7 @@ _LAYOUTS = [
     (Operation.INSPECT, queueresults.decode_inspect_result),
     (Operation.KV_LIST, kvcommands.decode_kv_list_result),
     (Operation.KV_GET, _kv_item),
+    (Operation.REDRIVE_WITH, queueresults.decode_redrive_with_result),
 ]
 
 
@@ -349,6 +361,37 @@ def _change_reply(body: bytes) -> str:
     return f"at {index} {describe_bytes(text.encode())}"
 
 
+def _memory_reply(body: bytes) -> str:
+    used, limit, is_full = memory.decode_memory_reply(body)
+    return f"{used} of {limit} bytes{', full' * is_full}"
+
+
+def _statistics(body: bytes) -> str:
+    page = statistics.decode_statistics(body)
+    if not page.limit:
+        return "without queues"
+    return (f"queues {page.limit} by {page.order or 'name'}"
+            + " with ready messages" * page.has_ready
+            + (f" prefix {describe_name(page.prefix)}" if page.prefix else "")
+            + (f" part {describe_name(page.part)}" if page.part else "")
+            + (f" after {describe_name(page.after)} {page.after_number}" if page.after else ""))
+
+
+def _statistics_reply(body: bytes) -> str:
+    told = statistics.decode_statistics_reply(body)
+    return f"{told.address} version {told.version}" + "".join(
+        f" {table.name} [{_joined(_numbers(told, table.name), len(table.rows))}]"
+        for table in told.tables)
+
+
+def _numbers(told: statistics.Statistics, table: str) -> list[str]:
+    """A text for each of the first rows."""
+    rows = list(told.rows(table).items())[:COMMANDS_SHOWN]
+    return [" ".join([describe_name(name), *(f"{column} {'unknown' if number is None else number}"
+                                             for column, number in row.items())])
+            for name, row in rows]
+
+
 _BODIES = {
     Kind.HELLO: _hello,
     Kind.HELLO_REPLY: _hello,
@@ -373,6 +416,10 @@ _BODIES = {
     Kind.INVITE_REPLY: lambda body: f"node {joining.decode_invite_reply(body):016x}",
     Kind.CHANGE: _change,
     Kind.CHANGE_REPLY: _change_reply,
+    Kind.MEMORY: _status,
+    Kind.MEMORY_REPLY: _memory_reply,
+    Kind.STATISTICS: _statistics,
+    Kind.STATISTICS_REPLY: _statistics_reply,
 }
 
 

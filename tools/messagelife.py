@@ -313,8 +313,10 @@ class _Story:
         """How it went, where nobody was given it."""
         if at.where == IS_LEASED and at.until_ms <= self._time_ms:
             self._expire()
-        touch = self._mover(PURGED)
-        if touch is not None and self._at.where != IS_LEASED:
+        leased = self._at.where == IS_LEASED
+        touch = next((touch for touch in self._moves if touch.event == PURGED
+                      and touch.queue == self._at.queue and (touch.leased or not leased)), None)
+        if touch is not None:
             self._say(PURGED, at.queue, touch.who, touch.place)
         elif at.more is not None and 0 < at.more.expires_ms <= self._time_ms:
             self._say(GONE, at.queue, "its time to live ended")

@@ -39,6 +39,7 @@ class Touch(NamedTuple):
     dead: bool = False          # NACKED at the delivery limit
     priority: int = 0           # of CAME
     ttl_ms: int = 0             # of CAME
+    leased: bool = False        # PURGED, those under a lease too
 
 
 def touches(entry: Entry, applied: Applied, message_id: int) -> list[Touch]:
@@ -146,7 +147,11 @@ def _of_dequeue(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch
 
 
 def _of_lease_result(payload: bytes, message_id: int, queue: bytes) -> Iterator[Touch]:
-    for leased in queueresults.decode_lease_result(payload):
+    try:
+        _, found = queueresults.decode_lease_with_result(payload)
+    except MalformedError:
+        found = queueresults.decode_lease_result(payload)
+    for leased in found:
         if leased.id == message_id:
             yield Touch(LEASED, queue, leased.message, delivery=leased.delivery,
                         deliveries=leased.deliveries, span_ms=None)
@@ -186,6 +191,17 @@ def _of_purge(piece: bytes, payload: bytes, _: int) -> Iterator[Touch]:
         yield Touch(PURGED, queuecommands.decode_purge(piece)[0])
 
 
+def _of_purge_with(piece: bytes, payload: bytes, _: int) -> Iterator[Touch]:
+    queue, _, leased = queuecommands.decode_purge_with(piece)
+    if queueresults.decode_purge_result(payload)[0]:
+        yield Touch(PURGED, queue, leased=leased)
+
+
+def _of_redrive_with(piece: bytes, payload: bytes, _: int) -> Iterator[Touch]:
+    if queueresults.decode_redrive_with_result(payload)[0]:
+        yield Touch(REDRIVEN, queuecommands.decode_redrive_with(piece)[0])
+
+
 def _of_redrive(piece: bytes, payload: bytes, _: int) -> Iterator[Touch]:
     if queueresults.decode_redrive_result(payload)[0]:
         yield Touch(REDRIVEN, queuecommands.decode_redrive(piece)[0])
@@ -206,7 +222,9 @@ def _of_transact(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touc
 
 _TOUCHES = {
     Operation.ENQUEUE: _of_enqueue, Operation.ENQUEUE_WITH: _of_enqueue_with,
-    Operation.DEQUEUE: _of_dequeue, Operation.LEASE: _of_lease, Operation.ACK: _of_ack,
+    Operation.DEQUEUE: _of_dequeue, Operation.LEASE: _of_lease, Operation.LEASE_WITH: _of_lease,
+    Operation.ACK: _of_ack,
     Operation.NACK: _of_nack, Operation.EXTEND: _of_extend, Operation.PURGE: _of_purge,
+    Operation.PURGE_WITH: _of_purge_with, Operation.REDRIVE_WITH: _of_redrive_with,
     Operation.REDRIVE: _of_redrive, Operation.EXECUTE: _of_execute,
     Operation.TRANSACT: _of_transact}

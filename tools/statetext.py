@@ -10,7 +10,7 @@ Elsewhere: rebuilding (raftnet/node/snapshots/rebuild.py), the state's own lines
 
 from collections.abc import Iterator
 
-from raftnet.cli.entries import describe_membership
+from raftnet.client.entries import describe_membership
 from raftnet.config import Config
 from raftnet.machine.describe import MESSAGES_SHOWN, describe_state
 from raftnet.node.snapshots.rebuild import Rebuilt, load_machine, rebuild

@@ -14,6 +14,7 @@ from raftnet.client.session import ClientSession
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader
 from tests import forks
+from tests.thorough import only_thorough
 from tools import bench
 from tools.benchdelay import (
     CLIENTS, OUTSTANDING, choose_outstanding, parse_delays, send_buffer_rate, session_limit)
@@ -57,7 +58,7 @@ class ArgumentsTest(unittest.TestCase):
                 (["--local", "3", "--clients", "0"], "--clients must be 1 or more"),
                 (["--local", "0"], "--local must be 1 or more"),
                 (["--local", "1", "--work", "cas", "--batch", "2"], "--work cas has none"),
-                (["--local", "3", "--warmup", "-1"], "--warmup not below it")):
+                (["--local", "3", "--warmup", "-1"], "1h30m or 250ms")):
             with self.subTest(words):
                 status, lines = self.refuse(*words)
                 self.assertEqual(status, 2)
@@ -151,6 +152,7 @@ class LatencyTest(unittest.TestCase):
         self.assertGreater(result["p50_ms"], 0)
 
 
+@only_thorough
 class WorksTest(unittest.TestCase):
     """Each kind of load does what it says, without an error."""
 

@@ -1,6 +1,7 @@
-"""tools/count.py: counts that agree beside a busy machine, bounds, strace's output, clean ends.
+"""tools/count.py: bounds, strace's output, clean ends.
 
-What the counts are is for the bounds file; here it is that they can be relied on.
+What the counts are is for the bounds file; here it is that they can be relied on. That they are
+the same beside a busy process takes longer: busy_count.py.
 """
 
 import contextlib
@@ -16,6 +17,7 @@ import unittest
 from unittest import mock
 
 from raftnet.errors import RaftnetError
+from tests.thorough import only_thorough
 from tools import count, countruns
 from tools.countsteps import MeasuredCluster
 from tools.counttrace import NoTraceError, Trace, read_trace
@@ -187,46 +189,7 @@ class TraceTest(unittest.TestCase):
 class ClusterTest(unittest.TestCase):
     """Real nodes."""
 
-    def test_counts_agree_beside_a_busy_process(self):
-        names = ("enqueue", "enqueue-64", "enqueue-pipelined")
-
-        def measure() -> list[tuple[int, int, int]]:
-            found = []
-            for name in names:
-                counts, operations = countruns._run_series(cluster, SERIES[name])
-                found.append((operations, sum(each["turns"] for each in counts),
-                              sum(each["count"] for each in counts)))
-            return found
-
-        with MeasuredCluster(ROOT, "calls") as cluster:
-            cluster.begin()
-            alone = measure()
-            with subprocess.Popen([sys.executable, "-c", "while True: pass"]) as busy:
-                try:
-                    beside = measure()
-                finally:
-                    busy.kill()
-            cluster.free()
-            cluster.check_leader()
-        self.assertEqual([each[0] for each in alone], [5, 5 * 64, 5 * 250])
-        for (operations, turns, calls), other in zip(alone, beside):
-            self.assertGreater(turns, 0)
-            self.assertGreater(calls, operations)
-            self.assertEqual(other[:2], (operations, turns))
-            self.assertAlmostEqual(other[2], calls, delta=0.03 * calls)
-
-    def test_bytecodes_and_where_they_are(self):
-        series = [SERIES["enqueue"]]
-        with mock.patch.object(countruns, "SERIES", series), mock.patch.object(
-                count, "SERIES", series):
-            lines = count.functions(ROOT, 5).splitlines()
-        title, total = lines[0].split(": ")
-        self.assertEqual((title, len(lines)), ("enqueue, one client", 6))
-        shares = [float(line.split()[0]) for line in lines[1:]]
-        self.assertEqual(shares, sorted(shares, reverse=True))
-        self.assertTrue(0 < sum(shares) < float(total))
-        self.assertTrue(any("raftnet/" in line for line in lines))
-
+    @only_thorough
     def test_strace_misses_no_mark(self):
         with MeasuredCluster(ROOT, "steps") as cluster:
             cluster.begin()

@@ -11,8 +11,10 @@ import unittest
 from unittest import mock
 
 from raftnet.errors import RaftnetError
+from raftnet.raft.entry import encode_entry
 from tests import forks
-from tools.demo import LEADERS_MAX, Demo
+from tests.thorough import only_thorough
+from tools.demo import LEADERS_MAX, NODES, Demo
 from tools.processes import ROOT
 
 setUpModule = forks.instead_of_starts
@@ -27,6 +29,7 @@ class Demonstration(unittest.TestCase):
                               stdin=subprocess.DEVNULL, capture_output=True, text=True,
                               timeout=120, cwd="/")
 
+    @only_thorough
     def test_every_step_holds(self):
         done = self.run_demo()
         self.assertEqual((done.returncode, done.stderr), (0, ""), done.stdout)
@@ -46,6 +49,28 @@ class Demonstration(unittest.TestCase):
         self.assertEqual((done.returncode, done.stderr), (1, ""))
         self.assertIn("FAILED: ", done.stdout)
         self.assertIn("is there already", done.stdout)
+
+
+class LateEntryTest(unittest.TestCase):
+    """An entry that comes while the logs are compared."""
+
+    def compare(self, settled_at: list[int], entries: int) -> None:
+        nodes = [types.SimpleNamespace(address=f"h:{port}") for port in range(NODES)]
+        cluster = mock.Mock(addresses=[], nodes=nodes)
+        cluster.leader.return_value = nodes[0]
+        cluster.wait_settled.side_effect = [{node.address: types.SimpleNamespace(
+            last_index=index, commit_index=index, applied_index=index, digest=7) for node in nodes}
+            for index in settled_at]
+        demo = Demo(cluster, False)
+        demo._log = lambda local=None: [encode_entry(n + 1, 1, 0, b"") for n in range(entries)]
+        demo.mqclient = lambda *words: (list("3ssterUWU"), "")
+        with contextlib.redirect_stdout(io.StringIO()):
+            demo.compare_logs()
+
+    def test_it_is_no_fault_but_a_missing_one_is(self):
+        self.compare([2, 3, 3, 3], 3)
+        with self.assertRaisesRegex(RaftnetError, "it is complete"):
+            self.compare([3, 3], 2)
 
 
 class LeadershipChangesTest(unittest.TestCase):

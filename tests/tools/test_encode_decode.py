@@ -13,8 +13,9 @@ from raftnet.errors import ErrorCode, FrameError
 from raftnet.raft import types
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import (commands, joining, kvcommands, queuecommands, queueresults, requests,
-                          snapshots, transactions, watches)
+                          snapshots, statistics, transactions, watches)
 from raftnet.wire.frames import Kind, encode_frame
+from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.raftmessages import encode_message
 from tests import forks
 from tools import decode as decode_tool
@@ -64,7 +65,7 @@ NEWER_WORDS = [
     (["enqueue", "--priority", "3", "--delay", "1.5", "--ttl", "60", "--dedup", "x", "hello"],
      f'{_NONE}enqueue_with default priority 3 delay 1500 ms ttl 60000 ms "hello" (dedup "x")'),
     (["dequeue", "--lease", "30", "--consumer", "me"],
-     f"{_NONE}lease default 1 for 30000 ms by me"),
+     f"{_NONE}lease_with default 1 for 30000 ms by me"),
     (["ack", "5:7", "6:8"], f"{_NONE}ack 5:7 6:8"),
     (["nack", "--delay", "1", "--reason", "no", "5:7"],
      f'{_NONE}nack 5:7 delay 1000 ms reason "no"'),
@@ -72,14 +73,18 @@ NEWER_WORDS = [
     (["extend", "--lease", "9", "5:7"], f"{_NONE}extend 5:7 to 9000 ms"),
     (["configure", "-q", "q", "--ttl", "5", "--overflow", "dead-letter"],
      f"{_NONE}configure q ttl_ms 5000 overflow dead_letter"),
-    (["configure", "-q", "q"], "READ id 1: describe q"),
+    (["configure", "-q", "q", "--expired", "drop"], f"{_NONE}configure q expired drop"),
+    (["configure", "-q", "q"], "READ id 1: describe_with q"),
     (["delete", "-q", "q"], f"{_NONE}delete_queue q"),
     (["purge", "-q", "q"], f"{_NONE}purge q limit 10000"),
     (["redrive", "-q", "q.dead", "--to", "q", "-n", "5"], f"{_NONE}redrive q.dead to q limit 5"),
     (["redrive", "-q", "q.dead"], f"{_NONE}redrive q.dead limit 1000"),
-    (["describe"], "READ id 1: describe default"),
+    (["redrive", "-q", "q.dead", "--id", "4", "7"],
+     f"{_NONE}redrive_with q.dead limit 1000 ids 4 7"),
+    (["purge", "-q", "q", "--leased"], f"{_NONE}purge_with q limit 10000 leased ones too"),
+    (["describe"], "READ id 1: describe_with default"),
     (["leases", "-n", "5"], "READ id 1: leases default limit 5"),
-    (["inspect", "--local", "h:1"], "READ id 1: local inspect default limit 10"),
+    (["inspect", "--local", "h:1"], "READ id 1: local inspect_with default limit 10"),
     (["kv", "get", "k"], "READ id 1: kv_get k"),
     (["kv", "put", "k", "v", "--ttl", "5"], f'{_NONE}kv_put k "v" ttl 5000 ms'),
     (["kv", "put", "k", "v", "--if-version", "0"], f'{_NONE}kv_put k "v" if absent'),
@@ -114,6 +119,10 @@ class Words(unittest.TestCase):
                 (["log", "--from", "5", "--limit", "6"], "LOG id 1: from 5 limit 6"),
                 (["log", "--local", "127.0.0.1:5001"], "LOG id 1: local from 1 limit 10000"),
                 (["status"], "STATUS id 1"),
+                (["stats"], "STATISTICS id 1: queues 20 by ready"),
+                (["stats", "-n", "5", "--sort", "name", "--backlog", "--prefix", "a", "--find",
+                  "b c"], 'STATISTICS id 1: queues 5 by name with ready messages prefix a part '
+                 '"b c"'),
                 (["members"], "STATUS id 1"),
                 (["members", "--set", "h:1,h:2"], "CHANGE id 1: set members to h:1 h:2"),
                 (["remove", "127.0.0.1:5003"], "CHANGE id 1: remove 127.0.0.1:5003"),
@@ -253,7 +262,18 @@ class Kinds(unittest.TestCase):
                           "into cluster " + "63" * 16 + " by h:1 as a learner that stays"),
             Kind.INVITE_REPLY: (joining.encode_invite_reply(77), "node 000000000000004d"),
             Kind.CHANGE: (joining.encode_change(3, ["h:1", "h:2"]), "set members to h:1 h:2"),
-            Kind.CHANGE_REPLY: (joining.encode_change_reply(7, "done so"), 'at 7 "done so"')}
+            Kind.CHANGE_REPLY: (joining.encode_change_reply(7, "done so"), 'at 7 "done so"'),
+            Kind.MEMORY: (b"", "MEMORY id 4"),
+            Kind.MEMORY_REPLY: (encode_memory_reply(MemoryUse(5, 6, True)), "5 of 6 bytes, full"),
+            Kind.STATISTICS: (statistics.encode_statistics(statistics.Page(
+                3, order="leased", after=b"q", after_number=7)), "queues 3 by leased after q 7"),
+            Kind.STATISTICS_REPLY: (
+                statistics.encode_statistics_reply(statistics.Statistics("h:1", "0.1", [
+                    statistics.Table("numbers", ["value"], [(b"term", [4]), (b"x y", [5])]),
+                    statistics.Table("queues", ["ready", "new"], [
+                        (b"q", [6, statistics.NOT_KNOWN])])])),
+                'h:1 version 0.1 numbers [term value 4; "x y" value 5] queues [q ready 6 new '
+                "unknown]")}
 
     def test_every_kind(self):
         bodies = self.bodies()
@@ -296,6 +316,8 @@ class Kinds(unittest.TestCase):
             (0, queueresults.encode_describe_result(description)),
             (0, queueresults.encode_leases_result(9, [(5, 7, 30, 8, 2, b"me")])),
             (0, queueresults.encode_inspect_result(9, [(5, 0, 0, 0, b"", (event,), b"a")])),
+            (0, queueresults.encode_lease_with_result(9, [(5, 7, 1, 8, b"a"), (6, 8, 2, 0, b"")])),
+            (0, queueresults.encode_inspect_with_result(9, [(5, 0, 0, 0, b"", (), b"a", 8)])),
             (0, kvcommands.encode_kv_list_result(False, [(b"k", 1, b"v")])),
             (0, kvcommands.encode_kv_get_result(7, 0, b"value")),
             (9, kvcommands.encode_kv_conflict(0, b"")),
@@ -303,12 +325,14 @@ class Kinds(unittest.TestCase):
             (11, transactions.encode_aborted_result(1, 7,
                                                     queueresults.encode_outcomes_result([1])))]
         line, = decode(encode_frame(Kind.REPLY, 1, requests.encode_reply_results(1, results)))
-        shown = line.split("count 11: ")[1].split("; ")
+        shown = line.split("count 13: ")[1].split("; ")
         self.assertEqual(shown[:3] + shown[4:], [
             'OK 5:7 "a" 6:8 (delivery 2) ""', "OK ids 5 (duplicate)", "OK done stale dead_lettered",
             "OK at 9 ms 5:7 (taken 8 ms until 30 ms delivery 2 by me)",
             'OK at 9 ms 5:"a" (priority 0, nacked at 30 ms in entry 4 taken 10 ms delivery 2 by me '
-            '"no")', 'OK k="v" (version 1)', 'OK version 7 "value"', "CONFLICT absent",
+            '"no")', 'OK at 9 ms 5:7 (sent 8 ms) "a" 6:8 (delivery 2) ""',
+            'OK at 9 ms 5:"a" (priority 0 sent 8 ms)',
+            'OK k="v" (version 1)', 'OK version 7 "value"', "CONFLICT absent",
             "CONFLICT condition 2", "ABORTED command 1: STALE stale"])
         self.assertTrue(shown[3].startswith("OK not configured ready 1 bytes 2"), shown[3])
 

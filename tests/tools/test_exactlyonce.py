@@ -30,7 +30,7 @@ class RunTest(unittest.TestCase):
     def test_arguments_that_make_no_sense(self):
         for words, complaint in ((["--workers", "0"], "--workers must be 1 or more"),
                                  (["--lease", "0"], "--lease must be above 0"),
-                                 (["--pause", "-1"], "--pause not below")):
+                                 (["--pause", "-1"], "1h30m or 250ms")):
             with self.subTest(words):
                 errors = io.StringIO()
                 with (contextlib.redirect_stderr(errors), self.assertRaises(SystemExit) as end,

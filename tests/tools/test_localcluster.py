@@ -9,18 +9,21 @@ import sys
 import tempfile
 import threading
 import unittest
+import urllib.request
+from unittest import mock
 
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
 from tests import forks
-from tools import localcluster
+from raftnet.localcluster import command as localcluster, webprocess
 from tools.processes import HOST, ROOT, free_ports, wait_until
 
 setUpModule = forks.instead_of_starts
 
 WAIT_S = 30.0
 # The program, which looks more often at a dead node.
-ATTENTIVE = ("-c", "import sys; from tools import localcluster; localcluster.LOOK_S = 0.02; "
+ATTENTIVE = ("-c", "import sys; from raftnet.localcluster import command as localcluster; "
+             "localcluster.LOOK_S = 0.02; "
              "localcluster.RESTART_S = 0.2; localcluster.ELSEWHERE_S = 0.1; "
              "sys.exit(localcluster.main(sys.argv[1:]))")
 
@@ -35,7 +38,9 @@ class LocalClusterTool(unittest.TestCase):
         self.output = os.path.join(self.directory, "terminal")
 
     def start(self, *words: str, program: tuple[str, ...] = ()) -> subprocess.Popen:
-        """The program, its terminal a file; ended at the test's end."""
+        """The program, its terminal a file; ended at the test's end. Without `--web-port` it has no
+        web process."""
+        words += () if "--web-port" in words else ("--no-web",)
         program = program or (os.path.join(ROOT, "tools", "localcluster.py"),)
         with open(self.output, "wb") as output:
             process = subprocess.Popen([sys.executable, *program, *words],
@@ -158,7 +163,8 @@ class LocalClusterTool(unittest.TestCase):
         self.wait_for("ready")
         second = subprocess.run(
             [sys.executable, os.path.join(ROOT, "tools", "localcluster.py"), "--nodes", "1",
-             "--port", str(port + 1), "--data", data], capture_output=True, text=True, timeout=60)
+             "--port", str(port + 1), "--data", data, "--no-web"],
+            capture_output=True, text=True, timeout=60)
         self.assertEqual(second.returncode, 1)
         self.assertIn(f"another localcluster (pid {first.pid}) runs", second.stderr)
         self.assertEqual(self.restart(data).returncode, 0)      # one node: nobody to follow
@@ -175,6 +181,32 @@ class LocalClusterTool(unittest.TestCase):
             self.assertEqual(process.wait(WAIT_S), 1)
         self.assertEqual(self.text(), f"localcluster.py: something listens at {HOST}:{port} "
                          "already: stop it, or choose other ports with --port\n")
+
+    def test_the_web_process(self):
+        port, web_port = self.wait_for_port(), free_ports(1)[0]
+        process = self.start("--nodes", "1", "--port", str(port), "--web-port", str(web_port),
+                             "--data", self.directory, "--restart", program=ATTENTIVE)
+        address = f"{HOST}:{web_port}"
+        pid = self.wait_for(rf"//{address}/  pid (\d+)(?:.|\n)*In a browser: http://{address}/")[1]
+        for message_id in ("1", "2"):
+            wait_until(lambda: localcluster.port_is_taken(address), WAIT_S, "it listens")
+            with urllib.request.urlopen(f"http://{address}/queues/jobs", b"hello") as answer:
+                self.assertEqual(answer.read().decode().strip(), message_id)
+            if message_id == "1":
+                os.kill(int(pid), signal.SIGKILL)
+                self.wait_for(f"{address} is started again, pid")
+        process.send_signal(signal.SIGINT)
+        self.assertEqual(process.wait(WAIT_S), 0, self.text())
+        self.assertNotIn("Traceback", self.text())
+        self.assertFalse(localcluster.port_is_taken(address))
+
+    def test_a_taken_port_of_the_web_process(self):
+        with socket.create_server((HOST, 0)) as sock:
+            taken = sock.getsockname()[1]
+            with mock.patch.object(webprocess, "DEFAULT_PORT", taken):
+                self.assertGreater(webprocess.choose_port(None), taken)
+            with self.assertRaisesRegex(RaftnetError, "--web-port"):
+                webprocess.choose_port(taken)
 
     def test_a_new_node_joins_an_existing_cluster(self):
         data, ports = os.path.join(self.directory, "data"), self.wait_for_port()

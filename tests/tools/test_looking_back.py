@@ -461,7 +461,7 @@ class RunningNode(unittest.TestCase):
             self.assertIn(f"applied up to {status.applied_index}, digest {status.digest:08x}",
                           lines)
             first = next(line for line in lines if line.startswith("    2 "))
-            self.assertEqual(first, f'    2 "{"m" * 50}1"')
+            self.assertRegex(first, f'^    2 "{"m" * 50}1" \\(sent [0-9]+ ms\\)$')
             self.assertIn("place 149 of 149", list(message_lines(directory, 150, None))[2])
             header = list(snapshot_lines(directory, False))
             self.assertTrue(header[1].startswith("up to entry "), header)

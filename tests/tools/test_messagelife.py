@@ -12,7 +12,7 @@ from raftnet.wire import commands, queuecommands, transactions
 from raftnet.wire.requests import NO_SESSION, encode_request
 from tests.machine.driver import A, B
 from tests.machine.histories import HistoryCase
-from tests.thorough import runs
+from tests.thorough import only_thorough
 from tools.messagelife import MessageLife
 from tools.messagespot import find
 from tools.messagetouches import touches
@@ -233,7 +233,7 @@ class RandomTest(LifeCase):
              "acked": (("leased",), None), "nacked": (("leased",), "ready"),
              "expired": (("leased",), "ready"), "ready": (("delayed",), "ready"),
              "dead": (("ready", "delayed"), "ready"), "redriven": (("ready",), "ready"),
-             "taken": (("ready",), None), "purged": (("ready", "delayed"), None),
+             "taken": (("ready",), None), "purged": (("ready", "delayed", "leased"), None),
              "gone": (("ready", "delayed"), None)}
 
     def check(self, message_id: int) -> list[str]:
@@ -265,9 +265,10 @@ class RandomTest(LifeCase):
                              f"{event}:\n{text}")
         return events
 
+    @only_thorough
     def test_nothing_is_missing(self):
         seen: dict[str, int] = {}
-        for seed in range(9 - runs(3, 9), 9):
+        for seed in range(9):
             work = self.begin(seed)
             self.do(queuecommands.encode_configure(b"b", {2: 1}))       # dead letters come soon
             self.lives, self.facts = {}, {}

@@ -1,14 +1,18 @@
 """Real processes: starting, ending, waiting; and the request of one netcat."""
 
+import contextlib
 import os
 import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import textwrap
 import unittest
+from unittest import mock
 
 from raftnet.errors import RaftnetError
+from raftnet.localcluster import processes
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import encode_frame
 from tests import forks
@@ -113,6 +117,25 @@ class Cluster(unittest.TestCase):
             self.assertEqual(second.wait(ENDS_S), 1)
             with self.assertRaisesRegex(RaftnetError, "cannot listen at .* another process"):
                 second.wait_ready()
+
+
+class InstalledTest(unittest.TestCase):
+    """The command line of a node, where raftnet was installed: it is typed in any folder."""
+
+    def command_line(self, parent: str) -> str:
+        with mock.patch.object(processes, "IS_CHECKOUT", False):
+            cluster = LocalCluster(1, 5001, parent)
+            return " ".join(cluster.nodes[0].arguments)
+
+    def test_a_history_in_the_current_folder_is_named(self):
+        with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder), mock.patch.dict(
+                os.environ, {"XDG_DATA_HOME": os.path.join(folder, "home")}):
+            here = os.path.join(folder, "raftnet-data")
+            os.makedirs(os.path.join(here, "127.0.0.1-5001"))
+            with open(os.path.join(here, "127.0.0.1-5001", "identity"), "wb"):
+                pass
+            self.assertIn(f"--data {here}", self.command_line(here))
+            self.assertNotIn("--data", self.command_line(os.path.join(folder, "home", "raftnet")))
 
 
 class Waits(unittest.TestCase):
