@@ -6,7 +6,7 @@ import unittest
 from collections.abc import Iterator
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-DESIGN = "raftnet/docs/design.md"
+MANUAL = "raftnet/docs"
 WALK = "raftnet/README.md"
 
 
@@ -50,9 +50,9 @@ def faults(path: str, text: str) -> list[str]:
     return found
 
 
-def cited(text: str) -> list[str]:
-    """The headings of design.md that a source file or scenario cites, as `design.md, HEADING`."""
-    return re.findall(r"design\.md, ([A-Z][\w ,]*\w)", re.sub(r"\s*\n[# ]*", " ", text))
+def cited(text: str, pages: str) -> list[tuple[str, str]]:
+    """(page, heading) of the manual that a source file or scenario cites: `design.md, HEADING`."""
+    return re.findall(rf"({pages})\.md, ([A-Z][\w ,]*\w)", re.sub(r"\s*\n[# ]*", " ", text))
 
 
 class DocumentsTest(unittest.TestCase):
@@ -63,11 +63,14 @@ class DocumentsTest(unittest.TestCase):
         self.assertEqual(found, [])
 
     def test_cited_headings_are_there(self):
-        known = headings(read(DESIGN))
-        citations = {(path, heading) for path in paths(".py", ".txt") if "architecture" not in path
-                     for heading in cited(read(path))}
-        self.assertTrue(citations)
-        self.assertEqual([each for each in citations if each[1] not in known], [])
+        known = {name.removesuffix(".md"): headings(read(f"{MANUAL}/{name}"))
+                 for name in os.listdir(os.path.join(ROOT, MANUAL)) if name.endswith(".md")}
+        known["protocol"] = headings(read("protocol.md"))
+        citations = {(path, *citation) for path in paths(".py", ".txt")
+                     if "architecture" not in path
+                     for citation in cited(read(path), "|".join(known))}
+        self.assertGreater(len({page for _, page, _ in citations}), 2)
+        self.assertEqual([each for each in citations if each[2] not in known[each[1]]], [])
 
     def test_functions_on_the_walk_are_there(self):
         known = set()       # (class or module, function)
@@ -85,8 +88,8 @@ class DocumentsTest(unittest.TestCase):
 
     def test_the_rules_find_what_they_are_for(self):
         self.assertEqual(len(faults("a.md", "# A b\n[x](nothing.md) [y](#a-c) [z](#a-b)")), 2)
-        self.assertEqual(cited("(Raft 7; design.md, One turn\n# of the loop)"),
-                         ["One turn of the loop"])
+        self.assertEqual(cited("(Raft 7; design.md, One turn\n# of the loop)", "design|keys"),
+                         [("design", "One turn of the loop")])
 
 
 if __name__ == "__main__":

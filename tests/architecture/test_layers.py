@@ -29,15 +29,16 @@ _MACHINE = {"raftnet.machine"} | _CORE | _WIRE
 _STORAGE = {"raftnet.storage"} | _CORE | _WIRE
 # What the parts of a node share, and what that is made of. These know nothing of the parts.
 _SHARED = {f"raftnet.node.{name}" for name in (
-    "actionlog", "replicatedtime", "serving.gateway", "snapshots.rebuild",
+    "actionlog", "terminal", "replicatedtime", "serving.gateway", "snapshots.rebuild",
     "membership.bootstrap", "membership.joining", "membership.knownpeers", "membership.phases",
     "ports")}
 # All of a node but replica.py, which holds the parts together: no part knows that.
 _NODE = ({f"raftnet.node.{name}" for name in (
     "state", "serving", "membership", "snapshots", "applier", "leadership", "messagecheck",
-    "raftevents")} | _SHARED | _MACHINE | _STORAGE)
-_SERVER = {"raftnet.server", "raftnet.node.replica"} | _NODE
-_CLIENT = {"raftnet.client", "raftnet.raft.entry", "raftnet.raft.membership",
+    "raftevents", "watching", "memory", "growth")} | _SHARED | _MACHINE | _STORAGE)
+_INPUT = {"raftnet.input", "raftnet.wire.address"} | _GROUND
+_SERVER = {"raftnet.server", "raftnet.input", "raftnet.node.replica"} | _NODE
+_CLIENT = {"raftnet.client", "raftnet.input", "raftnet.raft.entry", "raftnet.raft.membership",
            "raftnet.storage.syncing"} | _WIRE
 FLOORS = {
     "raftnet": set(),
@@ -45,6 +46,7 @@ FLOORS = {
     "raftnet.config": set(),
     "raftnet.raft": _CORE,
     "raftnet.wire": _WIRE,
+    "raftnet.input": _INPUT,
     "raftnet.wire.raftmessages": _CORE | _WIRE,
     "raftnet.machine": _MACHINE,
     "raftnet.storage": _STORAGE,
@@ -53,12 +55,27 @@ FLOORS = {
     "raftnet.node.replica": _NODE,
     "raftnet.node.state": _SHARED | _MACHINE | _STORAGE,
     **{part: _MACHINE | _STORAGE for part in _SHARED},
-    "raftnet.node.ports": {"raftnet.node.snapshots.rebuild"} | _CORE,
+    "raftnet.node.actionlog": {"raftnet.node.terminal"},
+    "raftnet.node.ports": {"raftnet.node.snapshots.rebuild", "raftnet.wire.durations"} | _CORE,
     "raftnet.node.snapshots.restore": {"raftnet.node.snapshots.rebuild"} | _MACHINE | _STORAGE,
     "raftnet.server": _SERVER,
+    "raftnet.server.descriptors": set(),
+    "raftnet.localcluster": {"raftnet.localcluster", "raftnet.client", "raftnet.input"}
+                            | _STORAGE,
+    "raftnet.__main__": {"raftnet.server.command", "raftnet.localcluster", "raftnet.web",
+                         "raftnet.cli"},
     "raftnet.makesnapshot": {"raftnet.server.snapshotchild"},
     "raftnet.client": _CLIENT,
     "raftnet.cli": {"raftnet.cli"} | _CLIENT,
+    "raftnet.cli.replayed": {"raftnet.machine"} | _CLIENT,
+    "raftnet.web": {"raftnet.web", "raftnet.server.descriptors", "raftnet.storage.places"}
+                   | _CLIENT,
+    "raftnet.zatt": {"raftnet.zatt"} | _CLIENT,
+    "raftnet.zatt.settings": {"raftnet.server.configfile"} | _INPUT,
+    "raftnet.zatt.command": {"raftnet.zatt.settings", "raftnet.server", "raftnet.storage.places"}
+                             | _INPUT,
+    "raftnet.cli.zattactions": {"raftnet.cli", "raftnet.zatt"} | _CLIENT,
+    "raftnet.web.http": {"raftnet.web.http"},       # knows nothing of raftnet
     "tools.simulation": {"tools.simulation", "raftnet.node.replica", "raftnet.client"} | _NODE,
     "node": {"raftnet.server.command"},
     "mqclient": {"raftnet.cli"},
@@ -74,6 +91,7 @@ PURE = {
     "raftnet.wire": {"socket", "select", "selectors", "time", "random", "os", "threading",
                      "asyncio", "logging", "datetime", "secrets", "uuid"},
 }
+PURE["raftnet.client.calls"] = PURE["raftnet.wire"]
 PURE["raftnet.node.actionlog"] = set()      # writes, in a thread of its own
 PURE["raftnet.node"] = {"socket", "select", "selectors", "time", "random", "threading", "asyncio",
                         "datetime", "secrets", "uuid"}
@@ -127,10 +145,13 @@ def _is_module(name: str) -> bool:
 def _nodes(tree: ast.Module, functions: bool = True) -> Iterator[ast.AST]:
     """The tree, and all statements in it; without `functions` those that are executed when the
     module is imported. No expressions: nothing that is looked for is within one."""
+    only_types = "TYPE_CHECKING"        # what is below that is executed by nobody
     left_out = ast.expr if functions else (ast.FunctionDef, ast.AsyncFunctionDef, ast.expr)
     waiting: list[ast.AST] = [tree]
     while waiting:
         node = waiting.pop()
+        if not functions and isinstance(node, ast.If) and ast.unparse(node.test) == only_types:
+            continue
         yield node
         waiting += [each for each in ast.iter_child_nodes(node) if not isinstance(each, left_out)]
 
@@ -235,6 +256,17 @@ class TestLayers(unittest.TestCase):
         for module in graph:
             visit(module, [])
 
+    def test_the_command_line_starts_without_asyncio(self):
+        # importing it takes as long as all the rest
+        found, waiting = set(), ["raftnet.cli.commandline"]
+        while waiting:
+            module = waiting.pop()
+            if module and module not in found:
+                found.add(module)
+                waiting += [module.rpartition(".")[0], *self.imported.get(module, ())]
+        self.assertIn("raftnet.client.link", found)
+        self.assertEqual({name for name in found if "asyncio" in name or ".aio" in name}, set())
+
     def test_lengths_and_left_overs(self):
         self.assert_none(self.text_faults)
 
@@ -265,6 +297,7 @@ class TestLayers(unittest.TestCase):
                 ("raftnet.wire.frames", "from raftnet.raft.entry import Entry"),
                 ("raftnet.client.client", "from raftnet.raft.core import Raft"),
                 ("raftnet.client.client", "from raftnet.machine import machine"),
+                ("raftnet.client.calls.keys", "import asyncio"),
                 ("raftnet.storage.store", "from raftnet.node.replica import Replica"),
                 ("raftnet.storage.store", "from tests.replicas import Nodes"),
                 ("raftnet.wire.frames", "import numpy"),

@@ -1,0 +1,6 @@
+"""README.md and the manual, as readers type them in: each example is run, and gives what is shown.
+
+A page is typed in from top to bottom, on a new cluster. How a block is read: blocks.py; what is
+changed before it is run: terminal.py; which blocks are not run, and why: left_out.py. A new page in
+raftnet/docs is found by itself.
+"""

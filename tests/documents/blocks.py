@@ -1,0 +1,107 @@
+"""Blocks of code in a document, and what a reader does with them.
+
+| language | what a reader does |
+|---|---|
+| `sh` | types in each line; what comes is not shown |
+| `console` | types in what follows `$`; the lines under it come |
+| `python` | runs it; `print(...)  # TEXT` prints TEXT |
+| `javascript` | runs it in node; `console.log(...)  // TEXT` prints TEXT |
+| `ini` | makes a unit of systemd of it, which `systemctl` starts then |
+| `text`, `yaml`, or none | reads it: a picture, or a file for another program |
+
+In what is shown, `...` stands for anything, and the width of gaps does not count. A command ends
+with status 0, or with the one that `# exit status N` behind it names.
+"""
+
+import os
+import re
+import textwrap
+from typing import NamedTuple
+
+from tools.processes import ROOT
+
+SHELL, CONSOLE, PYTHON, UNIT, SCRIPT = "sh", "console", "python", "ini", "javascript"
+PICTURES = ("", "text", "yaml")
+END = "END"                # of every here-document
+
+
+class Block(NamedTuple):
+    """A block, and where it stands."""
+
+    page: str
+    heading: str
+    language: str
+    text: str
+
+    def __str__(self) -> str:
+        return f"{self.page}, {self.heading}: {self.text.partition(chr(10))[0]}"
+
+
+class Step(NamedTuple):
+    """One command."""
+
+    command: str
+    shown: str | None           # None: the page does not say
+
+    @property
+    def status(self) -> int:
+        """With which it ends."""
+        found = re.search(r" # exit status (\d+)", self.command)
+        return int(found[1]) if found else 0
+
+
+def read(page: str, root: str = ROOT) -> list[Block]:
+    """The blocks of a document, by its path below the root."""
+    with open(os.path.join(root, page), encoding="utf-8") as file:
+        return blocks(page, file.read())
+
+
+def blocks(page: str, text: str) -> list[Block]:
+    """In their order."""
+    found, heading = [], ""
+    parts = re.split(r"^( *)```(.*)\n((?:.*\n)*?)\1```$", text, flags=re.MULTILINE)
+    for prose, language, block in zip(parts[::4], parts[2::4], parts[3::4]):
+        headings = re.findall(r"^#+ (.+)$", prose, re.MULTILINE)
+        heading = headings[-1] if headings else heading
+        found.append(Block(page, heading, language.strip(), textwrap.dedent(block)))
+    return found
+
+
+def steps(block: Block) -> list[Step]:
+    """Of a terminal."""
+    if block.language == SHELL:
+        whole = block.text.replace("\\\n", " ")
+        return [Step(line, None) for line in whole.splitlines() 
+                if re.match(" *[^ #]", line)]
+    found = []
+    for part in re.split(r"^[$] ", block.text, flags=re.MULTILINE)[1:]:
+        command, _, shown = part.partition("\n")
+        while command.endswith("\\"):
+            more, _, shown = shown.partition("\n")
+            command = command[:-1] + more
+        if f"<<{END}" in command:
+            document, end, shown = shown.partition(f"{END}\n")
+            command += "\n" + document + end
+        found.append(Step(command, shown))
+    return found
+
+
+def printed(block: Block) -> str | None:
+    """What a block of Python or JavaScript prints; None where it does not say."""
+    lines = re.findall(r"^ *(?:print|console\.log)\(.*\);? +(?:#|//) (.*)$", block.text,
+                       re.MULTILINE)
+    return "".join(f"{line}\n" for line in lines) if lines else None
+
+
+def program(block: Block) -> str:
+    """What a machine needs for it, and may lack; "": nothing."""
+    if block.language == SCRIPT:
+        return "node"
+    return "curl" if block.language in (SHELL, CONSOLE) and "curl " in block.text else ""
+
+
+def comes(text: str, shown: str) -> bool:
+    """Whether that is what was shown."""
+    text, shown = (re.sub(" +", " ", each) for each in (text, shown))
+    pattern = ".+".join(map(re.escape, shown.split("...")))
+    return re.fullmatch(pattern, text, flags=re.DOTALL) is not None

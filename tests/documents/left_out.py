@@ -1,0 +1,42 @@
+"""Which documents and blocks the suite does not run, and why. A block is known by its first words.
+"""
+
+from collections.abc import Iterable
+
+from tests.documents.blocks import Block
+
+DOCUMENTS = {
+    "demonstration.md": "tests/tools/test_demo.py plays the same",
+    "files.md": "tests/wire compares its tables and examples",
+    "machines.md": "fourmachines.py runs it, on hosts of an emulated network",
+    "peers.md": "tests/wire compares its tables and examples",
+}
+BLOCKS = {
+    "pip install .": "needs packages from elsewhere: tests/systems/installed.py does the same",
+    "python3 -m venv /opt/raftnet": "as `pip install`",
+    "pip install redis nats-py": "as `pip install`: tests/tools/test_clientcost.py runs it alone",
+    "python3 tools/httpbench.py": "takes minutes: tests/tools/test_httpbench.py has a short run",
+    "FROM python:3.11-slim": "needs docker",
+    "docker build": "needs docker",
+    "sysctl -w": "changes the machine, and needs root",
+    "python3 tools/netem.py": "needs root: tests/tools/test_netem.py does the same",
+    "from tools.netem import": "needs root: tests/tools/test_emulatednetwork.py does the same",
+    "python3 tools/bench.py --delay": "needs root: tests/tools/delayed_bench.py does the same",
+    "python3 tools/experiment.py": "takes minutes: tests/tools/experiment_run.py does the same",
+    "python3 tools/simulate.py --seeds": "takes minutes: .ci/run has the same line",
+    "python3 tools/count.py": "takes minutes: .ci/run has the last line",
+    "python3 -m unittest": "it runs this",
+    "zattd -c zatt.conf": "tests/zatt/test_commandlines.py does the same",
+    "raftnet zatt import": "tests/zatt/test_clients.py does the same",
+    "# pool.py": "tests/workers/test_programs.py runs it",
+    "# fanout.py": "as pool.py",
+    "# scheduler.py": "as pool.py",
+}
+# `.ci/run` runs them, by longer.py.
+LONGER = ("python3 tools/exactlyonce.py", "python3 tools/simulate.py --seed ",
+          "python3 tools/bench.py --reference")
+
+
+def is_among(block: Block, beginnings: Iterable[str]) -> bool:
+    """Whether it begins with one of these."""
+    return block.text.removeprefix("$ ").startswith(tuple(beginnings))

@@ -1,0 +1,271 @@
+"""Terminal: types in what a page says, in a folder that looks like the checkout.
+
+Rules: only addresses are changed, and where something lies. Where a page begins with other commands
+than those that start nodes, a cluster of three runs at the addresses that mqclient.py asks by
+itself, and the first one leads. Nodes and local clusters go on beside what follows, each as in a
+terminal of its own, to the end of the page. PID is the process of the node that the comment names,
+as the local cluster shows it. `systemctl` starts and stops what the page's unit says, and each host
+has a /var/lib of its own.
+"""
+
+import contextlib
+import io
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+
+import raftnet.cli.commandline
+import raftnet.server.command  # noqa: F401  # so that forks have them (tests/forks.py)
+from raftnet.client import Client
+from raftnet.errors import RaftnetError
+from tests.documents import addresses, blocks
+from tests.documents.blocks import Block, Step
+from tests.systems.installed import free_row_of_ports
+from tools.processes import HOST, ROOT, LocalCluster, port_is_taken, wait_until
+
+LIMIT_S = 60.0
+DEFAULTS = [f"{HOST}:{port}" for port in (5001, 5002, 5003)]
+_FILES = ("mqclient.py", "node.py", "raftnet", "tools")
+_DATA = "raftnet-data"
+_FIRST_TERM = 2
+_CLUSTER = re.compile(r"(python3 tools/localcluster\.py|raftnet cluster)(?: (restart))?")
+_NODE = re.compile(r"(python3 node\.py|raftnet node) ")
+_WEB = re.compile(r"(python3 tools/dashboard\.py|raftnet web) ")
+_WEB_PLACE = f"{HOST}:8080"     # of a local cluster
+_SERVICE = re.compile(r"systemctl (enable --now|stop|restart) raftnet@(\S+)")
+_PROCESS = re.compile(r"\bPID\b.*# of (\S+)")
+_COMMENT = re.compile(r"\s+# .*")
+_NEEDS_SHELL = re.compile(r"[|<>&;$*~]")
+_PROGRAMS = {"python3": [sys.executable], "raftnet": [sys.executable, "-m", "raftnet"]}
+# `nc -q1 HOST PORT`, for machines without netcat
+_NETCAT = f"""#!{sys.executable}
+import socket, sys
+with socket.create_connection((sys.argv[2], int(sys.argv[3]))) as sock:
+    sock.sendall(sys.stdin.buffer.read())
+    sock.shutdown(socket.SHUT_WR)
+    while data := sock.recv(65536):
+        sys.stdout.buffer.write(data)
+"""
+
+
+class DocumentError(AssertionError):
+    """What came is not what the page shows."""
+
+
+class Running:
+    """A program that goes on."""
+
+    def __init__(self, process: subprocess.Popen, path: str):
+        self.process = process
+        self._path = path
+
+    @property
+    def text(self) -> str:
+        """What it printed so far."""
+        with open(self._path, encoding="utf-8") as file:
+            return file.read()
+
+    def stop(self) -> None:
+        """Ctrl-C."""
+        self.process.send_signal(signal.SIGINT)
+        try:
+            self.process.wait(LIMIT_S)
+        finally:
+            self.process.kill()
+
+
+class Terminal(contextlib.ExitStack):
+    """`root`: where the programs are. A context manager that ends all that runs."""
+
+    def __init__(self, root: str = ROOT):
+        super().__init__()
+        self.folder = self.enter_context(tempfile.TemporaryDirectory(prefix="raftnet-"))
+        self._addresses = addresses.Addresses()
+        self._shown = ""                            # by all commands
+        self._unready: list[str] = []               # nodes that were started just now
+        self._client: Client | None = None
+        self._names: dict[str, object] = {}         # of the page's Python
+        self._unit = ""                             # what its ExecStart says
+        self._services: dict[str, Running] = {}     # by the unit's instance
+        self._environment = os.environ | {
+            "PATH": self.folder + os.pathsep + os.environ["PATH"], "HOME": self.folder,
+            "XDG_DATA_HOME": ""}
+        for name in _FILES:
+            os.symlink(os.path.join(root, name), os.path.join(self.folder, name))
+        os.symlink(sys.executable, os.path.join(self.folder, "python3"))    # who runs this test
+        with open(os.path.join(self.folder, ".curlrc"), "w", encoding="utf-8") as file:
+            file.write("silent\nshow-error\n")     # as where somebody reads what comes
+        if shutil.which("nc") is None:
+            with open(os.path.join(self.folder, "nc"), "w", encoding="utf-8") as file:
+                os.chmod(file.fileno(), 0o700)
+                file.write(_NETCAT)
+
+    # --- what a reader does
+
+    def read(self, block: Block) -> None:
+        """Do what it says; raises DocumentError where something else comes."""
+        if block.language in (blocks.PYTHON, blocks.SCRIPT):
+            run = self.run_python if block.language == blocks.PYTHON else self._run_script
+            came, shown = run(block.text), blocks.printed(block)
+            if shown is not None and not blocks.comes(came, shown):
+                raise DocumentError(f"{block}\nprints:\n{came}\nthe page shows:\n{shown}")
+        elif block.language == blocks.UNIT:
+            self._unit = re.search(r"^ExecStart=/opt/raftnet/bin/(.*)$",
+                                   block.text.replace("\\\n", ""), re.MULTILINE)[1]
+        elif block.language not in blocks.PICTURES:
+            for step in blocks.steps(block):
+                self.take(step, str(block))
+
+    def take(self, step: Step, where: str) -> None:
+        """One command."""
+        service, cluster = _SERVICE.match(step.command), _CLUSTER.match(step.command)
+        if service:
+            status, came = self._serve(*service.groups())
+        elif _NODE.match(step.command) or _WEB.match(step.command) or cluster and not cluster[2]:
+            running = self._run_on(step.command, step.shown)
+            status, came = running.process.poll() or 0, running.text
+        else:
+            status, came = self._run(step.command)
+        came = self._addresses.theirs(came)
+        self._shown += came
+        if status != step.status:
+            raise DocumentError(f"{where}\n$ {step.command}\nexit status {status}:\n{came}")
+        if step.shown is not None and not blocks.comes(came, step.shown):
+            raise DocumentError(f"{where}\n$ {step.command}\n{came}\nthe page shows:\n{step.shown}")
+
+    def run_python(self, text: str) -> str:
+        """What it prints. `client` is a client of the page's cluster."""
+        self._begin()
+        if self._client is None:
+            self._client = self.enter_context(Client(self._environment["RAFTNET_SERVERS"]))
+        self._names["client"] = self._client
+        out = io.StringIO()
+        with contextlib.redirect_stdout(out), contextlib.chdir(self.folder):
+            exec(compile(self._addresses.ours(text), "<page>", "exec"),     # noqa: S102  # as shown
+                 self._names)
+        return out.getvalue()
+
+    def _run_script(self, text: str) -> str:
+        """What it prints in node."""
+        self._begin()
+        return subprocess.run(
+            ["node", "--input-type=module"], input=self._addresses.ours(text), cwd=self.folder,
+            env=self._environment, timeout=LIMIT_S, check=True, capture_output=True, text=True
+            ).stdout
+
+    def _run(self, command: str) -> tuple[int, str]:
+        """Its exit status, and what came."""
+        self._begin()
+        command, _, document = command.partition("\n")
+        if command.startswith("export "):
+            name, _, value = command.removeprefix("export ").partition("=")
+            self._environment[name] = self._addresses.ours(value)
+            return 0, ""
+        done = subprocess.run(
+            self._words(command.replace(f" <<{blocks.END}", "")), cwd=self.folder,
+            env=self._environment, timeout=LIMIT_S, check=False,
+            input=document.removesuffix(f"{blocks.END}\n").encode(), stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT)
+        came = done.stdout.decode().replace("\r\n", "\n")
+        return done.returncode, came + "\n" * (came[-1:] not in ("", "\n"))
+
+    def _words(self, command: str) -> list[str]:
+        """Without a shell where none is needed: that is quicker (tests/forks.py)."""
+        process, cluster = _PROCESS.search(command), _CLUSTER.match(command)
+        if process:
+            command = command.replace("PID", self._pid_of(process[1]))
+        plain = self._addresses.ours(_COMMENT.sub("", command))
+        plain = plain.replace("/var/lib/", self._host(command))
+        program, *rest = plain.split(maxsplit=1)
+        if program not in _PROGRAMS or _NEEDS_SHELL.search(plain):
+            return ["sh", "-c", plain]
+        words = [*_PROGRAMS[program], *shlex.split("".join(rest))]
+        return words + self._place_of_cluster() if cluster else words
+
+    def _host(self, command: str) -> str:
+        """A folder for what is on the machine of the first address."""
+        found = addresses.PLACE.search(command)
+        folder = os.path.join(self.folder, found[1] if found else HOST, "")
+        os.makedirs(folder, exist_ok=True)
+        return folder
+
+    def _pid_of(self, address: str) -> str:
+        return re.findall(rf"{address}\b.* pid (\d+)", self._shown)[-1]
+
+    # --- nodes
+
+    def _begin(self) -> None:
+        """Have a cluster, where the page has made none; and wait until the nodes that were started
+        last belong to one."""
+        if not self._addresses:
+            cluster = self._first_cluster()
+            os.symlink(cluster.directory, os.path.join(self.folder, _DATA))
+            self._know([member.address for member in cluster.leader().status().members])
+        while self._unready:
+            with Client([self._unready.pop()]) as client:
+                client.leader_status()
+
+    def _first_cluster(self) -> LocalCluster:
+        """One in which the first of the founders was elected at once, as it mostly is."""
+        while True:
+            cluster = self.enter_context(LocalCluster(len(DEFAULTS)))
+            status = cluster.start().leader().status()
+            if status.term == _FIRST_TERM and status.members[0].address == status.address:
+                return cluster
+            cluster.close()
+
+    def _know(self, ours: list[str]) -> None:
+        self._addresses.know(DEFAULTS, ours)
+        self._environment["RAFTNET_SERVERS"] = ",".join(ours)
+
+    def _run_on(self, command: str, shown: str | None) -> Running:
+        """Until it is ready, and has printed what is shown."""
+        words = self._words(command)
+        running = self._start(words)
+        own = addresses.PLACE.search(" ".join(words))
+
+        def is_there() -> bool:
+            if running.process.poll() is not None:
+                return True
+            if own:
+                return port_is_taken(f"{own[1]}:{own[3]}")
+            return " leads" in running.text and port_is_taken(self._addresses.of(_WEB_PLACE))
+        wait_until(is_there, LIMIT_S, command)
+        if shown is not None:
+            with contextlib.suppress(RaftnetError):     # the caller compares, and says it
+                wait_until(lambda: blocks.comes(self._addresses.theirs(running.text), shown),
+                           LIMIT_S, shown)
+        if own and not _WEB.match(command):
+            self._unready.append(f"{own[1]}:{own[3]}")
+        return running
+
+    def _start(self, words: list[str]) -> Running:
+        descriptor, path = tempfile.mkstemp(dir=self.folder)
+        with open(descriptor, "wb") as output:
+            process = subprocess.Popen(words, cwd=self.folder, env=self._environment,
+                                       stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+        running = Running(process, path)
+        self.callback(running.stop)
+        return running
+
+    def _place_of_cluster(self) -> list[str]:
+        """Options of a local cluster: other ports, and a folder of our own."""
+        if not self._addresses:
+            port = free_row_of_ports()
+            self._know([f"{HOST}:{port + place}" for place in range(len(DEFAULTS))])
+        return ["--port", self._addresses.of(DEFAULTS[0]).partition(":")[2],
+                "--web-port", self._addresses.of(_WEB_PLACE).partition(":")[2],
+                "--data", os.path.join(self.folder, _DATA)]
+
+    def _serve(self, verb: str, instance: str) -> tuple[int, str]:
+        """What systemd does with the page's unit."""
+        if instance in self._services:
+            self._services.pop(instance).stop()
+        if verb != "stop":
+            self._services[instance] = self._run_on(self._unit.replace("%i", instance), None)
+        return 0, ""

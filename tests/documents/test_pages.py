@@ -1,0 +1,58 @@
+"""Each page is typed in, from top to bottom, and gives what it shows."""
+
+import os
+import shutil
+import unittest
+
+from tests import forks
+from tests.documents import blocks
+from tests.documents.left_out import BLOCKS, DOCUMENTS, LONGER, is_among
+from tests.documents.terminal import Terminal
+from tools.processes import ROOT
+
+setUpModule = forks.instead_of_starts
+
+MANUAL = "raftnet/docs"
+PAGES = ["README.md", *(f"{MANUAL}/{name}" for name in sorted(os.listdir(f"{ROOT}/{MANUAL}"))
+                        if name.endswith(".md") and name not in DOCUMENTS)]
+
+
+class Pages(unittest.TestCase):
+    """A test for each page, made below."""
+
+    def see(self, page: str) -> None:
+        """Read it with a terminal at hand."""
+        missing = set()
+        with Terminal() as terminal:
+            for block in blocks.read(page):
+                if is_among(block, BLOCKS) or is_among(block, LONGER):
+                    continue
+                program = blocks.program(block)
+                if program and shutil.which(program) is None:
+                    missing.add(program)
+                else:
+                    terminal.read(block)
+        if missing:
+            self.skipTest(f"all but the examples with {', '.join(sorted(missing))}, which this "
+                          "machine lacks")
+
+
+for _page in PAGES:
+    _name = os.path.basename(_page).removesuffix(".md").lower()
+    setattr(Pages, f"test_{_name}", lambda self, page=_page: self.see(page))
+
+
+class LeftOut(unittest.TestCase):
+    """Nothing is left out that is not there, and no command hides among the pictures."""
+
+    def test_lists(self):
+        found = [block for page in PAGES for block in blocks.read(page)]
+        for beginning in (*BLOCKS, *LONGER):
+            self.assertTrue(any(is_among(block, [beginning]) for block in found), beginning)
+        for block in found:
+            if block.language in blocks.PICTURES:
+                self.assertNotRegex(block.text, r"(?m)^([$#] |python3 |raftnet )", str(block))
+
+
+if __name__ == "__main__":
+    unittest.main()
