@@ -17,6 +17,10 @@ def runs(in_suite: int, thorough: int) -> int:
     return thorough if _VARIABLE in os.environ else in_suite
 
 
+# Of a test or a class that takes seconds: the suite skips it, and must end within four minutes.
+only_thorough = unittest.skipUnless(_VARIABLE in os.environ, "python3 -m tests.thorough runs it")
+
+
 def _modules() -> list[str]:
     """Those that ask."""
     tests = Path(__file__).parent

@@ -1,0 +1,1 @@
+"""Real nodes, kill -9 under load."""

@@ -4,6 +4,7 @@ import unittest
 
 from tests import forks
 from tests.crash.run import CrashRun
+from tests.thorough import only_thorough
 
 setUpModule = forks.instead_of_starts
 
@@ -11,6 +12,7 @@ setUpModule = forks.instead_of_starts
 class TestCrash(unittest.TestCase):
     """Two at once, and all; the leader alone is killed by tests.failover."""
 
+    @only_thorough
     def test_two_and_all_at_once(self):
         run = CrashRun(seed=1)
         run.run(["two"])

@@ -6,6 +6,7 @@ from unittest import mock
 from tests import forks
 from tests.failover import load, run
 from tests.failover.run import FailoverRun
+from tests.thorough import only_thorough
 
 
 def setUpModule():
@@ -27,6 +28,7 @@ class TestKill(unittest.TestCase):
         self.assertIsNotNone(steps["elected"])
 
 
+@only_thorough
 class TestStop(unittest.TestCase):
     """SIGSTOP and SIGCONT; a leader that wakes up answers nothing that is stale."""
 

@@ -7,7 +7,15 @@
 - damage: damaged files are healed, or refused
 - fulldisk: a disk that is full (root), and calls that fail (strace)
 - restore: backup and restore
+- fullmemory: nodes with little memory are filled, restarted full, and drained
+- capacity: how much fits into nodes with little memory, by the size of its values
 - queues: very many queues, a very deep one, very many leases that end at once: memory, stalls
+- busy: clients that ask for as much as they may at once: the turns of the loop, the puts of others
+- lines: a file of very many lines through a queue, with killed leaders and Ctrl-C
+- limits: as many sessions, leases, connections and waits as there may be, and then a new client
+- web: clients over HTTP, while nodes and web processes are killed
+- webwaits: what it costs that 1,000 clients wait for a message over HTTP
+- pages: many open pages on an idle cluster: what they cost
 """
 
 import argparse
@@ -15,21 +23,32 @@ import random
 import sys
 
 from raftnet.errors import RaftnetError
+from raftnet.input.quantities import read_size
 from tests.lasting import failing, smalldisk
+from tests.lasting.busy import BusyFailure, BusyRun
 from tests.lasting.bounded import BoundedFailure, BoundedRun
+from tests.lasting.capacity import CapacityFailure, measure as measure_capacity
 from tests.lasting.damage import CASES, DamageFailure, DamageRun, LONE_CASES, refuse_alone
 from tests.lasting.failing import FailingFailure, FailingRun
 from tests.lasting.fulldisk import FullDiskFailure, FullDiskRun
+from tests.lasting.fullmemory import FullMemoryFailure, FullMemoryRun
 from tests.lasting.install import InstallFailure, InstallRun
+from tests.lasting.limits import LimitsFailure, LimitsRun
+from tests.lasting.lines import LinesFailure, LinesRun
 from tests.lasting.measures import AVAILABLE
+from tests.lasting.openpages import OpenPagesFailure, OpenPagesRun
 from tests.lasting.queues import QueuesFailure, QueuesRun
 from tests.lasting.restart import RestartFailure, RestartRun
 from tests.lasting.restore import RestoreFailure, RestoreRun
 from tests.lasting.soak import SoakFailure, SoakRun
+from tests.lasting.webclient import WebFailure
+from tests.lasting.webkills import WebKillsRun
+from tests.lasting.webwaits import WebWaitsRun
 
 _FAILURES = (BoundedFailure, SoakFailure, InstallFailure, RestartFailure, DamageFailure,
-             FullDiskFailure, FailingFailure, RestoreFailure, QueuesFailure, RaftnetError,
-             AssertionError)
+             FullDiskFailure, FullMemoryFailure, FailingFailure, RestoreFailure, QueuesFailure,
+             BusyFailure, LimitsFailure, LinesFailure, OpenPagesFailure, WebFailure,
+             CapacityFailure, RaftnetError, AssertionError)
 
 
 def main() -> int:
@@ -41,15 +60,23 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=600.0, help="of the soak")
     parser.add_argument("--messages", type=int, default=200_000,
                         help="that pass (bounded, install)")
-    parser.add_argument("--kills", type=int, default=20, help="of installs")
+    parser.add_argument("--kills", type=int, default=20, help="of installs, and of processes (web)")
     parser.add_argument("--ballast", type=int, default=200_000,
                         help="messages that wait while installs are hit")
     parser.add_argument("--records", type=int, default=1_000_000, help="of restart")
+    parser.add_argument("--lines", type=int, default=1_000_000, help="of lines")
     parser.add_argument("--factor", type=float, default=0.0,
-                        help="how often their goals restart and queues may take: 1 on a machine "
-                        "that does nothing else (default: as long as they like)")
+                        help="how often their goals restart, queues and busy may take: 1 on a "
+                        "machine that does nothing else (default: as long as they like)")
     parser.add_argument("--share", type=float, default=1.0,
-                        help="of the sizes of queues (default: %(default)s)")
+                        help="of the sizes of queues and busy (default: %(default)s)")
+    parser.add_argument("--only", default="", metavar="TEXT",
+                        help="loads of busy and limits with that in their names")
+    parser.add_argument("--judge-puts", action="store_true",
+                        help="busy also fails where the puts of another client take too long")
+    parser.add_argument("--memory", type=read_size, default="240M", metavar="SIZE",
+                        help="of each node of capacity (default: what one takes by itself on a "
+                        "machine with 512 MB)")
     parser.add_argument("--calls", type=int, default=50, help="how many of a kind are made to fail")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     arguments = parser.parse_args()
@@ -114,6 +141,21 @@ def _restore(arguments) -> None:
     RestoreRun(20_000, _tell).run()
 
 
+def _full_memory(arguments) -> None:
+    if AVAILABLE:
+        FullMemoryRun(arguments.seed, _tell).run()
+        FullMemoryRun(arguments.seed, _tell, stalled_count=300).run()
+    else:
+        _tell("SKIPPED: what a process takes is read from /proc")
+
+
+def _capacity(arguments) -> None:
+    if AVAILABLE:
+        measure_capacity(arguments.memory, _tell)
+    else:
+        _tell("SKIPPED: what a process takes is read from /proc")
+
+
 def _queues(arguments) -> None:
     if AVAILABLE:
         QueuesRun(arguments.share, _tell, arguments.factor).run()
@@ -121,8 +163,44 @@ def _queues(arguments) -> None:
         _tell("SKIPPED: what a process takes is read from /proc")
 
 
+def _busy(arguments) -> None:
+    BusyRun(arguments.share, _tell, arguments.factor, arguments.only,
+            arguments.judge_puts).run()
+
+
+def _limits(arguments) -> None:
+    LimitsRun(_tell, arguments.only).run()
+
+
+def _lines(arguments) -> None:
+    if AVAILABLE:
+        LinesRun(arguments.lines, _tell).run()
+    else:
+        _tell("SKIPPED: what a process takes is read from /proc")
+
+
+def _web(arguments) -> None:
+    WebKillsRun(arguments.seed, arguments.kills, _tell).run()
+
+
+def _web_waits(arguments) -> None:
+    if AVAILABLE:
+        WebWaitsRun(_tell).run()
+    else:
+        _tell("SKIPPED: what a process takes is read from /proc")
+
+
+def _pages(arguments) -> None:
+    if AVAILABLE:
+        OpenPagesRun(say=_tell).run()
+    else:
+        _tell("SKIPPED: what a process takes is read from /proc")
+
+
 PARTS = {"bounded": _bounded, "soak": _soak, "install": _install, "restart": _restart,
-         "damage": _damage, "fulldisk": _full_disk, "restore": _restore, "queues": _queues}
+         "damage": _damage, "fulldisk": _full_disk, "restore": _restore, "queues": _queues,
+         "fullmemory": _full_memory, "capacity": _capacity, "busy": _busy, "limits": _limits,
+         "lines": _lines, "web": _web, "webwaits": _web_waits, "pages": _pages}
 
 
 def _say(text: str) -> None:

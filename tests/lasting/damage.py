@@ -30,9 +30,9 @@ class DamageFailure(Exception):
 
 
 def flip(path: str) -> None:
-    """A byte in the middle, where it was durable long ago."""
+    """A byte where it was durable long ago: up to half of a log is room for later."""
     with open(path, "r+b") as file:
-        file.seek(os.path.getsize(path) // 2)
+        file.seek(os.path.getsize(path) // 3)
         byte = file.read(1)[0]
         file.seek(-1, os.SEEK_CUR)
         file.write(bytes([byte ^ 0x10]))
@@ -53,8 +53,8 @@ def zero_all(path: str) -> None:
 
 
 def cut(path: str) -> None:
-    """To half of its size."""
-    os.truncate(path, os.path.getsize(path) // 2)
+    """To a third of its size."""
+    os.truncate(path, os.path.getsize(path) // 3)
 
 
 def empty(path: str) -> None:
@@ -68,7 +68,7 @@ CASES = [(LOG_NAME, flip), (LOG_NAME, zero), (LOG_NAME, cut), (LOG_NAME, empty),
          (SNAPSHOT_NAME, os.remove), (META_NAME, zero_all), (META_NAME, empty),
          (META_NAME, os.remove), (IDENTITY_NAME, flip), (IDENTITY_NAME, empty),
          (IDENTITY_NAME, os.remove)]
-# Alone, the log's half could be all there is: its newest batches may never have been durable.
+# Alone, the log's third could be all there is: its newest batches may never have been durable.
 LONE_CASES = [case for case in CASES if case != (LOG_NAME, cut)]
 
 

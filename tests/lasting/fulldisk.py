@@ -115,9 +115,9 @@ class FullDiskRun:
             first = client.queue("first").enqueue(b"first")
             disk.fill()
             self._fill_up(cluster)
-            code = _refusal(cluster)
-            if code != ErrorCode.DISK_FULL:
-                raise FullDiskFailure(f"a lone node with a full disk answers {code!r}")
+            # What was small enough may have found room still.
+            wait_until(lambda: _refusal(cluster) == ErrorCode.DISK_FULL, _LIMIT_S,
+                       "a lone node with a full disk says so")
             found = client.queue("first").peek()
             if [message.id for message in found] != [first]:
                 raise FullDiskFailure(f"reads: {found}")

@@ -32,6 +32,11 @@ def rss_bytes(pid: int) -> int:
     return 1024 * _field(pid, "status", "VmRSS")
 
 
+def peak_bytes(pid: int) -> int:
+    """The most memory that the process ever had in RAM."""
+    return 1024 * _field(pid, "status", "VmHWM")
+
+
 def written_bytes(pid: int) -> int:
     """What the process has caused to be written to disks since its start."""
     return _field(pid, "io", "write_bytes")

@@ -1,6 +1,6 @@
 """`python3 -m tests.partitions --times 20`: partitions of real nodes, with figures, a line a fault.
 
-Needs root, the network is emulated (tools/README.md, A bad network); elsewhere it says so and runs
+Needs root, the network is emulated (debugging.md, Emulated networks); elsewhere it says so and runs
 nothing."""
 
 import argparse

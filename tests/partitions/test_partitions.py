@@ -4,6 +4,7 @@ import unittest
 
 from tests import forks
 from tests.partitions.run import NEAR_PROFILE, PartitionRun
+from tests.thorough import only_thorough
 from tools.netem import unavailable
 
 setUpModule = forks.instead_of_starts
@@ -20,6 +21,7 @@ class TestPartitions(unittest.TestCase):
         cls.run_ = cls.enterClassContext(PartitionRun(
             3, NEAR_PROFILE, 1, hold_s=HOLD_S, steady_s=0.0))
 
+    @only_thorough
     def test_a_leader_that_only_clients_reach_answers_no_more(self):
         figures = self.run_.fault("isolated leader, clients reach it")
         self.assertEqual(figures.elections, 1)

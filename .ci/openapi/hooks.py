@@ -1,0 +1,29 @@
+"""For schemathesis, which is a client: its valid waits are short ones, or it would take hours, and
+each request has a new key."""
+
+import contextlib
+import re
+import uuid
+from typing import Any
+
+import schemathesis  # type: ignore[import-not-found]  # only where it runs
+
+_LONGEST_S = 3600
+_KEY = "Idempotency-Key"
+
+
+@schemathesis.hook  # type: ignore[untyped-decorator]
+def filter_query(_: Any, query: dict[str, Any] | None) -> bool:
+    """Without those of which a part is not sent: they seem to be what they are not."""
+    return all(value not in (None, [], {}) for value in (query or {}).values())
+
+
+@schemathesis.hook  # type: ignore[untyped-decorator]
+def before_call(_: Any, case: Any, __: Any) -> None:
+    """Whatever is invalid stays as it is."""
+    with contextlib.suppress(AttributeError, KeyError, TypeError, ValueError):
+        if 0 < float(str(case.query["wait"])) <= _LONGEST_S:
+            case.query["wait"] = "0.001"
+    with contextlib.suppress(AttributeError, KeyError, TypeError):
+        if re.fullmatch(r'"?[0-9A-Za-z]+"?', case.headers[_KEY]):
+            case.headers[_KEY] = f'"{uuid.uuid4()}"'
