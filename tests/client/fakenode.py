@@ -19,6 +19,8 @@ Refuse, DROP_AFTER or SILENT_AFTER; so a test plays what this module does not.
 
 A snapshot is bytes that look random, the same for the same index, `snapshot_bytes` of them; making
 one takes `making_s`. A node holds those in its `snapshots`, by index; taking one drops no other.
+
+While a cluster is open, time does not count the pauses of this process (steadytime.py).
 """
 
 import random
@@ -30,6 +32,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 from zlib import crc32
 
+from raftnet.client.clocks import clock
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
@@ -40,6 +43,7 @@ from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.snapshots import (Part, Taken, decode_read_snapshot, decode_take_snapshot,
                                     encode_snapshot_part, encode_snapshot_taken)
 from raftnet.wire.watches import decode_unwatch, encode_watch_ended
+from tests.client import steadytime
 
 (DROP_BEFORE, DROP_AFTER, SILENT_BEFORE, SILENT_AFTER, GARBAGE, SPLIT, LATE, DEAF,
  HALF) = range(9)
@@ -71,7 +75,8 @@ class FakeCluster:
         self.making_s = 0.0
         self._later: list[tuple] = []       # (when, connection, answer's arguments)
         self._waiting: dict = {}            # (session, first): (connection, request id)
-        self._started = time.monotonic()
+        steadytime.begin(self)
+        self._started = clock()
         self._stop = threading.Event()
         self._ticker = threading.Thread(target=self._tick)
         self._ticker.start()
@@ -93,12 +98,13 @@ class FakeCluster:
         for node in self.nodes:
             node.close()
         self._ticker.join()
+        steadytime.end(self)
 
     def _tick(self) -> None:
         while not self._stop.wait(0.01):
             with self.lock:
                 self._pass_time()
-                due = [item for item in self._later if time.monotonic() >= item[0]]
+                due = [item for item in self._later if clock() >= item[0]]
                 self._later = [item for item in self._later if item not in due]
             for _, connection, *answer in due:
                 connection.answer(*answer)
@@ -111,7 +117,7 @@ class FakeCluster:
     def later(self, seconds: float, connection, *answer) -> None:
         """Answer that then, while the connection goes on."""
         with self.lock:
-            self._later.append((time.monotonic() + seconds, connection, *answer))
+            self._later.append((clock() + seconds, connection, *answer))
 
     def snapshot_at(self, index: int) -> bytes:
         """The file: it ends with the checksum of all before."""
@@ -119,7 +125,7 @@ class FakeCluster:
         return data + crc32(data).to_bytes(4, "big")
 
     def _now_ms(self) -> int:
-        return int((time.monotonic() - self._started) * 1000)
+        return int((clock() - self._started) * 1000)
 
     def internal(self, command: bytes) -> None:
         """Apply one of the leader's own commands."""

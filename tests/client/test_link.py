@@ -16,7 +16,7 @@ from raftnet.client.connection import Connection
 from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
-from tests.client import fakenode
+from tests.client import fakenode, steadytime
 from tests.client.fakenode import FakeCluster, Refuse
 from tests.thorough import only_thorough
 
@@ -269,6 +269,8 @@ class TestNames(unittest.TestCase):
     """A name with several addresses, one of which swallows everything."""
 
     def setUp(self):
+        steadytime.begin(self)
+        self.addCleanup(steadytime.end, self)
         full = socket.create_server(("127.0.0.1", 0), backlog=0)
         self.addCleanup(full.close)
         for _ in range(4):              # more than wait there: further ones are not even refused

@@ -1,0 +1,95 @@
+"""A clock that leaves out the pauses of this process, for tests whose nodes are threads of it.
+
+Such tests give a node a tenth of a second to answer. A garbage collection or a busy machine stops
+all threads for longer, and the client would take a living node for a silent one. So a thread looks
+at the time again and again, and a gap between two looks is not counted: by the library's `clock`,
+by its waits for a socket, or by asyncio.
+"""
+
+import asyncio
+import contextlib
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from unittest import mock
+
+from raftnet.client import clocks
+from raftnet.client.connection import Connection
+
+_LOOK_S = 0.01
+_GAP_S = 0.02               # so much of a gap is counted
+_PAUSE_S_MAX = 1.0          # and what is beyond this: time limits hold if the thread is stuck
+_real_clock = clocks.clock
+_users: set[object] = set()
+_patches = contextlib.ExitStack()
+
+
+def begin(user: object) -> None:
+    """Pauses are left out until every user has called `end`."""
+    if not _users:
+        _patches.enter_context(_steady())
+    _users.add(user)
+
+
+def end(user: object) -> None:
+    """After the last one, clocks jump ahead to the real time."""
+    _users.discard(user)
+    if not _users:
+        _patches.close()
+
+
+class _SteadyClock:
+    """One thread writes. Reading takes no lock, as signal handlers read too."""
+
+    def __init__(self) -> None:
+        self._pid = os.getpid()
+        self._look = _real_clock(), 0.0         # when it was; the pauses until then
+
+    def __call__(self) -> float:
+        now, paused_s = self._read()
+        return now - paused_s
+
+    def _read(self) -> tuple[float, float]:
+        looked_at, paused_s = self._look
+        now = _real_clock()
+        if os.getpid() == self._pid:            # in the child of a fork nobody looks
+            paused_s += min(_PAUSE_S_MAX, max(0.0, now - looked_at - _GAP_S))
+        return now, paused_s
+
+    def watch(self, stop: threading.Event) -> None:
+        while not stop.wait(_LOOK_S):
+            self._look = self._read()
+
+
+@contextlib.contextmanager
+def _steady() -> Iterator[None]:
+    steady, stop = _SteadyClock(), threading.Event()
+    ahead_s, real_is_ready = _real_clock() - time.monotonic(), Connection._is_ready
+
+    def is_ready(connection: Connection, seconds: float, to_write: bool = False) -> bool:
+        deadline = steady() + seconds
+        while not real_is_ready(connection, seconds, to_write):
+            seconds = deadline - steady()
+            if seconds <= 0:
+                return False
+        return True
+
+    thread = threading.Thread(target=steady.watch, args=(stop,), daemon=True)
+    thread.start()
+    _replace_clock(_real_clock, steady)
+    try:
+        with mock.patch.object(Connection, "_is_ready", is_ready), \
+                mock.patch.object(asyncio.BaseEventLoop, "time", lambda _: steady() - ahead_s):
+            yield
+    finally:
+        _replace_clock(steady, _real_clock)
+        stop.set()
+        thread.join()
+
+
+def _replace_clock(old: Callable[[], float], new: Callable[[], float]) -> None:
+    for name, module in list(sys.modules.items()):
+        if name.startswith(("raftnet.", "tests.")) and vars(module).get("clock") is old:
+            module.clock = new
