@@ -139,17 +139,23 @@ def _snapshot_object(held: HeldSnapshot) -> dict:
 
 
 def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Say why something stands still. Where it seems so, a second look tells what moves."""
+    """Say why something stands still. Where it seems so, a second look tells what moves. A member
+    that has just stopped answering is looked at until the leader hears it, or gives it up."""
     deadline = clock() + client.longest_s
+    halftime = deadline - client.longest_s / 2
     each_s = min(client.timeout_s / LOOK_PARTS, STATUS_TIMEOUT_S)
     known = client.known_nodes
-    look = reasons.look_around(client.servers, each_s, deadline - client.longest_s / 2, known)
+    first = look = reasons.look_around(client.servers, each_s, halftime, known)
+    first_at = clock()
     findings = reasons.explain(look)
-    if look.answered and any(finding.wrong for finding in findings):
+    again = bool(look.answered) and (any(finding.wrong for finding in findings)
+                                     or reasons.may_have_died(look, 0.0))
+    while again:
         time.sleep(max(0.0, min(SECOND_LOOK_S, (deadline - clock()) / 2)))
-        earlier = look
+        since_s = clock() - first_at
         look = reasons.look_around(client.servers, each_s, deadline, known)
-        findings = reasons.explain(look, earlier)
+        findings = reasons.explain(look, first)
+        again = clock() < halftime and reasons.may_have_died(look, since_s)
     if output.as_json:
         output.document([finding.as_object() for finding in findings])
     else:

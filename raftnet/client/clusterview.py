@@ -141,6 +141,13 @@ class ClusterView:
         return [member for member in self.voters if member.reachable]
 
     @property
+    def missed_from_here(self) -> list[MemberStatus]:
+        """The members that the leader counts as reachable, and that do not answer this client."""
+        return [member for member in (self.members if self.leader else ())
+                if member.reachable and member.node_id not in self.nodes
+                and not isinstance(self.look.found.get(member.address), NodeStatus)]
+
+    @property
     def contact(self) -> str:
         """A node to be named in a command."""
         return (self.leader or self.view).address

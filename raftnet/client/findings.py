@@ -332,15 +332,11 @@ def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
     if now.view is None:
         return
     members = {member.address for member in now.members}
-    for member in now.members:
-        if (now.leader is not None and member.reachable and member.node_id not in now.nodes
-                and not isinstance(now.look.found.get(member.address), NodeStatus)):
-            heard = ("never" if member.silent_ms == UNKNOWN_AGE
-                     else f"{duration(member.silent_ms)} ago")
-            yield Finding("not_reached_from_here", f"{member.address} does not answer this client "
-                          f"({now.reason(member.address)}); the leader heard it {heard}",
-                          "If it stays so, check the network from here to "
-                          "it", False, member.address)
+    for member in now.missed_from_here:
+        heard = "never" if member.silent_ms == UNKNOWN_AGE else f"{duration(member.silent_ms)} ago"
+        yield Finding("not_reached_from_here", f"{member.address} does not answer this client "
+                      f"({now.reason(member.address)}); the leader heard it {heard}",
+                      "If it stays so, check the network from here to it", False, member.address)
     for address in now.look.servers:
         found = now.look.found.get(address)
         if isinstance(found, str) and address not in members | set(now.view.target):

@@ -111,6 +111,12 @@ def explain(look: Look, earlier: Look | None = None) -> list[Finding]:
     return findings
 
 
+def may_have_died(look: Look, since_s: float) -> bool:
+    """Whether the leader still counts a member that does not answer, and that it has not heard in
+    the last `since_s` seconds. It gives a dead one up only after an election timeout."""
+    return any(member.silent_ms >= 1000 * since_s for member in ClusterView(look).missed_from_here)
+
+
 def _nobody(look: Look) -> Finding:
     reasons = "; ".join(map(str, look.found.values()))
     first = next(iter(look.found), "ADDRESS")

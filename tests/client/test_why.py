@@ -3,11 +3,11 @@
 import copy
 import json
 import socket
-import time
 import unittest
 from unittest import mock
 
 from raftnet.cli import memberactions
+from raftnet.client.clocks import clock
 from raftnet.client.clusterview import Look
 from raftnet.client.statusview import duration
 from raftnet.client.why import explain, look_around
@@ -570,6 +570,34 @@ class WhyCommandTest(unittest.TestCase):
             status, out, _ = self.run_words("why")
         self.assertEqual((status, len(out.splitlines()), len(looks)), (1, 1, 2))
 
+    def run_on(self, *looks: Look) -> tuple[int, str]:
+        """The command sees these, one after the other, and all of them."""
+        with (mock.patch.object(memberactions.reasons, "look_around", side_effect=looks) as looked,
+              mock.patch.object(memberactions, "SECOND_LOOK_S", 0.01)):
+            status, out, _ = self.run_words("why")
+        self.assertEqual(looked.call_count, len(looks))
+        return status, out
+
+    def test_a_follower_that_has_just_died_is_not_all_well(self):
+        play = Play()
+        play.statuses["h:3"] = f"h:3: {REFUSED}"
+        just_died = play.look()
+        play.member(3).silent_ms = 19_000           # a slow network: the leader waits long
+        still_counted = play.look()
+        play.kill(3)
+        status, out = self.run_on(just_died, still_counted, play.look())
+        self.assertEqual(status, 1)
+        self.assertIn("h:3 (voter) is silent", out)
+
+    def test_a_follower_that_only_this_client_misses_is_all_well(self):
+        play = Play()
+        play.statuses["h:3"] = f"h:3: {REFUSED}"
+        status, out = self.run_on(play.look(), play.look())
+        self.assertEqual((status, out[:12]), (0, "all is well:"))
+
+    def test_one_look_is_enough_where_all_answer(self):
+        self.assertEqual(self.run_on(Play().look())[0], 0)
+
     def test_nobody(self):
         for node in self.cluster.nodes:
             node.close()
@@ -581,9 +609,9 @@ class WhyCommandTest(unittest.TestCase):
         with socket.create_server(("127.0.0.1", 0)) as silent:
             servers = f"{self.follower.address},127.0.0.1:{silent.getsockname()[1]}"
             for word in ("why", "status"):
-                began = time.monotonic()
+                began = clock()
                 self.run_words("--timeout", "0.8", "-s", servers, word)
-                self.assertLess(time.monotonic() - began, 1.2, word)
+                self.assertLess(clock() - began, 1.2, word)
 
     def test_look_around_follows_members(self):
         look = look_around([self.follower.address], 5.0)
