@@ -1,0 +1,97 @@
+"""`why` as a command: how often it looks, its exit status and its time limit."""
+
+import json
+import socket
+import unittest
+from unittest import mock
+
+from raftnet.cli import memberactions
+from raftnet.client.clocks import clock
+from raftnet.client.clusterview import Look
+from raftnet.client.why import explain, look_around
+from tests.client import test_commandline
+from tests.client.fakenode import FakeCluster
+from tests.client.test_why import REFUSED, Play
+
+
+class WhyCommandTest(unittest.TestCase):
+    """The command, against nodes played in this process."""
+
+    run_words = test_commandline.CommandLineTest.run_words
+
+    def setUp(self):
+        self.cluster = FakeCluster()
+        self.addCleanup(self.cluster.close)
+        self.leader, self.follower, third = (self.cluster.node() for _ in range(3))
+        self.third = third
+
+    def test_command(self):
+        # all three play node 7, which is a member of none: only the way of the command counts
+        with mock.patch.object(memberactions.reasons, "explain",
+                               lambda look, earlier=None: explain(Play().look())):
+            status, out, err = self.run_words("why")
+            self.assertEqual((status, out[:12], err), (0, "all is well:", ""))
+            (found,) = json.loads(self.run_words("--json", "why")[1])
+            self.assertEqual((found["kind"], found["wrong"]), ("all_well", False))
+        looks = []
+
+        def explain_dead(look, earlier=None):
+            looks.append(earlier)
+            play = Play()
+            play.kill(2)
+            return explain(play.look(), earlier and play.look())
+        with (mock.patch.object(memberactions.reasons, "explain", explain_dead),
+              mock.patch.object(memberactions, "SECOND_LOOK_S", 0.0)):
+            status, out, _ = self.run_words("why")
+        self.assertEqual((status, len(out.splitlines()), len(looks)), (1, 1, 2))
+
+    def run_on(self, *looks: Look) -> tuple[int, str]:
+        """The command sees these, one after the other, and all of them."""
+        with (mock.patch.object(memberactions.reasons, "look_around", side_effect=looks) as looked,
+              mock.patch.object(memberactions, "SECOND_LOOK_S", 0.01)):
+            status, out, _ = self.run_words("why")
+        self.assertEqual(looked.call_count, len(looks))
+        return status, out
+
+    def test_a_follower_that_has_just_died_is_not_all_well(self):
+        play = Play()
+        play.statuses["h:3"] = f"h:3: {REFUSED}"
+        just_died = play.look()
+        play.member(3).silent_ms = 19_000           # a slow network: the leader waits long
+        still_counted = play.look()
+        play.kill(3)
+        status, out = self.run_on(just_died, still_counted, play.look())
+        self.assertEqual(status, 1)
+        self.assertIn("h:3 (voter) is silent", out)
+
+    def test_a_follower_that_only_this_client_misses_is_all_well(self):
+        play = Play()
+        play.statuses["h:3"] = f"h:3: {REFUSED}"
+        status, out = self.run_on(play.look(), play.look())
+        self.assertEqual((status, out[:12]), (0, "all is well:"))
+
+    def test_one_look_is_enough_where_all_answer(self):
+        self.assertEqual(self.run_on(Play().look())[0], 0)
+
+    def test_nobody(self):
+        for node in self.cluster.nodes:
+            node.close()
+        status, out, _ = self.run_words("why")
+        self.assertEqual(status, 4)
+        self.assertIn("no node answers", out)
+
+    def test_the_time_limit_is_kept(self):
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            servers = f"{self.follower.address},127.0.0.1:{silent.getsockname()[1]}"
+            for word in ("why", "status"):
+                began = clock()
+                self.run_words("--timeout", "0.8", "-s", servers, word)
+                self.assertLess(clock() - began, 1.2, word)
+
+    def test_look_around_follows_members(self):
+        look = look_around([self.follower.address], 5.0)
+        self.assertEqual(set(look.answered), {node.address for node in self.cluster.nodes})
+
+
+if __name__ == "__main__":
+    unittest.main()
