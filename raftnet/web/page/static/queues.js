@@ -26,11 +26,8 @@ function cell(queue, column, title) {
     column === "dead_letters" && value
       ? h("a", {href: `#/queues/${queue.path}`, class: "dead-letters"}, figure(value, text))
       : figure(value, text);
-  return h(
-    "td",
-    {class: `${column} ${value ? "" : "none"}`, "data-label": title.toLowerCase()},
-    shown,
-  );
+  const label = column === "dead_letters" && value === 1 ? "dead letter" : title.toLowerCase();
+  return h("td", {class: `${column} ${value ? "" : "none"}`, "data-label": label}, shown);
 }
 
 const row = queue =>
