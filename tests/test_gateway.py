@@ -260,7 +260,7 @@ class TestCostly(GatewayCase):
     def batch(self, now_ms: int = 0) -> list[tuple[bytes, int]]:
         """(session, first sequence) of the next batch; none: it is not time for one."""
         if not self.gateway.wants_batch(True) and not (
-                self.gateway.costly and self.gateway.release(now_ms)):
+                self.gateway.costly.waiting and self.gateway.release(now_ms)):
             return []
         bodies, _ = self.gateway.take_batch()
         return [requests.decode_request_head(body)[:2] for body in bodies]
@@ -430,9 +430,9 @@ class TestVeryManyWaits(GatewayCase):
         """How many answers or requests each turn brings, until nothing is left."""
         found = []
         while self.gateway.later:
-            before = len(self.gateway.answers) + len(self.gateway.costly)
+            before = len(self.gateway.answers) + len(self.gateway.costly.waiting)
             self.gateway.go_on()
-            found.append(len(self.gateway.answers) + len(self.gateway.costly) - before)
+            found.append(len(self.gateway.answers) + len(self.gateway.costly.waiting) - before)
         return found
 
     def commit_all(self):
@@ -480,7 +480,7 @@ class TestVeryManyWaits(GatewayCase):
                 self.send(1, command=TestWaits.WAIT, client=client, session=b"%016d" % number)
         for client in ("a", "b", "c", "d"):
             self.gateway.client_gone(client)
-        self.assertEqual((len(self.gateway._bodies), len(self.gateway.costly)), (10, 10))
+        self.assertEqual((len(self.gateway._bodies), len(self.gateway.costly.waiting)), (10, 10))
         self.assertEqual(self.steps(), [100, 100, 100, 100, 80])
 
     def test_after_the_end_of_leadership_nothing_is_left_to_do(self):

@@ -155,7 +155,7 @@ class Applier:
             return
         if state.serving_term:
             self._gateway.applied(index, entry.term, applied, state.now_ms)
-            if self._gateway.later or self._gateway.costly:
+            if self._gateway.later or self._gateway.costly.waiting:
                 state.due_ms = 0
         if applied.changes:
             self._watches.changed(index, applied.changes, held)

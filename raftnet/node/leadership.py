@@ -139,7 +139,7 @@ class Leadership:
         if not time.has_seen(log):
             time.follow(state.now_ms, state.machine.time_ms)
         while ((gateway.wants_batch(raft.disk_idle)
-                or gateway.costly and state.machine.applied_index >= log.commit_index
+                or gateway.costly.waiting and state.machine.applied_index >= log.commit_index
                 and gateway.release(state.now_ms))
                and raft.uncommitted_bytes <= config.uncommitted_bytes_max):
             bodies, waiters = gateway.take_batch()
@@ -149,7 +149,7 @@ class Leadership:
             gateway.proposed(index, term, waiters, state.now_ms)
             state.actions.say("request", "%d requests of clients become entry %d", len(bodies),
                               index)
-        costly_ms = gateway.costly_ms(state.now_ms) if gateway.costly else None
+        costly_ms = gateway.costly_ms(state.now_ms) if gateway.costly.waiting else None
         if costly_ms is not None:
             state.due_ms = min(state.due_ms, costly_ms)
 

@@ -29,9 +29,9 @@ _MACHINE = {"raftnet.machine"} | _CORE | _WIRE
 _STORAGE = {"raftnet.storage"} | _CORE | _WIRE
 # What the parts of a node share, and what that is made of. These know nothing of the parts.
 _SHARED = {f"raftnet.node.{name}" for name in (
-    "actionlog", "terminal", "replicatedtime", "serving.gateway", "snapshots.rebuild",
-    "membership.bootstrap", "membership.joining", "membership.knownpeers", "membership.phases",
-    "ports")}
+    "actionlog", "terminal", "replicatedtime", "serving.costly", "serving.gateway",
+    "snapshots.rebuild", "membership.bootstrap", "membership.joining", "membership.knownpeers",
+    "membership.phases", "ports")}
 # All of a node but replica.py, which holds the parts together: no part knows that.
 _NODE = ({f"raftnet.node.{name}" for name in (
     "state", "serving", "membership", "snapshots", "applier", "leadership", "messagecheck",
@@ -56,6 +56,7 @@ FLOORS = {
     "raftnet.node.state": _SHARED | _MACHINE | _STORAGE,
     **{part: _MACHINE | _STORAGE for part in _SHARED},
     "raftnet.node.actionlog": {"raftnet.node.terminal"},
+    "raftnet.node.serving.gateway": {"raftnet.node.serving.costly"} | _MACHINE | _STORAGE,
     "raftnet.node.ports": {"raftnet.node.snapshots.rebuild", "raftnet.wire.durations"} | _CORE,
     "raftnet.node.snapshots.restore": {"raftnet.node.snapshots.rebuild"} | _MACHINE | _STORAGE,
     "raftnet.server": _SERVER,

@@ -14,6 +14,7 @@ from raftnet.config import MIB, GatewayConfig, WireConfig
 from raftnet.errors import ErrorCode
 from raftnet.machine import work
 from raftnet.machine.machine import Applied, Machine
+from raftnet.node.serving.costly import CostlyRequests
 from raftnet.wire import commands
 from raftnet.wire.commands import Operation
 from raftnet.wire.durations import QUICK_MS, Durations
@@ -27,7 +28,6 @@ _unpack_head = REQUEST.unpack_from
 _OPERATION_AT = REQUEST_HEAD_BYTES + 4      # of the first command, behind its length
 _INTERNAL_WORK = 250        # as machine/work.py counts
 _FEW_STEPS = 10
-_COSTLY_LOOK_MS = 5         # between two looks whether a costly request may go
 # What is not looked into where it has no more bytes than that: it brings few messages.
 _SHORT_BYTES = 1_000
 _QUICK = frozenset((int(Operation.ENQUEUE), *work.SIMPLE))
@@ -40,12 +40,6 @@ def refusal(client: object, request_id: int, code: ErrorCode, text: str,
             leader: str = "") -> Answer:
     """An ERROR; a text with foreign parts is cut to fit."""
     return client, request_id, Kind.ERROR, encode_error(code, text[:ERROR_TEXT_MAX], leader)
-
-
-def _count_down(counts: dict, key: object) -> None:
-    counts[key] -= 1
-    if not counts[key]:
-        del counts[key]
 
 
 class Waiter:
@@ -79,18 +73,9 @@ class Gateway:
         self.waiting_bytes = self._waiting_cost = 0
         self._room_bytes = config.waiting_bytes_max     # above it, `_has_no_room` decides
         self._why_full: Callable[[bytes], str] | None = None
-        # Admitted as well, with much work, or behind such a one of its session or client: others go
-        # first, and no more is proposed than can be applied meanwhile.
-        self.costly: deque[tuple[bytes, Waiter, int]] = deque()
-        # The entry that has the last ones, until it is applied; -1: it is about to be proposed. The
-        # next ones may go then, or when that much work takes no longer, by the node's clock.
-        self._costly_index = 0
-        self._costly_from_ms = 0
-        self._shared_to_ms = 0          # until then, others count as asking beside costly requests
+        # Admitted as well, but others go first. Their bytes count as waiting, their cost does not.
+        self.costly: CostlyRequests[tuple[bytes, Waiter, int]] = CostlyRequests(config)
         self._costly_bytes = 0
-        self._costly_sessions: dict[bytes, int] = {}    # how many of each; one may be NO_SESSION
-        self._costly_clients: dict[object, int] = {}    # likewise; the leader's own are None's
-        self._costly_from: deque[object] = deque()      # whose each was: a retry changes the waiter
         # index -> (term, waiters, when by the node's clock)
         self._proposed: dict[int, tuple[int, list[Waiter], int]] = {}
         self._sessions: dict[bytes, Waiter] = {}        # the newest of each with any under way
@@ -167,7 +152,7 @@ class Gateway:
     def hear_held(self, hear: Callable[[object, int, bytes], None]) -> None:
         """Hear as many of them as a turn may, of one client after the other. Those of a client that
         asked for much meanwhile count as costly: who asked for little goes first."""
-        held, clients = self.held, self._costly_clients
+        held = self.held
         taken = []
         while held and len(taken) < self._config.held_turn_max:
             client, requests = held.popitem(last=False)
@@ -177,10 +162,10 @@ class Gateway:
             if requests:
                 held[client] = requests
                 if len(requests) >= _FEW_STEPS:
-                    clients.setdefault(client, 0)
+                    self.costly.mark(client)
         for client, request_id, body in taken:
             hear(client, request_id, body)
-        self._costly_clients = {client: count for client, count in clients.items() if count}
+        self.costly.unmark()
 
     # --- requests in
 
@@ -279,8 +264,8 @@ class Gateway:
             if costs - size > self._config.costly_work:
                 self._put_off(body, waiter, costs)
                 return
-        if self._costly_clients and (waiter.client in self._costly_clients
-                                     or waiter.session in self._costly_sessions):
+        if self.costly.clients and (waiter.client in self.costly.clients
+                                    or waiter.session in self.costly.sessions):
             self._put_off(body, waiter, costs)
             return
         self._bodies.append((body, waiter, costs))
@@ -288,11 +273,7 @@ class Gateway:
 
     def _put_off(self, body: bytes, waiter: Waiter, costs: int) -> None:
         """Others go first, but for those behind it in its session, and of its client."""
-        sessions, clients = self._costly_sessions, self._costly_clients
-        sessions[waiter.session] = sessions.get(waiter.session, 0) + 1
-        clients[waiter.client] = clients.get(waiter.client, 0) + 1
-        self._costly_from.append(waiter.client)
-        self.costly.append((body, waiter, costs))
+        self.costly.put((body, waiter, costs), costs, waiter.session, waiter.client)
         self._costly_bytes += len(body)
 
     def _answer_otherwise(self, waiter: Waiter, newest: Waiter | None, next_sequence: int,
@@ -377,7 +358,7 @@ class Gateway:
     @property
     def is_idle(self) -> bool:
         """Whether nothing is admitted and not applied."""
-        return not self._bodies and not self._proposed and not self.costly
+        return not self._bodies and not self._proposed and not self.costly.waiting
 
     def wants_batch(self, disk_idle: bool) -> bool:
         """Whether a batch should be proposed now: no timer, only what waits and what is free."""
@@ -388,37 +369,20 @@ class Gateway:
 
     def costly_ms(self, now_ms: int) -> int | None:
         """When a costly request may go, if one waits for nothing but that."""
-        if not self.costly or self._bodies or self._machine.is_lent:
+        if not self.costly.waiting or self._bodies or self._machine.is_lent:
             return None
-        return max(self._release_ms(now_ms), now_ms + _COSTLY_LOOK_MS)
-
-    def _release_ms(self, now_ms: int) -> int:
-        """Costly requests that have the cluster to themselves run ahead: no node idles then."""
-        if not self._costly_index:
-            return 0
-        is_shared = now_ms < self._shared_to_ms
-        return self._costly_from_ms - (0 if is_shared else self._config.costly_ahead_ms)
+        return self.costly.next_look_ms(now_ms)
 
     def release(self, now_ms: int) -> bool:
         """Let the next costly requests be a batch, unless others wait, or those before have yet to
         be applied; whether it does."""
-        if (not self.costly or self._bodies or self._machine.is_lent
-                or now_ms < self._release_ms(now_ms)):
+        if self._bodies or self._machine.is_lent:
             return False
-        costs, room = 0, self._config.apply_work_max        # more would need the other thread
-        if now_ms < self._shared_to_ms:
-            room = min(room, self._config.costly_shared_work)
-        while self.costly and (not costs or costs + self.costly[0][2] <= room):
-            body, waiter, cost = taken = self.costly.popleft()
-            self._bodies.append(taken)
+        self._bodies += self.costly.take(now_ms)
+        for body, _, cost in self._bodies:
             self._costly_bytes -= len(body)
-            _count_down(self._costly_sessions, waiter.session)
-            _count_down(self._costly_clients, self._costly_from.popleft())
-            costs += cost
-        self._waiting_cost += costs
-        begins_ms = max(now_ms, self._costly_from_ms) if self._costly_index else now_ms
-        self._costly_index, self._costly_from_ms = -1, begins_ms + costs // work.OF_A_MS
-        return True
+            self._waiting_cost += cost
+        return bool(self._bodies)
 
     def take_batch(self) -> tuple[list[bytes], list[Waiter]]:
         """The next requests, in order of arrival, up to a batch's bounds."""
@@ -441,22 +405,20 @@ class Gateway:
     @property
     def pending(self) -> int:
         """How many requests are admitted and not applied."""
-        return (len(self._bodies) + len(self.costly)
+        return (len(self._bodies) + len(self.costly.waiting)
                 + sum([len(waiters) for _, waiters, _ in self._proposed.values()]))
 
     def proposed(self, index: int, term: int, waiters: list[Waiter], now_ms: int = 0) -> None:
         """The batch taken last stands in the log at `index`."""
         assert index not in self._proposed
         self._proposed[index] = (term, waiters, now_ms)
-        if self._costly_index < 0:
-            self._costly_index = index
-        elif self._costly_index or self.costly:
-            self._shared_to_ms = now_ms + self._config.costly_shared_ms
+        if self.costly.index or self.costly.waiting:
+            self.costly.proposed(index, now_ms)
 
     def applied(self, index: int, term: int, applied: Applied, now_ms: int = 0) -> None:
         """An entry was applied: answer who waits for it."""
-        if index == self._costly_index:
-            self._costly_index = 0
+        if index == self.costly.index:
+            self.costly.index = 0
         proposed = self._proposed.pop(index, None)
         if proposed is not None:
             if proposed[0] == term:
@@ -511,7 +473,7 @@ class Gateway:
     def close(self, leader: str) -> None:
         """This node leads no more: what was not proposed was not executed; of the rest the
         outcome is unknown. Every waiter is told now."""
-        waiters = [waiter for _, waiter, _ in (*self._bodies, *self.costly)]
+        waiters = [waiter for _, waiter, _ in (*self._bodies, *self.costly.take_all())]
         self._fail(waiters, ErrorCode.NOT_LEADER, "this node is no longer the leader", leader)
         for _, proposed, _ in self._proposed.values():
             self._fail(proposed, ErrorCode.LEADERSHIP_LOST, "this node is no longer the "
@@ -519,12 +481,7 @@ class Gateway:
         self._fail(list(self._waits.values()), ErrorCode.LEADERSHIP_LOST,
                    "this node is no longer the leader; the wait goes on at the leader", leader)
         self._bodies.clear()
-        self.costly.clear()
-        self._costly_sessions.clear()
-        self._costly_clients.clear()
-        self._costly_from.clear()
         self.waiting_bytes = self._waiting_cost = self._costly_bytes = 0
-        self._costly_index = 0
         self._proposed.clear()
         self._sessions.clear()
         self._waits.clear()
