@@ -6,8 +6,9 @@ that is received: the memory of a large `recv` would be mapped and unmapped by e
 
 Thousands of clients may be ready at once, and some may have sent much. When a wait has heard
 HEARD_MAX, the other clients are left to the next ones. These hear no more of each than an equal
-share, and spend half of their time on clients that were not left before: who says little need not
-wait for those who say much, or for thousands that leave. Other nodes are always heard, and in full.
+share, and spend half of their time on clients that were not left before, first on those that have
+nothing under way: who says little need not wait for those who say much, or for thousands that give
+up their waits. Other nodes are always heard, and in full.
 """
 
 import selectors
@@ -26,6 +27,10 @@ _FEW = 10                   # so few are heard in full: none of them waits for l
 
 class Client(Protocol):
     """A connection that speaks for no node."""
+
+    @property
+    def is_free(self) -> bool:
+        """Whether all that it asked before is answered."""
 
     def hear(self, events: int, bytes_max: int) -> None:
         """What its callback does, but with about so many bytes at most."""
@@ -85,7 +90,8 @@ class Loop:
             return len(ready)
         for key, events in ready:
             if self.heard > HEARD_MAX and self.client_of(key.data) is not None:
-                self._left[key.fd] = None
+                if self._is_busy(key):      # the others come first in the next wait
+                    self._left[key.fd] = None
                 self._is_crowded = True
             elif not self._changed or self._is_watched(key):
                 key.data(events)
@@ -97,9 +103,14 @@ class Loop:
         left, by_number = self._left, {each[0].fd: each for each in ready}
         behind = [by_number[number] for number in left if number in by_number]
         others = [each for each in ready if each[0].fd not in left]
+        others.sort(key=lambda each: self._is_busy(each[0]))
         behind += self._hear(others, share, HEARD_MAX // 2)
         self._left = {key.fd: None for key, _ in self._hear(behind, share, HEARD_MAX)}
         self._is_crowded = bool(self._left) or self.heard > HEARD_MAX // 2
+
+    def _is_busy(self, key: selectors.SelectorKey) -> bool:
+        client = self.client_of(key.data)
+        return client is not None and not client.is_free
 
     def _hear(self, ready: list, share: int, heard_max: int) -> list:
         """Call these back until so much was heard, and at least one client; those left alone."""

@@ -5,7 +5,7 @@ import threading
 import time
 import unittest
 
-from raftnet.server.loop import HEARD_MAX, READ, Loop
+from raftnet.server.loop import HEARD_END, HEARD_MAX, READ, Loop
 
 
 class TestLoop(unittest.TestCase):
@@ -64,6 +64,8 @@ class TestLoop(unittest.TestCase):
         shares = []
 
         class Client:
+            is_free = False
+
             def __init__(self, callback):
                 self._callback = callback
 
@@ -83,6 +85,30 @@ class TestLoop(unittest.TestCase):
             self.assertLessEqual(len(found - nodes), 2)
         self.assertEqual(set.union(*rounds[:4]), {"c0", "c1", "c2", "c3", "c4", *nodes})
         self.assertEqual(set(shares), {HEARD_MAX // 13})
+
+    def test_a_question_amid_hundreds_that_give_up_their_waits_is_heard_next(self):
+        loop, heard = self.loop, []
+
+        class Client:
+            def __init__(self, sock, is_free):
+                self._sock, self.is_free = sock, is_free
+
+            def hear(self, events, bytes_max=0):
+                heard.append(self.is_free)
+                loop.heard += HEARD_END
+                loop.forget(self._sock)
+        loop.client_of = lambda callback: getattr(callback, "__self__", None)
+        for number in range(400):
+            ours, theirs = self.pair()
+            loop.watch(ours, READ, Client(ours, number == 300).hear)
+            theirs.send(b"x")
+        for _ in range(2):
+            loop.wait(1)
+        self.assertIn(True, heard)
+        self.assertLess(len(heard), 200)
+        while loop.wait(0):
+            pass
+        self.assertEqual(len(heard), 400)
 
     def test_a_callback_closes_the_other_ready_socket(self):
         first, first_far = self.pair()
