@@ -8,11 +8,13 @@ Thousands of clients may be ready at once, and some may have sent much. When a w
 HEARD_MAX, the other clients are left to the next ones. These hear no more of each than an equal
 share, and spend half of their time on clients that were not left before, first on those that have
 nothing under way: who says little need not wait for those who say much, or for thousands that give
-up their waits. Other nodes are always heard, and in full.
+up their waits. Other nodes are always heard, and in full. Where thousands are left, most of them
+are parked: out of the selector until their turn is near. Else each wait would pay for all of them.
 """
 
 import selectors
 import socket
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Protocol
 
@@ -23,6 +25,8 @@ HEARD_MAX = 64 * 1024       # bytes; as small frames they take some ten millisec
 HEARD_END = 1_000           # the end of a connection counts as so many
 _SHARE_MIN = 256            # of a client; less would cost more to fetch than to hear
 _FEW = 10                   # so few are heard in full: none of them waits for long
+_LEFT_MAX = 500             # that the selector keeps reporting; further ones are parked,
+_PARKS_MAX = 1_000          # so many in one wait
 
 
 class Client(Protocol):
@@ -52,6 +56,7 @@ class Loop:
         # Whose callback that is; None: no client's.
         self.client_of: Callable[[Callable[[int], None]], Client | None] = lambda callback: None
         self._left: dict[int, None] = {}    # sockets that the last wait left alone, longest first
+        self._parked: OrderedDict[int, selectors.SelectorKey] = OrderedDict()   # come after those
         self._is_crowded = False            # clients had more to say than one wait hears
         self.watch(self._wake_in, READ, self._drain_wakes)
 
@@ -65,6 +70,8 @@ class Loop:
         if not events:
             self.forget(sock)
             return
+        if sock.fileno() in self._parked:
+            self._unpark(sock.fileno())
         try:
             key = self._selector.get_key(sock)
         except KeyError:
@@ -75,13 +82,14 @@ class Loop:
     def forget(self, sock: socket.socket) -> None:
         """Watch the socket no more; must come before it is closed."""
         self._changed = self.stirred = True
+        self._parked.pop(sock.fileno(), None)
         if sock.fileno() in self._selector.get_map():
             self._selector.unregister(sock)
 
     def wait(self, timeout_s: float) -> int:
         """Wait for events and call back; how many sockets were ready. A time of 0 or less waits for
         nothing."""
-        ready = self._selector.select(timeout_s)
+        ready = self._selector.select(0 if self._parked else timeout_s)
         self.before_callbacks()
         self._changed = False
         self.heard = 0
@@ -105,8 +113,28 @@ class Loop:
         others = [each for each in ready if each[0].fd not in left]
         others.sort(key=lambda each: self._is_busy(each[0]))
         behind += self._hear(others, share, HEARD_MAX // 2)
-        self._left = {key.fd: None for key, _ in self._hear(behind, share, HEARD_MAX)}
+        self._leave([key for key, _ in self._hear(behind, share, HEARD_MAX)])
         self._is_crowded = bool(self._left) or self.heard > HEARD_MAX // 2
+
+    def _leave(self, keys: list[selectors.SelectorKey]) -> None:
+        """These were not heard, longest first. Whoever is new among them comes after the parked."""
+        before, parked, parks = self._left, self._parked, 0
+        self._left = left = {}
+        for key in keys:
+            if len(left) < _LEFT_MAX and (key.fd in before or not parked):
+                left[key.fd] = None
+            elif parks == _PARKS_MAX:
+                break
+            elif self._is_watched(key):
+                parked[key.fd] = self._selector.unregister(key.fd)
+                parks += 1
+        while parked and len(left) < _LEFT_MAX:
+            self._unpark(next(iter(parked)))
+
+    def _unpark(self, number: int) -> None:
+        key = self._parked.pop(number)
+        self._selector.register(key.fileobj, key.events, key.data)
+        self._left[number] = None
 
     def _is_busy(self, key: selectors.SelectorKey) -> bool:
         client = self.client_of(key.data)

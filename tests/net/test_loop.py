@@ -4,8 +4,10 @@ import socket
 import threading
 import time
 import unittest
+from unittest import mock
 
-from raftnet.server.loop import HEARD_END, HEARD_MAX, READ, Loop
+from raftnet.server import loop as loops
+from raftnet.server.loop import HEARD_END, HEARD_MAX, READ, WRITE, Loop
 
 
 class TestLoop(unittest.TestCase):
@@ -86,30 +88,6 @@ class TestLoop(unittest.TestCase):
         self.assertEqual(set.union(*rounds[:4]), {"c0", "c1", "c2", "c3", "c4", *nodes})
         self.assertEqual(set(shares), {HEARD_MAX // 13})
 
-    def test_a_question_amid_hundreds_that_give_up_their_waits_is_heard_next(self):
-        loop, heard = self.loop, []
-
-        class Client:
-            def __init__(self, sock, is_free):
-                self._sock, self.is_free = sock, is_free
-
-            def hear(self, events, bytes_max=0):
-                heard.append(self.is_free)
-                loop.heard += HEARD_END
-                loop.forget(self._sock)
-        loop.client_of = lambda callback: getattr(callback, "__self__", None)
-        for number in range(400):
-            ours, theirs = self.pair()
-            loop.watch(ours, READ, Client(ours, number == 300).hear)
-            theirs.send(b"x")
-        for _ in range(2):
-            loop.wait(1)
-        self.assertIn(True, heard)
-        self.assertLess(len(heard), 200)
-        while loop.wait(0):
-            pass
-        self.assertEqual(len(heard), 400)
-
     def test_a_callback_closes_the_other_ready_socket(self):
         first, first_far = self.pair()
         second, second_far = self.pair()
@@ -154,6 +132,80 @@ class TestLoop(unittest.TestCase):
         self.assertEqual(len(new), 1)
         self.assertEqual(len(heard), 1)
         self.assertNotIn("wrong", heard)
+
+
+class CrowdedClient:
+    """Hearing it takes as long as the end of a connection; it is heard once."""
+
+    def __init__(self, loop, sock, heard):
+        self.sock, self.is_free = sock, False
+        self._loop, self._heard = loop, heard
+
+    def hear(self, events, bytes_max=0):
+        self._heard.append(self)
+        self._loop.heard += HEARD_END
+        self._loop.forget(self.sock)
+
+
+class TestCrowd(unittest.TestCase):
+    """400 clients are ready at once, of which a wait hears 66, and leaves 70 in the selector."""
+
+    pair = TestLoop.pair
+
+    def setUp(self):
+        self.enterContext(mock.patch.object(loops, "_LEFT_MAX", 70))
+        self.loop, self.clients, self.heard = Loop(), [], []
+        self.addCleanup(self.loop.close)
+        self.loop.client_of = lambda callback: getattr(callback, "__self__", None)
+        for _ in range(400):
+            ours, theirs = self.pair()
+            self.clients.append(CrowdedClient(self.loop, ours, self.heard))
+            self.loop.watch(ours, READ, self.clients[-1].hear)
+            theirs.close()
+
+    def hear_all(self):
+        """How many sockets each wait was told of."""
+        return list(iter(lambda: self.loop.wait(0), 0))
+
+    def unheard_after_two_waits(self):
+        self.loop.wait(1)
+        self.loop.wait(1)
+        return [client for client in self.clients if client not in self.heard]
+
+    def test_a_client_with_nothing_under_way_is_heard_next(self):
+        self.clients[300].is_free = True
+        self.assertNotIn(self.clients[300], self.unheard_after_two_waits())
+        self.assertLess(len(self.heard), 200)
+
+    def test_later_waits_do_not_pay_for_all_that_are_left(self):
+        self.assertLessEqual(max(self.hear_all()[2:]), 70)
+        self.assertCountEqual(self.heard, self.clients)
+
+    def test_newcomers_do_not_keep_the_parked_out(self):
+        for _ in range(2):
+            self.loop.wait(1)
+        for _ in range(9):
+            for client in self.heard[-60:]:         # they ask again
+                self.loop.watch(client.sock, READ, client.hear)
+            self.loop.wait(1)
+        self.assertEqual(set(self.heard), set(self.clients))
+
+    def test_a_parked_socket_is_forgotten_or_changed(self):
+        *_, changed, forgotten = self.unheard_after_two_waits()
+        self.loop.forget(forgotten.sock)
+        self.loop.change(changed.sock, READ | WRITE)
+        self.hear_all()
+        self.assertCountEqual([*self.heard, forgotten], self.clients)
+
+    def test_the_parked_are_heard_when_all_before_them_have_gone(self):
+        unheard = self.unheard_after_two_waits()
+        for client in unheard[:-1]:
+            self.loop.forget(client.sock)
+        began = time.monotonic()
+        for _ in range(2):
+            self.loop.wait(20)
+        self.assertIs(self.heard[-1], unheard[-1])
+        self.assertLess(time.monotonic() - began, 10)
 
 
 if __name__ == "__main__":
