@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from raftnet.config import NetConfig
 from raftnet.server.buffers import Buffers
-from raftnet.server.loop import HEARD_END, READ, WRITE, Loop
+from raftnet.server.loop import HEARD_END, HEARD_FRAME, READ, WRITE, Loop
 from raftnet.server.sockets import send_promptly
 from raftnet.wire.frames import HEADER, FrameReader, Kind, encode_frame
 
@@ -342,7 +342,7 @@ class Connection:
             self._ended()
             return
         frames = self.reader.feed(bytes(self._read_buffer[:size]))
-        self._loop.heard += size
+        self._loop.heard += size + HEARD_FRAME * len(frames)
         if size >= self._much:
             is_large = self.reader.held > _LARGE_PART_BYTES
             self._read_bytes = len(self._read_buffer) if is_large else _SMALL_READ_BYTES

@@ -21,8 +21,9 @@ from typing import Protocol
 from raftnet.config import NetConfig
 
 READ, WRITE = selectors.EVENT_READ, selectors.EVENT_WRITE
-HEARD_MAX = 64 * 1024       # bytes; as small frames they take some ten milliseconds
-HEARD_END = 1_000           # the end of a connection counts as so many
+HEARD_MAX = 64 * 1024       # bytes, which take some ten milliseconds
+HEARD_FRAME = 100           # a frame counts as so many more,
+HEARD_END = 1_000           # and the end of a connection as so many
 _SHARE_MIN = 256            # of a client; less would cost more to fetch than to hear
 _FEW = 10                   # so few are heard in full: none of them waits for long
 _LEFT_MAX = 500             # that the selector keeps reporting; further ones are parked,

@@ -8,7 +8,7 @@ import unittest
 from raftnet.config import NetConfig
 from raftnet.errors import ErrorCode
 from raftnet.server.connection import Connection
-from raftnet.server.loop import READ, Loop
+from raftnet.server.loop import HEARD_MAX, READ, Loop
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 
 
@@ -59,6 +59,14 @@ class TestConnection(unittest.TestCase):
             self.far.send(bytes((byte,)))
         self.run_until(lambda: len(self.frames) == 2)
         self.assertEqual(self.frames[0], (Kind.STATUS, 7, b"abc"))
+
+    def test_a_thousand_small_frames_are_enough_for_one_wait(self):
+        frames = encode_frame(Kind.STATUS, 7, b"") * 1_000
+        self.assertLess(len(frames), HEARD_MAX / 2)
+        self.far.sendall(frames)
+        while len(self.frames) < 1_000:
+            self.connection.hear(READ, HEARD_MAX)
+        self.assertGreater(self.loop.heard, HEARD_MAX)
 
     def test_no_more_is_heard_than_its_share_but_for_large_frames(self):
         frame = encode_frame(Kind.STATUS, 7, bytes(84))
