@@ -1,8 +1,10 @@
 """How long random and exhaustive tests go on: briefly in the suite, and long where this is run.
 
 `python3 -m tests.thorough` runs the modules that ask here; its arguments are those of unittest.
+`--only FOLDER...` and `--without FOLDER...` choose among the folders of tests/.
 """
 
+import argparse
 import os
 import re
 import sys
@@ -31,4 +33,11 @@ def _modules() -> list[str]:
 
 if __name__ == "__main__":
     os.environ[_VARIABLE] = "1"
-    unittest.main(module=None, argv=[*sys.argv, *_modules()])
+    parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
+    for option in ("--only", "--without"):
+        parser.add_argument(option, nargs="+", default=[],
+                            choices=sorted({name.split(".")[1] for name in _modules()}))
+    chosen, others = parser.parse_known_args()
+    unittest.main(module=None, argv=[sys.argv[0], *others, *(
+        name for name in _modules() if (folder := name.split(".")[1]) not in chosen.without
+        and (folder in chosen.only or not chosen.only))])
