@@ -3,7 +3,7 @@ end when they should, however busy the machine is."""
 
 import time
 
-from raftnet.wire.commands import Operation, split_commands
+from raftnet.wire.commands import Operation, decode_batch, split_commands
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
 from tests.client.fakenode import FakeCluster
 
@@ -21,17 +21,18 @@ class ClusterTime:
 
     def let_pass(self, seconds: float) -> None:
         """At once."""
-        self._passed_ms += int(seconds * 1000)
+        with self._cluster.lock:        # not between an entry's time and its place in the log
+            self._passed_ms += int(seconds * 1000)
 
     def let_pass_with(self, operation: Operation, seconds: float, times: int = 3) -> None:
-        """So many seconds after each request that begins with that operation."""
+        """So many seconds after each request that begins with that operation is applied."""
         for _ in range(times):
-            before, end = self._received(operation), time.monotonic() + _LIMIT_S
-            while self._received(operation) == before:
+            before, end = self._applied(operation), time.monotonic() + _LIMIT_S
+            while self._applied(operation) == before:
                 assert time.monotonic() < end, f"no {operation.name} comes"
                 time.sleep(0.002)
             self.let_pass(seconds)
 
-    def _received(self, operation: Operation) -> int:
+    def _applied(self, operation: Operation) -> int:
         return sum(split_commands(body, REQUEST_HEAD_BYTES)[0][0] == operation
-                   for body in list(self._cluster.bodies))
+                   for entry in list(self._cluster.entries) for body in decode_batch(entry.payload))
