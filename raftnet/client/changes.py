@@ -14,7 +14,7 @@ from raftnet.client.clocks import clock
 from raftnet.client.link import Read, ask_node
 from raftnet.client.session import Refusal
 from raftnet.client.statusview import held_text, start_command, target_text
-from raftnet.client.timeouts import Timeouts
+from raftnet.client.timeouts import LAST_TRY_S, Timeouts
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import joining, requests
 from raftnet.wire.address import format_address, parse_address
@@ -230,7 +230,7 @@ class Changes:
                 if _committed(status):
                     return (status.membership_index if sent else 0), ""
                 problem = "it is not committed yet"
-            elif self._clock() < deadline - last_look:
+            elif self._clock() < deadline - last_look - (LAST_TRY_S if sent else 0.0):
                 change = Change(body, self._request_id(), doubtful)
                 try:
                     self._run(change, deadline - last_look)

@@ -14,13 +14,12 @@ from raftnet.client.connection import Connection, describe_os_error, is_foreign
 from raftnet.client.leadersearch import LeaderSearch, refused_for_good
 from raftnet.client.nodes import Nodes
 from raftnet.client.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession, Refusal
-from raftnet.client.timeouts import QUIET_S_MAX, ROUND_TRIPS
+from raftnet.client.timeouts import LAST_TRY_S, QUIET_S_MAX, ROUND_TRIPS
 from raftnet.errors import ErrorCode, FrameError, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import frames, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import Reply
 
-LAST_TRY_S = 0.01           # with less time left nothing is sent again
 LOOK_S = 10.0               # how often a node in use tells its members, and shows the round trip
 LOOK_S_FIRST = 1.0          # a client that lives shorter never asks
 _ANSWER = "an answer"

@@ -18,6 +18,7 @@ CALL_ROUND_TRIPS = 60       # a call has time for so many: it may see an electio
 DIAL_S_MIN = 1.0            # to connect; and for the greeting after it
 QUIET_S_MIN = 0.4           # silence after which a node is asked for a sign of life
 ANSWER_S_MIN = 0.6          # for that sign: what lives gives it at once
+LAST_TRY_S = 0.05           # with less time left nothing is sent again: the outcome may be unknown
 TIMEOUT_S_MAX = 15.0       # no wait for a single step is longer
 QUIET_S_MAX = 3.0           # a node that answers, but has nothing to say yet, is asked less often
 ROUND_TRIPS = 4             # a wait holds so many: packets are lost, and sent again late

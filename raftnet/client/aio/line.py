@@ -20,7 +20,7 @@ from raftnet.client.leadersearch import LeaderSearch, Trouble, refused_for_good
 from raftnet.client.link import PROBE_ID
 from raftnet.client.nodes import Nodes
 from raftnet.client.session import RETRY_ELSEWHERE, RETRY_HERE, Refusal
-from raftnet.client.timeouts import QUIET_S_MAX
+from raftnet.client.timeouts import LAST_TRY_S, QUIET_S_MAX
 from raftnet.errors import (
     ErrorCode,
     FrameError,
@@ -32,7 +32,6 @@ from raftnet.errors import (
 from raftnet.wire.frames import Kind
 
 _ERROR = int(Kind.ERROR)
-_LAST_TRY_S = 0.01      # before its end a call is not sent again: its outcome would be unknown
 
 
 class Line(Place, Lanes):
@@ -238,7 +237,7 @@ class Line(Place, Lanes):
         """Whether an answer can come before its end; and if not, whether it matters."""
         assert self._wire is not None
         timeouts = self.nodes.timeouts
-        rest_s = max(_LAST_TRY_S, 2 * timeouts.round_trip_s(self._wire.address))
+        rest_s = max(LAST_TRY_S, 2 * timeouts.round_trip_s(self._wire.address))
         return now + rest_s < lane.deadline + timeouts.extra_s or not lane.exchange.known
 
     def _again(self, lane: Lane, exchange: Exchange) -> None:
