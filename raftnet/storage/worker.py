@@ -30,7 +30,7 @@ from raftnet.wire.durations import QUICK_S, Durations
 FULL_RETRY_S = 0.5
 # Of entries: more are written beside the loop, which hears the next of many requests meanwhile.
 SMALL_BYTES = 6 * 1024
-QUICK_S = 0.002                 # what the loop waits for itself, usually
+USUAL_S_MAX = 0.002             # what the loop waits for itself, usually
 STUCK_S = 0.05                  # a job that takes so long costs the loop's thread the loop
 SLOW_FOR_S = 5.0                # after that, all is written beside the loop for so long
 _SIGNALS_S = 0.5                # a signal that comes just before a wait does not end it: wait anew
@@ -143,7 +143,7 @@ class DiskWorker:
         syncs.total += took_s
         if took_s > QUICK_S:
             syncs.note_slow(took_s)
-        if took_s >= STUCK_S or self._usual_s > QUICK_S:
+        if took_s >= STUCK_S or self._usual_s > USUAL_S_MAX:
             self._beside_until_s = now_s + SLOW_FOR_S
 
     def submit(self, job: Job) -> None:

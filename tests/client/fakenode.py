@@ -165,6 +165,11 @@ class FakeCluster:
                 self.internal(commands.encode_cancel(*key))
                 self._waiting.pop(key, None)
 
+    def waits(self) -> list[tuple]:
+        """The requests that wait, as the machine lists them."""
+        with self.lock:
+            return self.machine.waits()
+
     def messages(self, queue: bytes = b"default") -> list[bytes]:
         """What waits in a queue."""
         with self.lock:

@@ -58,17 +58,20 @@ class AsyncCase(unittest.IsolatedAsyncioTestCase):
 
     async def waiting(self, call: Awaitable) -> asyncio.Task:
         """A task with a call that waits at the node."""
-        before = len(self.cluster.machine.waits())
+        before = len(self.cluster.waits())
         task = asyncio.ensure_future(call)
-        await self.until(lambda: len(self.cluster.machine.waits()) > before)
+        await self.until(lambda: len(self.cluster.waits()) > before)
         return task
 
-    async def cancel(self, task: asyncio.Task) -> None:
-        """At once, and without any help of the node."""
+    async def cancel(self, task: asyncio.Task, *then: bytes) -> None:
+        """At once, and without any help of the node. The messages of `then` come before the node
+        hears of it."""
         with self.cluster.lock:
             task.cancel()
             with self.assertRaises(asyncio.CancelledError):
                 await task
+            for message in then:
+                self.cluster.apply(_enqueue(message))
 
     async def put(self, *texts: str) -> None:
         """By another client."""
@@ -93,6 +96,7 @@ class CancelledTest(AsyncCase):
     """No message is lost."""
 
     async def test_the_next_dequeue_has_the_place_and_the_message(self) -> None:
+        self.enterContext(mock.patch.object(spares, "SPARE_S", LIMIT_S))
         for take in (lambda: self.queue.dequeue(wait_s=30), self.queue.dequeue,
                      lambda: self.queue.dequeue_many(9)):
             await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)))
@@ -101,9 +105,11 @@ class CancelledTest(AsyncCase):
             first = found[0] if isinstance(found, list) else found
             self.assertEqual(first.text, "a")
             self.assertEqual((await self.queue.dequeue()).text, "b")
-        self.assertEqual(self.cluster.machine.waits(), [])
+        self.assertEqual(self.cluster.waits(), [])
 
     async def test_a_loop_with_a_time_limit_asks_once(self) -> None:
+        self.enterContext(mock.patch.object(spares, "SPARE_S", LIMIT_S))
+
         async def take() -> str:
             while True:
                 try:
@@ -123,7 +129,7 @@ class CancelledTest(AsyncCase):
         await self.cancel(first)
         await self.put("a")
         self.assertEqual((await second).text, "a")
-        await self.until(lambda: not self.cluster.machine.waits())
+        await self.until(lambda: not self.cluster.waits())
         self.assertEqual(self.left(), [])
 
     async def test_nobody_comes_and_the_wait_ends(self) -> None:
@@ -132,27 +138,26 @@ class CancelledTest(AsyncCase):
             tasks = [await self.waiting(self.queue.dequeue(wait_s=20)) for _ in range(20)]
             for task in tasks:
                 await self.cancel(task)
-            await self.until(lambda: len(self.cluster.machine.waits()) == 1)
+            await self.until(lambda: len(self.cluster.waits()) == 1)
         self.assertLess(len(self.leader.connections), 10, "they end together")
         await self.client.queue("other").enqueue("x")
         self.assertEqual((await stays).text, "x")
 
     async def test_nobody_comes_and_the_messages_go_back(self) -> None:
-        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)))
-        await self.put("a", "b", "c")
+        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a", b"b", b"c")
         self.assertEqual(self.left(), ["b", "c"])
         await self.until(lambda: len(self.left()) == 3)
         self.assertEqual(self.left(), ["a", "b", "c"])
 
     async def test_a_lease_goes_back_to_its_place(self) -> None:
-        await self.cancel(await self.waiting(self.queue.lease(60, wait_s=20)))
-        await self.put("a", "b")
+        await self.cancel(await self.waiting(self.queue.lease(60, wait_s=20)), b"a", b"b")
         await self.until(lambda: len(self.left()) == 2)
         self.assertEqual(self.left(), ["a", "b"])
         (again,) = await self.queue.lease(60)
         self.assertEqual((again.text, again.deliveries), ("a", 2))
 
     async def test_the_answer_came_in_the_same_moment(self) -> None:
+        self.enterContext(mock.patch.object(spares, "SPARE_S", LIMIT_S))
         task = await self.waiting(self.queue.dequeue(wait_s=20))
         answered = spares.Line._answered
 
@@ -187,9 +192,8 @@ class CancelledTest(AsyncCase):
         self.assertEqual(self.left(), ["b"])
 
     async def test_what_cannot_be_put_back_is_told(self) -> None:
-        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)))
-        await self.client.queue().configure(messages_max=1)
-        await self.put("a", "b")
+        await self.queue.configure(messages_max=1)
+        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a", b"b")
         await self.until(lambda: self.told)
         self.assertEqual(self.told[0]["messages"], [(1, b"a")])
         self.assertIn("default", self.told[0]["message"])
@@ -204,14 +208,13 @@ class EndTest(AsyncCase):
     """Of a client."""
 
     async def test_close_puts_back_and_ends_all(self) -> None:
-        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)))
-        await self.put("a")
+        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a")
         task = await self.waiting(self.client.queue("other").dequeue(wait_s=20))
         await self.client.close()
         self.assertEqual(self.left(), ["a"])
         with self.assertRaisesRegex(NoAnswerError, "the client was closed"):
             await task
-        self.assertEqual(self.cluster.machine.waits(), [])
+        self.assertEqual(self.cluster.waits(), [])
         self.assertEqual(self.cluster.machine.sessions.by_id, {})
         self.assertEqual(await self.queue.enqueue("again"), 3)
 
@@ -273,11 +276,12 @@ class SharedTest(AsyncCase):
     """One connection for all."""
 
     async def test_very_many_wait_at_the_cost_of_one(self) -> None:
+        self.enterContext(mock.patch.object(timeouts, "ANSWER_S_MIN", LIMIT_S))     # a busy node
         await self.queue.enqueue("x")
         loop = asyncio.get_running_loop()
         tasks = [asyncio.ensure_future(self.client.queue(f"q{number}").dequeue(wait_s=60))
                  for number in range(300)]
-        await self.until(lambda: len(self.cluster.machine.waits()) == 300)
+        await self.until(lambda: len(self.cluster.waits()) == 300)
         timers = [timer for timer in loop._scheduled if not timer.cancelled()]
         self.assertLess(len(timers), 5)
         self.assertLess(len(asyncio.all_tasks()), 305)

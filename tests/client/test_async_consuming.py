@@ -83,7 +83,7 @@ class LeavingTest(AsyncCase):
             with self.assertRaises(TimeoutError):
                 async with asyncio.timeout(0.02):
                     await anext(messages)
-        self.assertEqual(len(self.cluster.machine.waits()), 1)
+        self.assertEqual(len(self.cluster.waits()), 1)
         await self.client.queue("later").enqueue("a")
         message = await anext(messages)
         self.assertEqual((message.text, message.deliveries), ("a", 1))
@@ -122,7 +122,7 @@ class LeavingTest(AsyncCase):
             async for message in self.client.queue(name).consume():
                 return message.text
         tasks = [asyncio.ensure_future(take(f"q{number}")) for number in range(50)]
-        await self.until(lambda: len(self.cluster.machine.waits()) == 50)
+        await self.until(lambda: len(self.cluster.waits()) == 50)
         timers = [timer for timer in asyncio.get_running_loop()._scheduled
                   if not timer.cancelled()]
         self.assertLess(len(timers), 5)

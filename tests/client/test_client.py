@@ -259,7 +259,7 @@ class ClientTest(unittest.TestCase):
         queue = self.client().queue()
         waiter = threading.Thread(target=lambda: found.append(queue.dequeue(wait_s=120)))
         waiter.start()
-        self.until(lambda: self.cluster.machine.waits())
+        self.until(lambda: self.cluster.waits())
         self.client().queue().enqueue("x")
         waiter.join()
         waiting = self.cluster.bodies[0][requests.REQUEST_HEAD_BYTES:]
@@ -276,8 +276,8 @@ class ClientTest(unittest.TestCase):
         waiter = threading.Thread(target=lambda: found.append(queue.dequeue_many(1, 20)))
         waiter.start()
         self.addCleanup(waiter.join)
-        self.until(lambda: self.cluster.machine.waits())
-        began, first = time.monotonic(), self.cluster.machine.waits()
+        self.until(lambda: self.cluster.waits())
+        began, first = time.monotonic(), self.cluster.waits()
         # it waits for longer than anything else could be sent again; then the leader dies, and
         # what it promised stays
         self.until(lambda: time.monotonic() - began > 1.3)
@@ -287,7 +287,7 @@ class ClientTest(unittest.TestCase):
             self.until(lambda: len(self.cluster.bodies) > 1)
             self.until(lambda: any(connection in [w for w, _ in self.cluster._waiting.values()]
                                    for connection in self.follower.connections))
-        self.assertEqual(self.cluster.machine.waits(), first)
+        self.assertEqual(self.cluster.waits(), first)
         self.client(self.follower).queue().enqueue("x")
         waiter.join()
         self.assertEqual([message.text for message in found[0]], ["x"])
@@ -299,7 +299,7 @@ class ClientTest(unittest.TestCase):
         found = []
         waiter = threading.Thread(target=lambda: found.append(queue.dequeue(wait_s=10)))
         waiter.start()
-        self.until(lambda: self.cluster.machine.waits())
+        self.until(lambda: self.cluster.waits())
         self.client().queue().enqueue("x")
         waiter.join()
         self.assertEqual(found[0].text, "x")
@@ -309,7 +309,7 @@ class ClientTest(unittest.TestCase):
         found = []
         waiter = threading.Thread(target=lambda: found.append(queue.dequeue(wait_s=10)))
         waiter.start()
-        self.until(lambda: self.cluster.machine.waits())
+        self.until(lambda: self.cluster.waits())
         self.leader.connections[0].close()      # the wait is cancelled, and asked for again
         self.until(lambda: len(self.cluster.bodies) >= 3)
         self.client().queue().enqueue("x")

@@ -258,7 +258,7 @@ class CommandLineTest(CommandLineCase):
     def test_interrupted(self):
         process = self.start("dequeue", "--wait", "60")
         deadline = time.monotonic() + 10
-        while not self.cluster.machine.waits():
+        while not self.cluster.waits():
             self.assertLess(time.monotonic(), deadline, "it never waited")
             time.sleep(0.005)
         process.send_signal(signal.SIGINT)

@@ -174,13 +174,13 @@ class LoopTest(ConsumerCase):
         loop = self.client.queue("empty").consume()
 
         def stop() -> None:
-            self.until(self.cluster.machine.waits)
+            self.until(self.cluster.waits)
             loop.stop()
         thread = threading.Thread(target=stop)
         thread.start()
         self.assertEqual(list(loop), [])
         thread.join()
-        self.until(lambda: not self.cluster.machine.waits())        # the node knows, too
+        self.until(lambda: not self.cluster.waits())        # the node knows, too
         self.assertEqual(list(loop), [])
         self.assertEqual(self.queue.size().messages, 5, "the client can be used")
 
@@ -205,7 +205,7 @@ class LoopTest(ConsumerCase):
         loop = consumer.Consumer(self.client, b"late", 60, 1, None, None, stop)
         thread = threading.Thread(target=lambda: self.assertEqual(list(loop), []))
         thread.start()
-        self.until(self.cluster.machine.waits)
+        self.until(self.cluster.waits)
         stop.ask()
         self.client.queue("late").enqueue("x")
         thread.join()

@@ -200,12 +200,12 @@ class Following(GoingOn):
         process = self.start("dequeue", "--follow")
         came = [process.stdout.readline() for _ in self.all]
         self.assertEqual(b"".join(came).decode().split(), self.all)
-        Lines.wait_until(self, self.cluster.machine.waits)
+        Lines.wait_until(self, self.cluster.waits)
         process.send_signal(signal.SIGINT)
         out, err = process.communicate(timeout=20)
         self.assertEqual((process.returncode, out), (130, b""))
         self.assertIn(b"interrupted: 120 messages were taken\n", err)
-        self.assertEqual(self.cluster.machine.waits(), [])
+        self.assertEqual(self.cluster.waits(), [])
 
     def test_a_message_that_was_on_its_way_when_ctrl_c_came(self):
         for words in (["dequeue"], ["dequeue", "--follow"],
@@ -237,7 +237,7 @@ class OnATerminal(GoingOn):
         for command in ("dequeue --wait 60", "dequeue --follow"):
             typed.type(f"{command}\n")
             typed.wait_for(re.escape(command))
-            Lines.wait_until(self, self.cluster.machine.waits)
+            Lines.wait_until(self, self.cluster.waits)
             typed.type("\x03")
             typed.wait_for(r"> ")
         typed.type("enqu\t")

@@ -99,6 +99,10 @@ class LinkTest(unittest.TestCase):
         patcher.start()
         self.addCleanup(patcher.stop)
 
+    def be_near(self) -> None:
+        """Waits are as short as they can be, even after a greeting that was held up."""
+        self.patch(timeouts.Timeouts, "round_trip_s", lambda *_: 0.0)
+
     def stub(self, serve) -> Stub:
         """A node that does what the test says."""
         stub = Stub(serve)
@@ -134,6 +138,7 @@ class TestSilence(LinkTest):
             greet(sock)
             stub.rest()
         silent = self.stub(serve)
+        self.be_near()
         with self.assertRaises(NoAnswerError) as caught:
             self.client(silent, timeout_s=0.6).queue().enqueue("a")
         self.assertFalse(caught.exception.known)
@@ -181,6 +186,7 @@ class TestSilence(LinkTest):
                     1, 0, bytes(16)))
             return Kind.STATUS_REPLY, requests.encode_status(
                 self.leader.connections[0]._status())
+        self.patch(timeouts, "ANSWER_S_MIN", 10.0)
         self.leader.handlers[Kind.STATUS] = late
         self.leader.script.append(fakenode.SILENT_AFTER)
         client = self.client(self.leader)
@@ -189,6 +195,8 @@ class TestSilence(LinkTest):
         self.assertEqual(len(self.leader.connections), 1)
 
     def test_a_living_node_is_waited_for_and_asked_ever_more_rarely(self):
+        self.be_near()
+        self.patch(timeouts, "ANSWER_S_MIN", 10.0)
         self.leader.script.append(fakenode.SILENT_BEFORE)
         client = self.client(self.leader, timeout_s=0.6)
         with mock.patch.object(Connection, "send", autospec=True,

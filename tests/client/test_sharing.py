@@ -131,7 +131,7 @@ class ThreadsTest(SharingTest):
         got = []
 
         def feed() -> None:
-            self.until(self.cluster.machine.waits)
+            self.until(self.cluster.waits)
             for name in ("b", "a"):
                 self.client.queue(name).enqueue(name)
         self.run_all(lambda: got.append(self.client.queue("a").dequeue(wait_s=_WAIT_S).text),
@@ -220,7 +220,7 @@ class InterruptTest(SharingTest):
         signal.setitimer(signal.ITIMER_REAL, 0.05)
         with self.assertRaisesRegex(TimeoutError, "the job took too long"):
             self.queue.dequeue(wait_s=_WAIT_S)
-        self.until(lambda: not self.cluster.machine.waits())
+        self.until(lambda: not self.cluster.waits())
         self.queue.enqueue("x")
         self.assertEqual(self.queue.dequeue().text, "x")
 

@@ -18,6 +18,7 @@ class SingleCallTest(unittest.TestCase):
     def setUp(self):
         for name, seconds in (("QUIET_S_MIN", 0.03), ("ANSWER_S_MIN", 0.2)):
             self.enterContext(mock.patch.object(timeouts, name, seconds))
+        self.enterContext(mock.patch.object(timeouts.Timeouts, "round_trip_s", lambda *_: 0.0))
         self.cluster = FakeCluster()
         self.addCleanup(self.cluster.close)
         self.node = self.cluster.node()
@@ -82,12 +83,14 @@ class SingleCallTest(unittest.TestCase):
 
         for kind in (Stopped, Late):
             def strike(*_, kind: type[Exception] = kind) -> None:
-                raise kind
+                if not self.node.script:        # the node has the request
+                    signal.setitimer(signal.ITIMER_REAL, 0)
+                    raise kind
 
             self.addCleanup(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, strike))
             self.queue.enqueue("c")
             self.node.script.append(fakenode.SILENT_AFTER)
-            signal.setitimer(signal.ITIMER_REAL, 0.01)
+            signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
             with self.assertRaises(kind):
                 self.queue.enqueue("d")
             self.assertEqual(self.queue.dequeue().text, "a" if kind is Stopped else "b")

@@ -40,7 +40,8 @@ class Terminal(CommandLineCase):
 
         def note(line: WaitingLine, text: str) -> None:
             write(line, text)
-            shown.set()
+            if "an answer" in text:
+                shown.set()
 
         def answer(_: bytes) -> tuple[int, bytes]:
             shown.wait(20)
@@ -54,8 +55,9 @@ class Terminal(CommandLineCase):
             self.assertIn(f"still waiting for an answer from {self.leader.address}", text)
             self.assertTrue(text.endswith(" \r0\n"), "a line of blanks, and the result over it")
             shown.clear()
-            self.assertEqual(self.run_on_terminal("--json", "--timeout", "0.2", "size")[0], 4)
-            self.assertFalse(shown.is_set())
+            status, text = self.run_on_terminal("--json", "--timeout", "0.2", "size")
+            self.assertEqual(status, 4)
+            self.assertNotIn("still waiting", text)
             shown.set()
 
     def test_a_message_is_awaited(self):

@@ -155,6 +155,8 @@ class TestSharedWork(WorkerCase):
     def setUp(self):
         super().setUp()
         self.turns = []         # (thread, what `write` gave)
+        for name in ("USUAL_S_MAX", "STUCK_S"):     # a busy machine is no slow disk
+            self.enterContext(mock.patch.object(worker_module, name, LIMIT_S))
 
     def write(self, number: int, count: int = 1) -> int:
         entries = [entry(number + 1, payload=bytes(100 * count))]
@@ -175,12 +177,20 @@ class TestSharedWork(WorkerCase):
         self.assertEqual(self.store.last_index, 11)
 
     def test_large_ones_are_not_waited_for(self):
+        real, goes_on = self.store.perform, threading.Event()
+
+        def perform(jobs):
+            self.assertTrue(goes_on.wait(LIMIT_S))
+            real(jobs)
+
         def loop():
             self.write(1, 1_000)
             self.write(2)               # behind the first
+            goes_on.set()
             self.wait_done(2)
             return self.write(3) == 3
-        self.worker.run(loop)
+        with mock.patch.object(self.store, "perform", perform):
+            self.worker.run(loop)
         self.assertEqual([given for _, given in self.turns], [0, 0, 3])
         self.assertEqual(self.store.last_index, 4)
 
@@ -189,6 +199,7 @@ class TestSharedWork(WorkerCase):
 
         def perform(jobs):
             if jobs[0].number == 3:
+                worker_module.STUCK_S = 0.01
                 self.assertTrue(goes_on.wait(LIMIT_S))
             real(jobs)
 

@@ -39,7 +39,7 @@ class ReleasedExamplesTest(unittest.TestCase):
     def hurry(self) -> None:
         """A second passes in each moment in which somebody waits."""
         while not self.over.wait(0.01):
-            if self.cluster.machine.waits():
+            if self.cluster.waits():
                 self.cluster._started -= 1.0
                 self.hurried_s += 1.0
 

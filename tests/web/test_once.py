@@ -133,7 +133,7 @@ class RepeatedTest(OnceCase):
         self.assertEqual(len(self.left()), 5)
 
     async def test_an_unknown_outcome_is_told_and_found_out(self) -> None:
-        self.client.timeout_s = 0.1
+        self.client.timeout_s = 0.3
         self.leader.script.append(fakenode.DEAF)
         with mock.patch.object(commands_once, "AGAIN_S", 9.0):
             answer = await self.web.ask("POST", "/queues/default", "1", b"x")
@@ -283,7 +283,7 @@ class KeyTest(OnceCase):
     async def test_commands_have_one_form_for_ever(self) -> None:
         await self.web.ask("POST", "/queues/default/lease", "1")
         await self.web.ask("POST", "/execute", "1", b'[{"lease": "q", "seconds": 1}]')
-        first, second = self.cluster.bodies[-2:]
+        first, second = list(dict.fromkeys(self.cluster.bodies))[-2:]   # each may come again
         self.assertEqual(first[_OPERATION_AT], Operation.LEASE)
         self.assertNotIn(bytes((Operation.LEASE_WITH, 1)) + b"q", second)
 

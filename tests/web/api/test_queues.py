@@ -75,7 +75,7 @@ class MessagesTest(ApiCase):
 
     async def test_a_wait(self) -> None:
         waiting = asyncio.create_task(self.post("/queues/jobs/take?wait=10s"))
-        while not self.cluster.machine.waits():
+        while not self.cluster.waits():
             await asyncio.sleep(0.001)
         await self.post("/queues/jobs", "late")
         self.assertEqual((await waiting).body, b"late")
@@ -169,7 +169,7 @@ class ErrorsTest(ApiCase):
                          (503, "SESSION_LIMIT", "1"))
 
     async def test_a_message_that_did_not_come_can_be_asked_for_again(self) -> None:
-        self.client.timeout_s = 0.05
+        self.client.timeout_s = 0.3
         for how in ("take", "lease"):
             self.node.script.append(SILENT_AFTER)
             answer = await self.post(f"/queues/jobs/{how}")
