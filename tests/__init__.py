@@ -20,3 +20,10 @@ if sys.dont_write_bytecode and "PYTHONPYCACHEPREFIX" not in os.environ:
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def load_tests(loader, _, pattern):
+    """The suite, for `python3 -m unittest`."""
+    from tests.secondcore import OnTwoCores  # not for the programs among the tests
+    here = os.path.dirname(os.path.abspath(__file__))
+    return OnTwoCores(loader.discover(here, pattern or "test*.py", os.path.dirname(here)))

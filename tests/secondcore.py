@@ -1,0 +1,100 @@
+"""The suite on two cores: tests that look at no real clock run in a fork, on the time that the
+others leave. Their outcomes are told at the end, as if they had run there."""
+
+import itertools
+import os
+import pickle
+import signal
+import sys
+import tempfile
+import traceback
+import unittest
+from collections.abc import Iterator
+from typing import BinaryIO, NoReturn
+
+from tests import forks
+
+FOLDERS = ("architecture", "machine", "raft", "simulation")     # of tests/
+
+
+class OnTwoCores(unittest.TestSuite):
+    """Any tests; those of FOLDERS run beside the others."""
+
+    def run(self, result: unittest.TestResult, debug: bool = False) -> unittest.TestResult:
+        if debug or sys.platform != "linux" or os.environ.get(forks.VARIABLE) == "0":
+            return super().run(result, debug)
+        here, beside = unittest.TestSuite(), []
+        for test in _cases(self):
+            if _is_beside(test):
+                beside.append(test)
+            else:
+                here.addTest(test)
+        self._tests.clear()             # a suite lets go of each test that has run
+        with tempfile.TemporaryFile() as file:
+            pid = os.fork()
+            if not pid:
+                _record(beside, file)
+            try:
+                here.run(result)
+                if not result.shouldStop:
+                    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+            finally:
+                os.kill(pid, signal.SIGKILL)
+                os.waitpid(pid, 0)
+            file.seek(0)
+            for test in beside:
+                if not result.shouldStop:
+                    _tell(test, file, result)
+        return result
+
+
+def _cases(suite: unittest.TestSuite) -> Iterator[unittest.TestCase]:
+    for test in suite:
+        yield from _cases(test) if isinstance(test, unittest.TestSuite) else [test]
+
+
+def _is_beside(test: unittest.TestCase) -> bool:
+    return type(test).__module__.startswith(tuple(f"tests.{folder}." for folder in FOLDERS))
+
+
+def _record(tests: list[unittest.TestCase], file: BinaryIO) -> NoReturn:
+    """Run them, and write for each: what failed, and why it was skipped."""
+    try:
+        os.nice(19)
+        for _, together in itertools.groupby(tests, type):
+            cases, result = list(together), unittest.TestResult()
+            unittest.TestSuite(cases).run(result)
+            for test in cases:
+                pickle.dump(_outcome(test, result), file)
+            file.flush()
+    except Exception:       # noqa: BLE001  # this process must never return into the suite
+        traceback.print_exc()
+    finally:
+        os._exit(0)
+
+
+def _outcome(test: unittest.TestCase, result: unittest.TestResult) -> tuple[list[str], list[str]]:
+    def its(told: list[tuple]) -> list[tuple]:
+        """With those of its subtests, and of what sets up its class."""
+        return [(case, text) for case, text in told
+                if getattr(case, "test_case", case) is test
+                or not isinstance(case, unittest.TestCase)]
+    failed = result.failures + result.errors + [
+        (case, "it should have failed") for case in result.unexpectedSuccesses]
+    return [f"{case}\n{text}" for case, text in its(failed)], [
+        text for _, text in its(result.skipped)]
+
+
+def _tell(test: unittest.TestCase, file: BinaryIO, result: unittest.TestResult) -> None:
+    try:
+        failed, skipped = pickle.load(file)
+    except (EOFError, pickle.UnpicklingError):
+        failed, skipped = ["the process that was to run it has ended"], []
+    result.startTest(test)
+    if failed:
+        result.addFailure(test, (AssertionError, AssertionError("\n".join(failed)), None))
+    elif skipped:
+        result.addSkip(test, skipped[0])
+    else:
+        result.addSuccess(test)
+    result.stopTest(test)
