@@ -1,12 +1,11 @@
 """The suite on two cores: tests that look at no real clock run in a fork, on the time that the
 others leave. Their outcomes are told at the end, as if they had run there."""
 
+import contextlib
 import itertools
 import os
 import pickle
-import signal
 import sys
-import tempfile
 import traceback
 import unittest
 from collections.abc import Iterator
@@ -30,21 +29,17 @@ class OnTwoCores(unittest.TestSuite):
             else:
                 here.addTest(test)
         self._tests.clear()             # a suite lets go of each test that has run
-        with tempfile.TemporaryFile() as file:
-            pid = os.fork()
-            if not pid:
-                _record(beside, file)
-            try:
-                here.run(result)
-                if not result.shouldStop:
-                    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
-            finally:
-                os.kill(pid, signal.SIGKILL)
-                os.waitpid(pid, 0)
-            file.seek(0)
+        reading, writing = os.pipe()
+        pid = os.fork()
+        if not pid:
+            _record(beside, reading, writing)
+        os.close(writing)
+        os.waitpid(pid, 0)
+        with open(reading, "rb") as pipe:
+            here.run(result)
             for test in beside:
                 if not result.shouldStop:
-                    _tell(test, file, result)
+                    _tell(test, pipe, result)
         return result
 
 
@@ -57,16 +52,21 @@ def _is_beside(test: unittest.TestCase) -> bool:
     return type(test).__module__.startswith(tuple(f"tests.{folder}." for folder in FOLDERS))
 
 
-def _record(tests: list[unittest.TestCase], file: BinaryIO) -> NoReturn:
-    """Run them, and write for each: what failed, and why it was skipped."""
+def _record(tests: list[unittest.TestCase], reading: int, writing: int) -> NoReturn:
+    """Run them, and write for each: what failed, and why it was skipped. It ends when nobody reads
+    any more."""
     try:
+        if os.fork():                   # some tests look at all children of the suite's process
+            os._exit(0)
+        os.close(reading)
         os.nice(19)
-        for _, together in itertools.groupby(tests, type):
-            cases, result = list(together), unittest.TestResult()
-            unittest.TestSuite(cases).run(result)
-            for test in cases:
-                pickle.dump(_outcome(test, result), file)
-            file.flush()
+        with contextlib.suppress(BrokenPipeError), open(writing, "wb") as pipe:
+            for _, together in itertools.groupby(tests, type):
+                cases, result = list(together), unittest.TestResult()
+                unittest.TestSuite(cases).run(result)
+                for test in cases:
+                    pickle.dump(_outcome(test, result), pipe)
+                pipe.flush()
     except Exception:       # noqa: BLE001  # this process must never return into the suite
         traceback.print_exc()
     finally:
@@ -85,9 +85,9 @@ def _outcome(test: unittest.TestCase, result: unittest.TestResult) -> tuple[list
         text for _, text in its(result.skipped)]
 
 
-def _tell(test: unittest.TestCase, file: BinaryIO, result: unittest.TestResult) -> None:
+def _tell(test: unittest.TestCase, pipe: BinaryIO, result: unittest.TestResult) -> None:
     try:
-        failed, skipped = pickle.load(file)
+        failed, skipped = pickle.load(pipe)
     except (EOFError, pickle.UnpicklingError):
         failed, skipped = ["the process that was to run it has ended"], []
     result.startTest(test)
