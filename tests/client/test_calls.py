@@ -13,9 +13,11 @@ from raftnet.client.calls import (
     leases,
     queues,
 )
+from raftnet.client.calls.consuming import Consuming
 from raftnet.client.calls.known import Known, Shared
 from raftnet.client.calls.steps import Command, Items, Question, result_of
 from raftnet.client.nodes import Nodes
+from raftnet.client.receipts import LeasedMessage
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, kvcommands, queueresults, requests
@@ -154,6 +156,20 @@ class PiecesTest(CallsCase):
         purge = queues.purge(self.known, b"q", False)
         with self.assertRaisesRegex(NoAnswerError, "^10 messages were dealt with; the others: no"):
             self.perform(purge, moved, NoAnswerError("no answer", False))
+
+
+class ConsumingTest(unittest.TestCase):
+    """The loop runs in another thread, and may go on between any two lines."""
+
+    def test_nothing_is_said_until_all_lost_leases_are_marked(self) -> None:
+        held, seen = [LeasedMessage(number, b"", number, 1) for number in (1, 2)], []
+        loop = Consuming(Known(Shared(Nodes(["h:1"]))), b"q", 10, 2, None, None, lambda: False,
+                         lambda _: seen.append([message.lost for message in held]))
+        loop.held = {message.id: message for message in held}
+        for _ in range(2):
+            loop.extend()
+            loop.extended([queueresults.Outcome.STALE] * 2)
+        self.assertEqual(seen, [[True, True]] * 2)
 
 
 if __name__ == "__main__":

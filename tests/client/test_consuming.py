@@ -236,6 +236,7 @@ class LoopTest(ConsumerCase):
                     self.assertEqual((message.text, message.deliveries), ("1", 2),
                                      "2 is not begun under a lease that has ended")
                     break
+            self.until(lambda: told.output)
         self.assertIn("its lease ended before the work did", told.output[0])
 
     def test_no_answer_counts_at_the_beginning_only(self) -> None:

@@ -130,12 +130,15 @@ class Consuming:
         way."""
         stale = {receipt for receipt, outcome in zip(self._extended, outcomes, strict=True)
                  if outcome == Outcome.STALE}
-        for message in list(self.held.values()):
-            if message.receipt in stale & self._doubtful and not message.settled:
-                message.note_end(lost=True)
-                self._say(f"message {message.id}: its lease ended before the work did, and others "
-                          "get it: was this program, or the network, held up for longer than "
-                          f"{self._lease_s:g} s?")
+        ended = stale & self._doubtful
+        lost = [message for message in list(self.held.values())
+                if message.receipt in ended and not message.settled]
+        for message in reversed(lost):      # who sees the first one lost must not begin the next
+            message.note_end(lost=True)
+        for message in lost:
+            self._say(f"message {message.id}: its lease ended before the work did, and others "
+                      "get it: was this program, or the network, held up for longer than "
+                      f"{self._lease_s:g} s?")
         self._doubtful = stale
 
     def left(self) -> Command[list[Outcome]] | None:
