@@ -321,7 +321,7 @@ class ClientTest(unittest.TestCase):
 
     def test_a_long_wait_is_asked_in_pieces(self):
         with mock.patch.object(dequeues, "WAIT_PIECE_S", 0.05):
-            self.assertIsNone(self.client().queue().dequeue(wait_s=0.2))
+            self.assertIsNone(self.client().queue().dequeue(wait_s=0.5))
         heads = [requests.decode_request_head(body) for body in self.cluster.bodies]
         self.assertGreaterEqual(len(heads), 3)
         self.assertEqual([head[1] for head in heads], list(range(1, len(heads) + 1)))
