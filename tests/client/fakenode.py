@@ -149,6 +149,9 @@ class FakeCluster:
         anything but where the request begins."""
         session, first, *_ = requests.decode_request_head(body)
         with self.lock:
+            waiter, _ = self._waiting.get((session, first), (connection, 0))
+            if waiter is not connection and waiter.has_ended():
+                self.cancel_waits(waiter)       # a node's one loop has seen that by now
             if self.machine.kept_reply(session, first) is not None:
                 self._pass_time()
                 return self.machine.kept_reply(session, first)
@@ -228,6 +231,15 @@ class _Connection:
     def start(self) -> None:
         """Serve it."""
         self._thread.start()
+
+    def has_ended(self) -> bool:
+        """Whether its client sends no more, though its thread may not know it yet."""
+        try:
+            return not self._socket.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+        except BlockingIOError:
+            return False
+        except OSError:
+            return True
 
     def close(self) -> None:
         try:

@@ -40,7 +40,7 @@ class Terminal(CommandLineCase):
 
         def note(line: WaitingLine, text: str) -> None:
             write(line, text)
-            if "an answer" in text:
+            if f"an answer from {self.leader.address}" in text:
                 shown.set()
 
         def answer(_: bytes) -> tuple[int, bytes]:
