@@ -409,9 +409,9 @@ class LocalCluster:
         statuses = self.statuses()
         term = max((status.term for status in statuses.values()), default=0)
         for address, status in statuses.items():
-            # Without load: its term's empty entry is applied, before that it answers no client.
+            # Until its term's empty entry is applied, it answers no client.
             if (status.role == "leader" and status.term == term and status.founded
-                    and status.applied_index == status.commit_index):
+                    and _has_applied(self.node(address), status)):
                 return self.node(address)
         return None
 
@@ -429,6 +429,13 @@ class LocalCluster:
         if len(statuses) < running or len(places) != 1 or len(set(places.pop())) != 1:
             return None
         return statuses
+
+
+def _has_applied(node: NodeProcess, status: NodeStatus) -> bool:
+    """Whether it has applied what was committed at that look. Under load more is committed all the
+    time, so it is asked once more."""
+    later = status if status.applied_index == status.commit_index else node.status()
+    return later is not None and later.applied_index >= status.commit_index
 
 
 def check_digests(statuses: Iterable[NodeStatus]) -> None:

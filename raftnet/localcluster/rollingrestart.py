@@ -134,6 +134,7 @@ class Rolling:
         self._cluster = cluster
         self._say = say
         self._meanwhile = meanwhile
+        self._leader: NodeProcess | None = None     # at the last look; known once a node caught up
         self.resting: str | None = None
 
     def run(self) -> bool:
@@ -164,10 +165,9 @@ class Rolling:
             self._wait_caught_up(node)
         left = list(self._cluster.nodes)
         while left:
-            leader = self._cluster.find_leader()
-            node = next((node for node in left if node is not leader), left[0])
+            node = next((node for node in left if node is not self._leader), left[0])
             left.remove(node)
-            self._restart(node, node is leader, tell)
+            self._restart(node, node is self._leader, tell)
 
     def _restart(self, node: NodeProcess, leads: bool, tell: Callable[[str], None]) -> None:
         began, pid = time.monotonic(), node.pid
@@ -211,8 +211,8 @@ class Rolling:
             self._pause()
 
     def _leader_status(self) -> NodeStatus | None:
-        leader = self._cluster.find_leader()
-        return leader.status() if leader is not None else None
+        self._leader = self._cluster.find_leader()
+        return self._leader.status() if self._leader is not None else None
 
     def _pause(self) -> None:
         self._meanwhile()

@@ -143,7 +143,7 @@ class LocalClusterTool(unittest.TestCase):
                               r"index \d+", line).groups() for line in lines[1:-1]]
         self.assertEqual(sorted(a for a, _ in restarted), sorted(a for a, _ in pids))
         self.assertFalse({pid for _, pid in restarted} & {pid for _, pid in pids})
-        self.assertIn(f"{leader} (the leader)", lines[3])
+        self.assertIn(f"{leader} (the leader)", lines[3], self.text())
         self.assertNotIn("ended", self.text())          # nobody is said to have died
         self.assertIsNone(load.error)
         self.assertEqual(load.ids, sorted(set(load.ids)))
