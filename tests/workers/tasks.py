@@ -24,9 +24,11 @@ def work(message: LeasedMessage) -> None:
         ctypes.PyDLL(None).open(more.encode(), os.O_RDONLY)
     if word == "move":
         message.client.execute([{"ack": message}, {"enqueue": "moved", "messages": [more]}])
-    if word in ("wait", "sleep"):
+    if word == "halves":
+        print("first half, ", end="")
+    if word in ("wait", "halves", "sleep"):
         message.client.kv[word] = "begun"
-    if word == "wait":
+    if word in ("wait", "halves"):
         os.close(os.open(more, os.O_RDONLY))
     if word == "sleep":
         time.sleep(float(more))

@@ -3,6 +3,7 @@ the end."""
 
 import functools
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -21,6 +22,18 @@ from tests.workers import tasks
 from tools.processes import wait_until
 
 _LIMIT_S = 30.0
+
+
+def read_until(pool: subprocess.Popen, text: str) -> str:
+    """What it has printed so far, with that text; `communicate` gives the rest."""
+    found = b""
+    while text.encode() not in found:
+        ready = select.select([pool.stdout], [], [], _LIMIT_S)[0]
+        more = os.read(pool.stdout.fileno(), 65536) if ready else b""
+        if not more:
+            raise AssertionError(f"{text!r} did not come behind {found!r}")
+        found += more
+    return found.decode()
 
 
 class PoolTest(CommandLineCase):
@@ -74,10 +87,11 @@ class PoolTest(CommandLineCase):
         self.queue.enqueue_batch([f"wait {waited}", "never", "never"])
         wait_until(lambda: len(self.client.kv) == 2, _LIMIT_S, "both have begun")
         pool.send_signal(signal.SIGTERM)
+        out = read_until(pool, "mqclient: stopping")        # else the next one might yet be begun
         open(waited, "wb").close()
         self.until(lambda found: found.leased == 1, "one ends, and what is behind it goes back")
         pool.send_signal(signal.SIGTERM)
-        out = pool.communicate(timeout=_LIMIT_S)[0]
+        out += pool.communicate(timeout=_LIMIT_S)[0]
         self.assertEqual(pool.returncode, 0, out)
         left = [(message.message, *(event.text for event in message.history))
                 for message in self.queue.inspect()[1]]
@@ -88,6 +102,19 @@ class PoolTest(CommandLineCase):
                      "mqclient: stopping: what is under way has 60 s"):
             self.assertIn(line, lines)
         return {line for line in lines if line.startswith(("print", "wait", "sleep", "never"))}
+
+    def test_a_line_is_written_whole(self) -> None:
+        """Also where Python is told not to buffer, as in most containers."""
+        waited = self.pipe("waited")
+        self.queue.enqueue(f"halves {waited}")
+        with mock.patch.dict(os.environ, PYTHONUNBUFFERED="1"):
+            pool = self.work("tests.workers.tasks:work", "--processes=1", "--grace=1m")
+        wait_until(lambda: self.client.kv, _LIMIT_S, "half a line is printed")
+        pool.send_signal(signal.SIGTERM)
+        out = read_until(pool, "mqclient: stopping")
+        open(waited, "wb").close()
+        out += pool.communicate(timeout=_LIMIT_S)[0]
+        self.assertIn(f"first half, halves {waited}", out.splitlines())
 
     @only_thorough
     def test_ctrl_c_twice(self) -> None:

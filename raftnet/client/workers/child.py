@@ -8,6 +8,7 @@ more: this one ends at once, with all that the function has started.
 import asyncio
 import contextlib
 import inspect
+import io
 import multiprocessing
 import os
 import signal
@@ -38,6 +39,7 @@ def main(pipe: "connection.Connection", packed: str | bytes, servers: list[str],
     """To the end of the process. First it sends a Result for the function itself, then one for each
     message that comes."""
     _leave_terminal()
+    _write_whole_lines()
     threading.Thread(target=_end_with_parent, name="raftnet parent", daemon=True).start()
     try:
         function = unpack(packed)
@@ -64,6 +66,14 @@ def _call(function: Function, message: LeasedMessage) -> Result:
     finally:
         _flush()
     return Result(None, "", message.settled)
+
+
+def _write_whole_lines() -> None:
+    """All processes of the pool share stdout and stderr. Unbuffered, `print` writes word by word;
+    with a full buffer, up to the middle of a line."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper) and not stream.closed:
+            stream.reconfigure(line_buffering=True, write_through=False)
 
 
 def _flush() -> None:
