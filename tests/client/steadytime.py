@@ -40,6 +40,13 @@ def end(user: object) -> None:
         _patches.close()
 
 
+def sleep(seconds: float) -> None:
+    """For who plays a slow path or node: so long as the client counts it."""
+    deadline = clocks.clock() + seconds
+    while (left_s := deadline - clocks.clock()) > 0:
+        time.sleep(left_s)
+
+
 class _SteadyClock:
     """One thread writes. Reading takes no lock, as signal handlers read too."""
 

@@ -322,14 +322,17 @@ class BackupTest(ClusterTest):
         self.assertEqual(self.names(), [])
 
     def test_as_a_process_interrupted(self):
-        self.leader.script += [None, *[fakenode.SILENT_AFTER] * 1_000]
+        asked = []
+        self.leader.handlers[Kind.READ_SNAPSHOT] = asked.append     # and no answer
         self.cluster.snapshot_bytes = PARTS * PART_BYTES
         process = subprocess.Popen(
             [sys.executable, os.path.join(ROOT, "mqclient.py"), "-s", self.leader.address, "backup",
              self.path], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         try:
             deadline = time.monotonic() + 20
-            while self.leader.served < PARTS_IN_FLIGHT:
+            while len(asked) < PARTS_IN_FLIGHT:
+                if process.poll() is not None:
+                    self.fail(f"it has ended: {process.communicate()}")
                 self.assertLess(time.monotonic(), deadline, "it asked for no parts")
                 time.sleep(0.005)
             self.assertEqual(self.names(), ["saved.partial"])

@@ -229,7 +229,7 @@ class TestSilence(LinkTest):
                 if not data:
                     return
                 for kind, request_id, body in reader.feed(data):
-                    time.sleep(0.45)        # the path, not luck: longer than the first timeout
+                    steadytime.sleep(0.45)  # the path, not luck: longer than the first timeout
                     if kind == Kind.HELLO:
                         sock.sendall(encode_frame(Kind.HELLO_REPLY, 0, requests.encode_hello(
                             requests.Hello(requests.ROLE_PEER, b"c" * 16, 8))))
@@ -263,9 +263,9 @@ class TestSilence(LinkTest):
     def test_a_node_that_is_far_away_has_longer_than_usual(self):
         """The greeting takes nearly as long as a near node has for everything."""
         def serve(stub, sock, number):
-            time.sleep(0.3)
+            steadytime.sleep(0.3)
             greet(sock)
-            time.sleep(0.4)
+            steadytime.sleep(0.4)
             sock.sendall(encode_frame(Kind.READ_REPLY, 1, b"far"))
             stub.rest()
         far = self.stub(serve)

@@ -233,7 +233,11 @@ class Survival(ProgramsCase):
                         due.append(queue.dequeue(wait_s=_LIMIT_S).json()["report"])
                     self.kill_leader()
             self.end(second)
-        for before, after in itertools.pairwise(due):
+        # A delay begins when its request is applied: a report may overtake one that was held up.
+        last = float(self.client.kv["reports"])
+        while len(due) <= round((last - min(due)) / 0.1):
+            due.append(queue.dequeue(wait_s=_LIMIT_S).json()["report"])
+        for before, after in itertools.pairwise(sorted(due)):
             self.assertAlmostEqual(after - before, 0.1, 4, "none is missing, none comes twice")
 
     @staticmethod

@@ -107,6 +107,8 @@ class UnmodifiedClient(Case):
                 elif each["what"] == "get":
                     self.assertEqual(found, answer | {"cluster": self.members})
                 elif each["what"].startswith("diagnostic"):
+                    if found["status"] == "Follower" and found["persist"]["votedFor"] is None:
+                        answer["persist"]["votedFor"] = None    # the other two were faster
                     self.assertEqual(shape(found), shape(answer))
                 else:
                     self.assertEqual(found, answer)
