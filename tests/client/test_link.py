@@ -326,10 +326,17 @@ class TestLeaving(LinkTest):
     def test_two_that_name_each_other_are_not_asked_without_a_pause(self):
         self.leader.script += [Refuse(ErrorCode.NOT_LEADER, self.follower.address)] * 10_000
         self.follower.script += [Refuse(ErrorCode.NOT_LEADER, self.leader.address)] * 10_000
-        with self.assertRaises(NoAnswerError) as caught:
-            self.client(self.leader, self.follower, timeout_s=0.5).queue().enqueue("a")
+        with self.assertRaises(NoAnswerError) as caught, \
+                mock.patch.object(links, "LAST_TRY_S", 0.3):    # for a node that is held up
+            self.client(self.leader, self.follower, timeout_s=0.8).queue().enqueue("a")
         self.assertTrue(caught.exception.known)
         self.assertLess(self.leader.served + self.follower.served, 200)
+
+    def test_what_is_refused_is_not_sent_again_just_before_the_limit(self):
+        self.leader.script += [Refuse(ErrorCode.NOT_READY)]
+        with self.assertRaises(NoAnswerError), mock.patch.object(links, "LAST_TRY_S", 0.3):
+            self.client(self.leader, timeout_s=0.3).queue().enqueue("a")
+        self.assertEqual(self.cluster.messages(), [])
 
     def test_after_the_end_of_a_connection_the_next_node_is_dialled_at_once(self):
         client = self.client(self.leader, self.follower)

@@ -40,6 +40,7 @@ _WEB_PLACE = f"{HOST}:8080"     # of a local cluster
 _SERVICE = re.compile(r"systemctl (enable --now|stop|restart) raftnet@(\S+)")
 _PROCESS = re.compile(r"\bPID\b.*# of (\S+)")
 _COMMENT = re.compile(r"\s+# .*")
+_PROGRESS = re.compile(r"^.* makes a snapshot, for \d+ s now\n", re.MULTILINE)   # a slow machine
 _NEEDS_SHELL = re.compile(r"[|<>&;$*~]")
 _PROGRAMS = {"python3": [sys.executable], "raftnet": [sys.executable, "-m", "raftnet"]}
 # `nc -q1 HOST PORT`, for machines without netcat
@@ -131,7 +132,7 @@ class Terminal(contextlib.ExitStack):
             status, came = running.process.poll() or 0, running.text
         else:
             status, came = self._run(step.command)
-        came = self._addresses.theirs(came)
+        came = self._addresses.theirs(_PROGRESS.sub("", came))
         self._shown += came
         if status != step.status:
             raise DocumentError(f"{where}\n$ {step.command}\nexit status {status}:\n{came}")

@@ -23,7 +23,7 @@ QUEUE = "jobs"
 LIMIT = 3               # deliveries
 LEASE_S = 1.0
 PAUSE_S = 0.02          # that a consumer spends on a message
-CONSUMERS = 2
+CONSUMERS = LIMIT + 1   # one is left
 WAITING_MIN = 50        # messages: a consumer takes not even that many between two looks
 WAIT_S = 30.0
 
@@ -68,16 +68,16 @@ class PoisonTest(unittest.TestCase):
         queue = self.client.queue(QUEUE)
         queue.configure(delivery_limit=LIMIT)
         sent = [f"before-{number}" for number in range(50)]
-        queue.enqueue_batch([*sent, POISON])
         running = [self.start_consumer() for _ in range(CONSUMERS)]
+        wait_until(lambda: queue.describe().waiting == CONSUMERS, WAIT_S, "all have started")
+        queue.enqueue_batch([*sent, POISON])
 
         def buried() -> bool:
             """Looks after the consumers and keeps the queue filled, until the poison is buried."""
             for place, process in enumerate(running):
-                if process.poll() is not None:
+                if process.poll() is not None and process.pid not in self.killed:
                     self.assertEqual(process.returncode, -signal.SIGKILL, self.lines(place))
                     self.killed.append(process.pid)
-                    running[place] = self.start_consumer()
             if queue.size().messages < WAITING_MIN:
                 texts = [f"job-{len(sent) + number}" for number in range(WAITING_MIN)]
                 queue.enqueue_batch(texts)
