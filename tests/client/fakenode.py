@@ -26,6 +26,7 @@ While a cluster is open, time does not count the pauses of this process (steadyt
 import random
 import socket
 import threading
+import time
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
@@ -311,7 +312,7 @@ class _Connection:
         if how == SILENT_BEFORE:
             return True
         if how == LATE:
-            steadytime.sleep(LATE_S)
+            time.sleep(LATE_S)
         local = (kind == Kind.LOG and requests.decode_log(body)[0]
                  or kind == Kind.READ and requests.decode_read(body)[0]
                  or kind == Kind.TAKE_SNAPSHOT and decode_take_snapshot(body)

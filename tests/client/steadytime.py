@@ -3,7 +3,7 @@
 Such tests give a node a tenth of a second to answer. A garbage collection or a busy machine stops
 all threads for longer, and the client would take a living node for a silent one. So a thread looks
 at the time again and again, and a gap between two looks is not counted: by the library's `clock`,
-by its waits for a socket, or by asyncio.
+by its waits for a socket, by `time.sleep`, or by asyncio.
 """
 
 import asyncio
@@ -38,13 +38,6 @@ def end(user: object) -> None:
     _users.discard(user)
     if not _users:
         _patches.close()
-
-
-def sleep(seconds: float) -> None:
-    """For who plays a slow path or node: so long as the client counts it."""
-    deadline = clocks.clock() + seconds
-    while (left_s := deadline - clocks.clock()) > 0:
-        time.sleep(left_s)
 
 
 class _SteadyClock:
@@ -83,11 +76,18 @@ def _steady() -> Iterator[None]:
                 return False
         return True
 
+    def sleep(seconds: float, real_sleep: Callable[[float], None] = time.sleep) -> None:
+        deadline = steady() + seconds
+        real_sleep(seconds)
+        while (seconds := deadline - steady()) > 0:
+            real_sleep(seconds)
+
     thread = threading.Thread(target=steady.watch, args=(stop,), daemon=True)
     thread.start()
     _replace_clock(_real_clock, steady)
     try:
         with mock.patch.object(Connection, "_is_ready", is_ready), \
+                mock.patch.object(time, "sleep", sleep), \
                 mock.patch.object(asyncio.BaseEventLoop, "time", lambda _: steady() - ahead_s):
             yield
     finally:

@@ -11,6 +11,7 @@ from raftnet.client import connection as connections
 from raftnet.client import leadersearch
 from raftnet.client import link as links
 from raftnet.client import timeouts
+from raftnet.client.aio import line
 from raftnet.client.clocks import clock, session_clock
 from raftnet.client.connection import Connection
 from raftnet.errors import ErrorCode, NoAnswerError
@@ -229,7 +230,7 @@ class TestSilence(LinkTest):
                 if not data:
                     return
                 for kind, request_id, body in reader.feed(data):
-                    steadytime.sleep(0.45)  # the path, not luck: longer than the first timeout
+                    time.sleep(0.45)        # the path, not luck: longer than the first timeout
                     if kind == Kind.HELLO:
                         sock.sendall(encode_frame(Kind.HELLO_REPLY, 0, requests.encode_hello(
                             requests.Hello(requests.ROLE_PEER, b"c" * 16, 8))))
@@ -263,9 +264,9 @@ class TestSilence(LinkTest):
     def test_a_node_that_is_far_away_has_longer_than_usual(self):
         """The greeting takes nearly as long as a near node has for everything."""
         def serve(stub, sock, number):
-            steadytime.sleep(0.3)
+            time.sleep(0.3)
             greet(sock)
-            steadytime.sleep(0.4)
+            time.sleep(0.4)
             sock.sendall(encode_frame(Kind.READ_REPLY, 1, b"far"))
             stub.rest()
         far = self.stub(serve)
@@ -323,18 +324,23 @@ class TestLeaving(LinkTest):
         self.assertEqual(self.cluster.messages(), [b"a"])
         self.assertEqual(len(self.follower.connections), 1)
 
+    def have_margin(self, seconds):
+        for module in (links, line):
+            self.enterContext(mock.patch.object(module, "LAST_TRY_S", seconds))
+
     def test_two_that_name_each_other_are_not_asked_without_a_pause(self):
         self.leader.script += [Refuse(ErrorCode.NOT_LEADER, self.follower.address)] * 10_000
         self.follower.script += [Refuse(ErrorCode.NOT_LEADER, self.leader.address)] * 10_000
-        with self.assertRaises(NoAnswerError) as caught, \
-                mock.patch.object(links, "LAST_TRY_S", 0.3):    # for a node that is held up
+        self.have_margin(0.3)           # for a node that is held up
+        with self.assertRaises(NoAnswerError) as caught:
             self.client(self.leader, self.follower, timeout_s=0.8).queue().enqueue("a")
         self.assertTrue(caught.exception.known)
         self.assertLess(self.leader.served + self.follower.served, 200)
 
     def test_what_is_refused_is_not_sent_again_just_before_the_limit(self):
         self.leader.script += [Refuse(ErrorCode.NOT_READY)]
-        with self.assertRaises(NoAnswerError), mock.patch.object(links, "LAST_TRY_S", 0.3):
+        self.have_margin(0.3)
+        with self.assertRaises(NoAnswerError):
             self.client(self.leader, timeout_s=0.3).queue().enqueue("a")
         self.assertEqual(self.cluster.messages(), [])
 
