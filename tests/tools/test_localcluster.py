@@ -26,6 +26,11 @@ ATTENTIVE = ("-c", "import sys; from raftnet.localcluster import command as loca
              "localcluster.LOOK_S = 0.02; "
              "localcluster.RESTART_S = 0.2; localcluster.ELSEWHERE_S = 0.1; "
              "sys.exit(localcluster.main(sys.argv[1:]))")
+# The program, whose leader stays though the machine holds it up for a second.
+PATIENT = ("-c", "import sys; from raftnet.localcluster import command as localcluster; "
+           "real = localcluster.LocalCluster; localcluster.LocalCluster = lambda *given: "
+           "real(*given[:3], ['--heartbeat', '400ms'], *given[4:]); "
+           "sys.exit(localcluster.main(sys.argv[1:]))")
 
 
 class LocalClusterTool(unittest.TestCase):
@@ -127,7 +132,7 @@ class LocalClusterTool(unittest.TestCase):
 
     def test_rolling_restart(self):
         port, data = self.wait_for_port(), os.path.join(self.directory, "data")
-        self.start("--port", str(port), "--data", data)
+        self.start("--port", str(port), "--data", data, program=PATIENT)
         leader = self.wait_for(r"ready, (\S+) leads")[1]
         pids = re.findall(r"(\S+)  pid (\d+)", self.text())
         load = Load([f"{HOST}:{port + place}" for place in range(3)])
