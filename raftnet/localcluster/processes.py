@@ -217,8 +217,16 @@ class NodeProcess:
             self._process.send_signal(number)
 
     def suspend(self) -> None:
-        """SIGSTOP: it stands still and keeps its connections."""
+        """SIGSTOP: it stands still on return, and keeps its connections."""
         self.signal(signal.SIGSTOP)
+        if hasattr(os, "waitid"):       # the signal takes effect when one of its threads runs
+            wait_until(self._stands_still, STOP_S, f"{self.address} is suspended")
+
+    def _stands_still(self) -> bool:
+        with contextlib.suppress(ChildProcessError):        # it has just ended
+            return not self.running or os.waitid(
+                os.P_PID, self.pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT) is not None
+        return True
 
     def resume(self) -> None:
         """SIGCONT."""
