@@ -299,7 +299,7 @@ class MembershipRequests:
             transfers, self._transfers = self._transfers, []
             for asker in transfers:
                 state.refuse(asker.client, asker.request_id, ErrorCode.TRANSFER_FAILED,
-                             "the other node did not take over in time; this one stays the leader")
+                             "no hand-over within an election timeout; ask again")
         elif self._transfers and not state.leads and state.now_ms >= self._transfers_end_ms:
             transfers, self._transfers = self._transfers, []
             for asker in transfers:
