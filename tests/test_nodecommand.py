@@ -67,7 +67,7 @@ class NodeCase(unittest.TestCase):
 
     def wait_founded(self, node: NodeProcess) -> None:
         """Wait until the directory has a history."""
-        wait_until(lambda: node.status().role == "leader", LIMIT_S, "a cluster of its own")
+        wait_until(lambda: node.wait_ready().role == "leader", LIMIT_S, "a cluster of its own")
 
     def run_here(self, *arguments: str) -> tuple[int, str]:
         """The same within this process: for arguments that are refused before anything begins."""
@@ -194,7 +194,7 @@ class TestCannotStart(NodeCase):
         with mock.patch.object(NodeProcess, "command", property(
                 lambda node: [sys.executable, *CARELESS, *node.arguments])):
             node = self.node(*words)
-        wait_until(lambda: any(member.address == words[0] for member in node.status().members),
+        wait_until(lambda: any(member.address == words[0] for member in node.wait_ready().members),
                    LIMIT_S, "its members know it there")
         node.interrupt()
         self.node(*words)
@@ -264,7 +264,7 @@ class TestOtherCluster(NodeCase):
         for node in (pair[0], stranger):
             wait_until(lambda: "belongs to cluster" in node.log_text(), LIMIT_S, "a clear line")
             self.assertTrue(node.running)
-        wait_until(lambda: stranger.status().role == "leader", LIMIT_S, "it leads its own")
+        wait_until(lambda: stranger.wait_ready().role == "leader", LIMIT_S, "it leads its own")
 
 
 class TestHeartbeat(NodeCase):

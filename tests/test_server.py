@@ -410,7 +410,7 @@ class TestSuspendedAndKilled(ServerCase):
         thread = threading.Thread(target=wait)
         thread.start()
         try:
-            wait_until(lambda: self.cluster.leader().status().applied_index > before,
+            wait_until(lambda: self.cluster.leader().wait_ready().applied_index > before,
                        LIMIT_S, "waits")
             old = self.cluster.leader()
             old.kill()

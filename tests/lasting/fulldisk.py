@@ -88,7 +88,7 @@ class FullDiskRun:
         third = next(node for node in cluster.nodes if node not in (leader, full))
         leader.kill()
         began = time.monotonic()
-        wait_until(lambda: third.status().role == "leader", _LIMIT_S,
+        wait_until(lambda: third.wait_ready().role == "leader", _LIMIT_S,
                    f"{third.address} is elected by the node with the full disk; the logs: "
                    f"{cluster.directory}")
         self._say(f"the leader dies: the third node is elected after "

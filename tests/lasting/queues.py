@@ -81,7 +81,7 @@ class QueuesRun:
         node.interrupt()
         began = time.monotonic()
         node.start().wait_ready(_LIMIT_S)
-        wait_until(lambda: node.status().role == "leader", _LIMIT_S, "it leads")
+        wait_until(lambda: node.wait_ready().role == "leader", _LIMIT_S, "it leads")
         self._say(f"{what}: starts in {time.monotonic() - began:.1f} s, "
                   f"{rss_bytes(node.pid) / MIB:.0f} MiB")
 

@@ -65,7 +65,7 @@ class TestRemove(MembershipCase):
         self.members(rest, rest)
         self.assertEqual(self.leader(*rest).status().term, term + 1)
         self.assertEqual(sum(map(elections_asked, rest)), asked)
-        wait_until(lambda: leader.status().role == "removed", 5, "it knows")
+        wait_until(lambda: leader.wait_ready().role == "removed", 5, "it knows")
         self.line(leader, rf"{ADDRESS} asked to take over \(term {term}\)")
 
 

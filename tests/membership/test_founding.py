@@ -83,7 +83,7 @@ class TestFounding(MembershipCase):
             node.wait_ready()
         for node in (first, second):
             self.greet_as(third.address, 1, node)
-        wait_until(lambda: {n.status().role for n in (first, second)} == {"leader", "follower"},
+        wait_until(lambda: {n.wait_ready().role for n in (first, second)} == {"leader", "follower"},
                    READY_S, "two of three have a leader")
         third.start().wait_ready()
         self.line(third, rf"WARNING: {ADDRESS} founded with the node that was here before, whose "

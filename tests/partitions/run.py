@@ -212,7 +212,7 @@ class PartitionRun:
                 self._stop.wait(self._hold_s)
             self._await_answers()       # the quorum goes on before the heal
             if kind.elections[0]:
-                wait_until(lambda: leader.status().role != "leader", GO_ON_S,
+                wait_until(lambda: leader.wait_ready().role != "leader", GO_ON_S,
                            f"{leader.address}, which has no quorum, leads no more")
             healed_s = time.monotonic()
             self.network.heal()

@@ -232,7 +232,7 @@ class Members(Case):
         fourth = cluster.add_node(cluster.free_address())
         place = parse_address(fourth.address)
         fourth.start().wait_ready()
-        wait_until(lambda: fourth.status().role == "leader", LIMIT_S, "it has a cluster of its own")
+        wait_until(lambda: fourth.wait_ready().role == "leader", LIMIT_S, "a cluster of its own")
         self.assertEqual(ask(fourth.address, "get"), {"cluster": [list(place)]})
         self.assertEqual(first.config_cluster("add", *place), DONE)
         self.assertEqual(first.config_cluster("add", *place), NOT_DONE)
@@ -242,7 +242,7 @@ class Members(Case):
 
         self.assertEqual(ask(cluster.addresses[0], "config", action="delete", address=place[0],
                              port=place[1]), DONE)
-        wait_until(lambda: fourth.status().role == "removed", LIMIT_S, "it knows")
+        wait_until(lambda: fourth.wait_ready().role == "removed", LIMIT_S, "it knows")
         with self.assertRaisesRegex(RefusedError, "removed from its cluster: .* add it again"):
             first.config_cluster("add", *place)
         fourth.kill()
