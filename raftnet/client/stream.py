@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable, Iterator
 from raftnet.client import operations
 from raftnet.client.clocks import clock
 from raftnet.client.pool import Pool
-from raftnet.client.transactions import Enqueued
 from raftnet.errors import RefusedError
 from raftnet.wire import queueresults
 from raftnet.wire.requests import Reply
@@ -110,4 +109,5 @@ def _result_ids(results: list[tuple[int, bytes]],
         if len(payload) == _PLAIN_ID_BYTES:
             yield from operations.read_ids(payload, 1)
         else:
-            yield from Enqueued(queueresults.decode_enqueue_with_result(payload))
+            for message_id, _ in queueresults.decode_enqueue_with_result(payload):
+                yield message_id

@@ -24,7 +24,7 @@ from zlib import crc32
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError
-from raftnet.machine import keptleases, work
+from raftnet.machine import joined, keptleases, work
 from raftnet.machine.executor import CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN, Executor
 from raftnet.machine.keptleases import Done
 from raftnet.machine.kv import Change
@@ -53,6 +53,7 @@ _NAME_FROM = _COMMAND_FROM + 2                          # behind operation and l
 _unpack_one_message = Struct(">II").unpack_from         # how many, and the size of the first
 _ONE_MESSAGE_BYTES = 8
 _ENQUEUE_BYTE = bytes((Operation.ENQUEUE,))
+_ENQUEUE_WITH_BYTE = bytes((Operation.ENQUEUE_WITH,))
 _REQUEST_WORK = 100                         # of any, beside its commands
 _SIMPLE_WORK = 350                          # of a single simple command, all in all
 _SIMPLE = work.SIMPLE
@@ -455,8 +456,14 @@ class Machine:
         executor = self.executor
         if runs is not None and runs[1] == count:
             first_id = executor.enqueue_runs(runs[0])
+            if first_id is None and count > 1 and len(runs[0]) == 1:
+                first_id = joined.enqueue(executor, *runs[0][0])
             if first_id is not None:
                 return requests.encode_reply_enqueued(first, count, first_id), False, None
+        elif count > 1 and body.startswith(_ENQUEUE_WITH_BYTE, _COMMAND_FROM):
+            added = joined.enqueue_with(executor, body, REQUEST_HEAD_BYTES, count)
+            if added is not None:
+                return requests.encode_reply_results(first, added), False, None
         try:
             pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
         except MalformedError as error:

@@ -118,6 +118,7 @@ _SETTING = struct.Struct(">BQ")
 _LEASED = struct.Struct(">QQII")            # id, delivery, deliveries, length
 _ONE_LEASED = struct.Struct(">IQQII")       # count, and a _LEASED
 _LEASED_WITH = struct.Struct(">IQQIQI")     # length of the rest; a _LEASED with when it was sent
+_ONE_ENQUEUED = struct.Struct(">IQB")
 _LEASE = struct.Struct(">QQQQI")
 _INSPECTED = struct.Struct(">QBIQ")
 _EVENT = struct.Struct(">QQQIB")
@@ -130,8 +131,17 @@ def encode_enqueue_with_result(ids: list[int], duplicates: list[int]) -> bytes:
     return struct.pack(f">I{len(ids)}Q", len(ids), *ids) + bytes(duplicates)
 
 
+def encode_one_added(message_id: int) -> bytes:
+    """The same, of one message that was added."""
+    return _ONE_ENQUEUED.pack(1, message_id, 0)
+
+
 def decode_enqueue_with_result(payload: bytes) -> list[tuple[int, bool]]:
     """[(id, whether it was enqueued before)]."""
+    if len(payload) == _ONE_ENQUEUED.size:
+        count, message_id, flag = _ONE_ENQUEUED.unpack(payload)
+        if count == 1 and flag <= 1:
+            return [(message_id, flag == 1)]
     (count,), offset = take(_U32, payload, 0)
     if len(payload) != 4 + 9 * count:
         raise MalformedError("not the ids of an enqueue")

@@ -62,8 +62,7 @@ def stream_encoder(queue: bytes, priority: int, delay_s: float,
     if _is_plain(priority, delay_s, ttl_s):
         return enqueue_encoder(queue)
     delay_ms, ttl_ms = milliseconds(delay_s, "delay"), milliseconds(ttl_s, "ttl")
-    return lambda message: queuecommands.encode_enqueue_with(
-        queue, [message], priority, delay_ms, ttl_ms)
+    return queuecommands.enqueue_with_encoder(queue, priority, delay_ms, ttl_ms)
 
 
 def _is_plain(priority: int, delay_s: float, ttl_s: float) -> bool:

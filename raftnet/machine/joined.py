@@ -1,0 +1,43 @@
+"""Requests of many enqueues that are alike, performed as one enqueue of all their messages.
+
+A stream of lines sends a command for each line, and a command costs several times what its message
+does. Rules: state and reply are the same as after one command at a time. That holds where no
+command sets off anything else: nobody waits at the queue, and no message has to make room. An
+enqueue adds all of its messages or none, so after a refusal the commands can be tried one by one.
+"""
+
+from raftnet.machine.executor import OK, Executor, Result
+from raftnet.wire import commands, queuecommands, queueresults
+
+_LENGTH_BYTES = 4           # before a command
+_ONE_RESULT_BYTES = len(queueresults.encode_enqueue_with_result([0], [0]))
+
+
+def enqueue(executor: Executor, name: bytes, messages: list[bytes]) -> int | None:
+    """Perform the ENQUEUEs of these messages; the first id. None: nothing was done."""
+    return _perform(executor, name, commands.encode_enqueue(name, messages))
+
+
+def enqueue_with(executor: Executor, body: bytes, offset: int, count: int) -> list[Result] | None:
+    """Perform the `count` commands from `offset` on, where they are ENQUEUE_WITHs that differ in
+    their one message only; the result of each. None: nothing was done."""
+    alike = queuecommands.decode_alike_enqueues(body, offset)
+    if (alike is None or len(alike.messages) != count
+            or count * _ONE_RESULT_BYTES > executor.result_bytes_max):
+        return None
+    first_id = _perform(executor, alike.queue, queuecommands.encode_enqueue_with(*alike))
+    if first_id is None:
+        return None
+    return [(OK, queueresults.encode_one_added(message_id))
+            for message_id in range(first_id, first_id + count)]
+
+
+def _perform(executor: Executor, name: bytes, command: bytes) -> int | None:
+    queue = executor.queues.by_name.get(name)
+    if queue is not None and (queue.waiters or queue.settings is not None
+                              and queue.settings.overflow):
+        return None
+    first_id = executor.next_message_id
+    executor.begin_request()
+    status, _ = executor.perform(command[_LENGTH_BYTES:])
+    return first_id if status == OK else None
