@@ -16,6 +16,9 @@
 - web: clients over HTTP, while nodes and web processes are killed
 - webwaits: what it costs that 1,000 clients wait for a message over HTTP
 - pages: many open pages on an idle cluster: what they cost
+
+A part fails on a wrong result only. Limits on time and CPU are reported to .ci/measure (see
+tests/support/timelimits.py).
 """
 
 import argparse
@@ -25,7 +28,7 @@ import sys
 from raftnet.errors import RaftnetError
 from raftnet.input.quantities import read_size
 from tests.lasting import failing, smalldisk
-from tests.lasting.busy import BusyFailure, BusyRun
+from tests.lasting.busy import BusyRun
 from tests.lasting.bounded import BoundedFailure, BoundedRun
 from tests.lasting.capacity import CapacityFailure, measure as measure_capacity
 from tests.lasting.damage import CASES, DamageFailure, DamageRun, LONE_CASES, refuse_alone
@@ -34,9 +37,10 @@ from tests.lasting.fulldisk import FullDiskFailure, FullDiskRun
 from tests.lasting.fullmemory import FullMemoryFailure, FullMemoryRun
 from tests.lasting.install import InstallFailure, InstallRun
 from tests.lasting.limits import LimitsFailure, LimitsRun
-from tests.lasting.lines import LinesFailure, LinesRun
+from tests.lasting.lines import LINES_MIN, LinesFailure, LinesRun
 from tests.lasting.measures import AVAILABLE
 from tests.lasting.openpages import OpenPagesFailure, OpenPagesRun
+from tests.lasting.passing import Passing
 from tests.lasting.queues import QueuesFailure, QueuesRun
 from tests.lasting.restart import RestartFailure, RestartRun
 from tests.lasting.restore import RestoreFailure, RestoreRun
@@ -47,7 +51,7 @@ from tests.lasting.webwaits import WebWaitsRun
 
 _FAILURES = (BoundedFailure, SoakFailure, InstallFailure, RestartFailure, DamageFailure,
              FullDiskFailure, FullMemoryFailure, FailingFailure, RestoreFailure, QueuesFailure,
-             BusyFailure, LimitsFailure, LinesFailure, OpenPagesFailure, WebFailure,
+             LimitsFailure, LinesFailure, OpenPagesFailure, WebFailure,
              CapacityFailure, RaftnetError, AssertionError)
 
 
@@ -57,7 +61,11 @@ def main() -> int:
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", metavar="PART", default=list(PARTS),
                         help=f"{', '.join(PARTS)} (default: all)")
-    parser.add_argument("--seconds", type=float, default=600.0, help="of the soak")
+    parser.add_argument("--seconds", type=float,
+                        help="of soak (default: 600) and webwaits (default: 20)")
+    parser.add_argument("--unpaced", action="store_true",
+                        help="the load of bounded and soak does not wait for late snapshots; their "
+                        "limits then hold on a quiet machine only")
     parser.add_argument("--messages", type=int, default=200_000,
                         help="that pass (bounded, install)")
     parser.add_argument("--kills", type=int, default=20, help="of installs, and of processes (web)")
@@ -65,24 +73,25 @@ def main() -> int:
                         help="messages that wait while installs are hit")
     parser.add_argument("--records", type=int, default=1_000_000, help="of restart")
     parser.add_argument("--lines", type=int, default=1_000_000, help="of lines")
-    parser.add_argument("--factor", type=float, default=0.0,
-                        help="how often their goals restart, queues and busy may take: 1 on a "
-                        "machine that does nothing else (default: as long as they like)")
     parser.add_argument("--share", type=float, default=1.0,
                         help="of the sizes of queues and busy (default: %(default)s)")
     parser.add_argument("--only", default="", metavar="TEXT",
                         help="loads of busy and limits with that in their names")
     parser.add_argument("--judge-puts", action="store_true",
-                        help="busy also fails where the puts of another client take too long")
+                        help="busy also reports the puts of another client against their goal")
     parser.add_argument("--memory", type=read_size, default="240M", metavar="SIZE",
                         help="of each node of capacity (default: what one takes by itself on a "
                         "machine with 512 MB)")
     parser.add_argument("--calls", type=int, default=50, help="how many of a kind are made to fail")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32),
+                        help="of every random choice except ports (default: a new one)")
     arguments = parser.parse_args()
     unknown = set(arguments.parts) - set(PARTS)
     if unknown:
         parser.error(f"no part is called {', '.join(sorted(unknown))}")
+    if arguments.lines < LINES_MIN:
+        parser.error(f"--lines {arguments.lines} is too few: use at least {LINES_MIN}")
+    Passing.seed = arguments.seed
     for part in arguments.parts:
         _say(f"lasting test, {part}, seed {arguments.seed}")
         try:
@@ -94,12 +103,12 @@ def main() -> int:
 
 
 def _bounded(arguments) -> None:
-    BoundedRun(arguments.messages, _tell).run()
+    BoundedRun(arguments.messages, _tell, not arguments.unpaced).run()
 
 
 def _soak(arguments) -> None:
     if AVAILABLE:
-        SoakRun(arguments.seconds, _tell).run()
+        SoakRun(arguments.seconds or 600.0, _tell, not arguments.unpaced).run()
     else:
         _tell("SKIPPED: what a process takes is read from /proc")
 
@@ -109,7 +118,7 @@ def _install(arguments) -> None:
 
 
 def _restart(arguments) -> None:
-    RestartRun(arguments.records, _tell, arguments.factor).run()
+    RestartRun(arguments.records, _tell).run()
 
 
 def _damage(arguments) -> None:
@@ -158,14 +167,13 @@ def _capacity(arguments) -> None:
 
 def _queues(arguments) -> None:
     if AVAILABLE:
-        QueuesRun(arguments.share, _tell, arguments.factor).run()
+        QueuesRun(arguments.share, _tell).run()
     else:
         _tell("SKIPPED: what a process takes is read from /proc")
 
 
 def _busy(arguments) -> None:
-    BusyRun(arguments.share, _tell, arguments.factor, arguments.only,
-            arguments.judge_puts).run()
+    BusyRun(arguments.seed, arguments.share, _tell, arguments.only, arguments.judge_puts).run()
 
 
 def _limits(arguments) -> None:
@@ -185,7 +193,7 @@ def _web(arguments) -> None:
 
 def _web_waits(arguments) -> None:
     if AVAILABLE:
-        WebWaitsRun(_tell).run()
+        WebWaitsRun(arguments.seconds or 20.0, _tell).run()
     else:
         _tell("SKIPPED: what a process takes is read from /proc")
 

@@ -10,7 +10,8 @@ from collections.abc import Callable
 from raftnet.client import Client
 from tests.lasting.measures import (
     AVAILABLE, MIB, Samples, disk_bytes, files_of, written_bytes)
-from tests.lasting.passing import Load, Passing
+from tests.lasting.passing import Load, Passing, wait_for_late_snapshots
+from tests.support import timelimits
 from tools.processes import LocalCluster, wait_until
 
 # Of a node; what it holds at most, with the settings of `run`. A log of SNAPSHOT_AFTER is cut, but
@@ -29,13 +30,14 @@ class BoundedFailure(Exception):
 
 
 class BoundedRun:
-    """`count` messages pass. Raises BoundedFailure, RaftnetError, AssertionError."""
+    """`count` messages pass; if `paced`, they wait for late snapshots. Raises BoundedFailure,
+    RaftnetError, AssertionError."""
 
     def __init__(self, count: int, say: Callable[[str], None] = lambda text: None,
-                 idle_s: float = IDLE_S):
+                 paced: bool = True):
         self._count = count
         self._say = say
-        self._idle_s = idle_s
+        self._paced = paced
 
     def run(self) -> None:
         """Everything."""
@@ -73,8 +75,12 @@ class BoundedRun:
                     samples[node.address].take(node.pid, cluster.data_of(node.address))
                 elif disk_bytes(cluster.data_of(node.address)) > DISK_BYTES_MAX:
                     raise BoundedFailure(f"{node.address} holds more than {DISK_BYTES_MAX} bytes")
+
+        def pace() -> None:
+            if self._paced:
+                wait_for_late_snapshots(cluster)
         began = time.monotonic()
-        with Load([Passing(f"through-{number}", cluster.addresses, self._count // QUEUES)
+        with Load([Passing(f"through-{number}", cluster.addresses, self._count // QUEUES, pace=pace)
                    for number in range(QUEUES)]) as load:
             load.wait_passed(self._count // QUEUES * QUEUES, _LIMIT_S, sample)
         took_s = time.monotonic() - began
@@ -96,26 +102,33 @@ class BoundedRun:
 
     def _idle(self, cluster: LocalCluster) -> None:
         """Nothing is written, once what the load left behind is done."""
-        files = wait_until(lambda: _quiet(cluster, min(1.0, self._idle_s)), _LIMIT_S,
-                           "the nodes come to rest")
+        term, files = wait_until(lambda: _quiet(cluster), _LIMIT_S, "the nodes come to rest")
         written = [written_bytes(node.pid) for node in cluster.nodes] if AVAILABLE else []
-        time.sleep(self._idle_s)        # that nothing happens can only be waited for
-        if _files(cluster) != files:
+        time.sleep(IDLE_S)              # that nothing happens can only be waited for
+        files_later = _files(cluster)
+        later = [written_bytes(node.pid) for node in cluster.nodes] if AVAILABLE else []
+        elections = max(node.wait_ready().term for node in cluster.nodes) - term
+        timelimits.at_most("bounded: elections in an idle cluster", elections, 0)
+        if elections:
+            self._say("not idle: an election had to be written")
+            return
+        if files_later != files:
             raise BoundedFailure(f"an idle cluster changes its files: {files}, and later "
-                                 f"{_files(cluster)}")
-        if AVAILABLE:
-            later = [written_bytes(node.pid) for node in cluster.nodes]
-            if later != written:
-                raise BoundedFailure(f"an idle cluster writes: {written} bytes, later {later}")
-        self._say(f"idle for {self._idle_s:g} s: nothing is written")
+                                 f"{files_later}")
+        if later != written:
+            raise BoundedFailure(f"an idle cluster writes: {written} bytes, later {later}")
+        self._say(f"idle for {IDLE_S:g} s: nothing is written")
 
 
 def _files(cluster: LocalCluster) -> list[dict[str, tuple[int, int]]]:
     return [files_of(cluster.data_of(node.address)) for node in cluster.nodes]
 
 
-def _quiet(cluster: LocalCluster, seconds: float) -> list | None:
-    """The files, if they have not changed for so long."""
+def _quiet(cluster: LocalCluster) -> tuple[int, list] | None:
+    """The term and the files, if no node is making a snapshot and no file changes for a second."""
+    term = cluster.leader().wait_ready().term
+    if any(status.note for status in cluster.wait_settled().values()):
+        return None
     before = _files(cluster)
-    time.sleep(seconds)
-    return before if _files(cluster) == before else None
+    time.sleep(1.0)
+    return (term, before) if _files(cluster) == before else None

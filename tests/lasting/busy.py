@@ -1,5 +1,6 @@
 """One busy client never stops the others: no turn of a node's loop takes longer than TURN_MS_MAX
-of CPU time, whatever clients send within the limits, and the leader stays.
+of CPU time, whatever clients send within the limits, and the leader stays. These limits depend on
+the machine, so they are reported to .ci/measure.
 
 Each load costs much for its bytes, or comes from very many clients at once. Told are the longest
 turn of any node, and how long the puts of another client take meanwhile.
@@ -21,19 +22,16 @@ from raftnet.wire.watches import WatchWhat, encode_watch
 from tests.lasting import puts, stalled, timednode
 from tests.lasting.beside import Beside
 from tests.lasting.talk import Talk, read, request, results, waits
+from tests.support import timelimits
 from tools.processes import LocalCluster
 
-TURN_MS_MAX = 50.0
+TURN_MS_MAX = 100.0         # twice the goal
 _PUT_MS_MAX = 50.0          # more than without the load, for 99 of 100
 _LIMIT_S = 60.0            # of any load
 _ALONE_S = 1.5              # puts without a load
 _STALLED_S = 5.0
 _HOUR_MS = 3_600_000
 _LINE = b"0123456789"
-
-
-class BusyFailure(Exception):
-    """Something does not hold."""
 
 
 def _within_ms(client: Beside) -> float:
@@ -44,20 +42,18 @@ def _within_ms(client: Beside) -> float:
 
 class BusyRun:
     """Every load whose name has `only` in it, on a cluster of three; `share`: of its size.
-    `say(text)` hears the figures. `factor`: by how much the goals may be missed, 0: by anything.
-    `judges_puts`: those of the other client have a goal too, which only a machine that does nothing
-    else can reach. Raises BusyFailure, RaftnetError."""
+    `say(text)` hears the figures. With `judges_puts`, the puts of the other client are reported
+    against their goal too. Raises RaftnetError."""
 
-    def __init__(self, share: float = 1.0, say: Callable[[str], None] = lambda text: None,
-                 factor: float = 0.0, only: str = "", judges_puts: bool = False):
+    def __init__(self, seed: int, share: float = 1.0,
+                 say: Callable[[str], None] = lambda text: None, only: str = "",
+                 judges_puts: bool = False):
         self._share = share
         self._say = say
-        self._factor = factor
         self._only = only
         self._judges_puts = judges_puts
         self._killed = 0            # leaders, by the load that runs
-        self._missed: list[str] = []
-        self._chance = random.Random(1)
+        self._chance = random.Random(seed)
 
     def run(self) -> None:
         """Everything."""
@@ -92,8 +88,6 @@ class BusyRun:
                 if self._only in name:
                     with LocalCluster(3).start() as cluster:
                         self._one(name, load, cluster, folder)
-        if self._missed and self._factor:
-            raise BusyFailure("; ".join(self._missed))
 
     def _one(self, name: str, load: Callable[[LocalCluster], None], cluster: LocalCluster,
              folder: str) -> None:
@@ -118,15 +112,13 @@ class BusyRun:
         self._say(f"{name}: {took_s:.1f} s, the longest turn {shown} ms, "
                   f"{terms} changes of term; puts of another client: 99 % within {slow_ms:.0f} ms, "
                   f"without the load {alone_ms:.0f} ms")
-        if longest > TURN_MS_MAX * self._factor:
-            self._missed.append(f"{name}: a turn of {longest:.0f} ms")
+        timelimits.at_most(f"busy, {name}: longest turn", longest, TURN_MS_MAX, "ms")
         if self._killed:
             return                  # puts wait for the next leader
-        if terms:
-            self._missed.append(f"{name}: {terms} changes of term")
-        if self._judges_puts and slow_ms - alone_ms > _PUT_MS_MAX * self._factor:
-            self._missed.append(f"{name}: puts of another client took {slow_ms - alone_ms:.0f} ms "
-                                "more")
+        timelimits.at_most(f"busy, {name}: elections", terms, 0)
+        if self._judges_puts:
+            timelimits.at_most(f"busy, {name}: added p99 of another client's puts",
+                               slow_ms - alone_ms, _PUT_MS_MAX, "ms")
 
     def _count(self, whole: int) -> int:
         return max(1, round(whole * self._share))

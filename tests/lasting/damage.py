@@ -21,7 +21,7 @@ from tools.processes import LocalCluster, NodeProcess, check_digests, wait_until
 ARGUMENTS = ["--snapshot-after", "256K", "--keep-log", "64K"]
 _LIMIT_S = 60.0
 _MESSAGES = 2_000           # that pass before the first case: there is a snapshot then
-_REST_S = 0.01
+_REST_S = 0.04
 _ROUND = 100
 
 
@@ -106,7 +106,7 @@ class DamageRun:
         leader = cluster.leader()
         node = next(each for each in cluster.nodes if each is not leader)
         client.snapshot(node.address)
-        old_id = node.status().node_id
+        old_id = node.wait_ready().node_id
         node.interrupt()
         directory = cluster.data_of(node.address)
         path = os.path.join(directory, name)

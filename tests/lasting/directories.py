@@ -1,6 +1,5 @@
 """Data directories written without a node: of a lone node with very many entries or messages."""
 
-import random
 from collections.abc import Iterator
 
 from raftnet.raft.entry import Entry, EntryKind, encode_entry
@@ -13,16 +12,17 @@ from raftnet.wire import commands, requests
 
 QUEUE = b"default"
 _TERM = 2
+_NODE_ID = 1
+_SESSION = b"s" * requests.SESSION_BYTES
 _ENTRIES_A_JOB = 10_000
 _BYTES_A_JOB = 4 * 1024 * 1024
 
 
 def make_directory(directory: str, address: str, entries: Iterator[Entry]) -> None:
     """A lone node's, founded and stopped, with these entries from index 2 on, of term 2."""
-    node_id = random.randint(1, 2**64 - 1)
-    cluster_id = cluster_id_of([node_id])
-    membership = Membership(cluster_id, (Member(node_id, address, True),), founded=True)
-    store = Store.open(Disk(directory), lambda: node_id, lambda text: None)
+    cluster_id = cluster_id_of([_NODE_ID])
+    membership = Membership(cluster_id, (Member(_NODE_ID, address, True),), founded=True)
+    store = Store.open(Disk(directory), lambda: _NODE_ID, lambda text: None)
     try:
         store.found(cluster_id, encode_entry(1, 1, EntryKind.MEMBERSHIP,
                                              encode_membership(membership)))
@@ -40,20 +40,18 @@ def make_directory(directory: str, address: str, entries: Iterator[Entry]) -> No
 
 def single_enqueues(count: int, message_bytes: int) -> Iterator[Entry]:
     """As a client makes them that waits for each answer: an entry each."""
-    session = random.randbytes(requests.SESSION_BYTES)
     command = commands.encode_enqueue(QUEUE, [b"m" * message_bytes])
     for number in range(1, count + 1):
-        body = requests.encode_request(session, number, number - 1, [command])
+        body = requests.encode_request(_SESSION, number, number - 1, [command])
         yield _batch(number + 1, body)
 
 
 def batches(count: int, message_bytes: int, in_one: int = 1_000) -> Iterator[Entry]:
     """As a client makes them that pipelines: so many messages an entry."""
-    session = random.randbytes(requests.SESSION_BYTES)
     for number in range(count // in_one):
         chunk = [commands.encode_enqueue(QUEUE, [b"%0*d" % (message_bytes, each)])
                  for each in range(number * in_one, (number + 1) * in_one)]
-        body = requests.encode_request(session, number * in_one + 1, number * in_one, chunk)
+        body = requests.encode_request(_SESSION, number * in_one + 1, number * in_one, chunk)
         yield _batch(number + 2, body)
 
 

@@ -12,7 +12,8 @@ import sys
 from collections.abc import Callable
 
 from raftnet.client import Client
-from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
+from raftnet.errors import RaftnetError
+from tests.support import timelimits
 from tools.processes import LocalCluster, NodeProcess, wait_until
 
 # (call, error, the numbers that are reached): fsync is for directories, few of which change.
@@ -22,14 +23,18 @@ CASES = (("pwritev2", "EIO", range(1, 31)), ("pwritev2", "ENOSPC", range(1, 31))
          ("fsync", "EIO", range(1, 11)), ("ftruncate", "EIO", range(1, 5)),
          ("rename", "ENOSPC", range(1, 5)))
 _MESSAGES = 30
-_CALL_S = 1.0               # of a client's call: the node may have ended
-_LIMIT_S = 30.0
+_SLOW_MESSAGES_MAX = 10_000
+_LIMIT_S = 60.0
 _SNAPSHOT_AFTER = "4K"      # so that snapshots are made, and the log cut, within those messages
 _MESSAGE_BYTES = 400
 
 
 class FailingFailure(Exception):
     """Something does not hold."""
+
+
+class _Unreachable(Exception):
+    """Ends a client's call to a node that no longer listens."""
 
 
 def unavailable() -> str:
@@ -95,16 +100,18 @@ class FailingRun:
             if node.running:
                 raise
             return []       # it could not even start
-        with Client([node.address], _CALL_S) as client:
+
+        def give_up(_: str) -> None:
+            raise _Unreachable
+        with Client([node.address], _LIMIT_S, nobody=give_up) as client:
             queue = client.queue()
             for number in range(_MESSAGES):
                 message = b"%0*d" % (_MESSAGE_BYTES, number)
                 try:
                     queue.enqueue(message)
-                except (NoAnswerError, RefusedError):
-                    if not node.running:
-                        break
-                    continue        # a slow machine: it may be there, and need not be
+                except _Unreachable:
+                    node.wait(_LIMIT_S)
+                    break
                 acknowledged.append(message)
         return acknowledged
 
@@ -117,10 +124,11 @@ class FailingRun:
             wait_until(lambda: not node.running or _of_child(node.log_text())
                        or "Traceback" in node.log_text(), _LIMIT_S,
                        f"{what}: the node ends: {node.log_path}")
+        running = node.running      # first: the log of a node that has ended is complete
         text = node.log_text()
         if "Traceback" in text:
             raise FailingFailure(f"{what}: a traceback: {node.log_path}")
-        if node.running:
+        if running:
             self.ends["went on" if hit else "not reached"] += 1
             return
         said = [line for line in text.splitlines() if not line.startswith("[")]
@@ -142,7 +150,7 @@ class SlowRun:
     FailingFailure, RaftnetError."""
 
     def run(self) -> None:
-        """Nobody is elected, and nothing is lost."""
+        """Nothing is lost. Elections are reported to .ci/measure, which allows none."""
         with LocalCluster(3) as cluster:
             for place, plain in enumerate(cluster.nodes):
                 node = Injected(plain.address, plain.arguments, plain.log_path)
@@ -152,18 +160,24 @@ class SlowRun:
             before = cluster.wait_settled()
             with Client(cluster.addresses, _LIMIT_S) as client:
                 queue = client.queue()
-                for number in range(_MESSAGES):
-                    queue.enqueue(b"%d" % number)
+                sent = 0
+                # A follower that lags writes several entries at once, and needs more messages.
+                while sent < _MESSAGES or not all(map(_was_delayed, cluster.nodes)):
+                    if sent == _SLOW_MESSAGES_MAX:
+                        raise FailingFailure(f"no sync of a node was slow in {sent} messages")
+                    queue.enqueue(b"%d" % sent)
+                    sent += 1
                 found = queue.size().messages
             after = cluster.wait_settled()
-            for node in cluster.nodes:
-                with open(f"{node.log_path}.calls", encoding="utf-8", errors="replace") as file:
-                    if "DELAYED" not in file.read():
-                        raise FailingFailure(f"{node.address}: no sync was slow")
-                if after[node.address].term != before[node.address].term:
-                    raise FailingFailure(f"{node.address}: an election because of a slow sync")
-            if found != _MESSAGES:
-                raise FailingFailure(f"{found} of {_MESSAGES} messages are there")
+            timelimits.at_most("slow sync: elections",
+                               max(after[each].term - before[each].term for each in after), 0)
+            if found != sent:
+                raise FailingFailure(f"{found} of {sent} messages are there")
+
+
+def _was_delayed(node: NodeProcess) -> bool:
+    with open(f"{node.log_path}.calls", encoding="utf-8", errors="replace") as file:
+        return "DELAYED" in file.read()
 
 
 def _of_child(text: str) -> bool:

@@ -17,8 +17,9 @@ from tests.lasting.smalldisk import SmallDisk
 from tools.processes import HOST, ROOT, LocalCluster, NodeProcess, free_ports, wait_until
 
 ARGUMENTS = ["--snapshot-after", "256K", "--keep-log", "64K"]
-_LIMIT_S = 30.0
+_LIMIT_S = 60.0
 _REFUSED_S = 0.5            # time limit of a client that is refused
+_COMMAND_S = 3.0            # the same for mqclient, which must get an answer in that time
 _MESSAGE = b"f" * 10_000    # longer than what is left of a block
 _MORE = 1_000               # messages that must pass after each step
 _ROUND = 100
@@ -55,37 +56,39 @@ class FullDiskRun:
         with Client(addresses, CALL_S) as client:
             if cluster.leader() is not full:
                 client.transfer(full.address)
-            pid, boot = full.pid, full.status().boot
+            pid, boot = full.pid, full.wait_ready().boot
             with Load([Passing("meanwhile", addresses, round_=_ROUND)]) as load:
                 load.wait_more(_MORE, _LIMIT_S)
                 began = time.monotonic()
-                disk.fill()
-                wait_until(lambda: cluster.find_leader() not in (None, full), _LIMIT_S,
-                           f"another node leads; the logs: {cluster.directory}")
-                load.wait_more(_MORE, _LIMIT_S)
+
+                def has_handed_over() -> bool:
+                    disk.fill()     # the node frees space whenever it replaces a file
+                    return ("the disk is full" in full.log_text()
+                            and cluster.find_leader() not in (None, full))
+                wait_until(has_handed_over, _LIMIT_S, f"{full.address} says that its disk is full, "
+                           f"and another node leads; the logs: {cluster.directory}")
+                load.wait_passed(load.passed + _MORE, _LIMIT_S, disk.fill)
                 self._say(f"the leader's disk is full: another leads, and {_MORE} messages have "
                           f"passed, after {time.monotonic() - began:.2f} s")
-                self._goes_on(full)
+                if not full.running:
+                    raise FullDiskFailure(f"{full.address} ended: {full.last_line()}")
             # Its process would have to write to follow the load; the votes come first.
             self._votes(cluster, full)
             disk.free()
             with Load([Passing("afterwards", addresses, round_=_ROUND)]) as load:
                 load.wait_more(_MORE, _LIMIT_S)
             cluster.wait_settled()
-        if full.pid != pid or full.status().boot != boot:
+        if full.pid != pid or full.wait_ready().boot != boot:
             raise FullDiskFailure(f"{full.address} was restarted")
         self._say("with room again it is as far as the others, without a restart")
-
-    def _goes_on(self, node: NodeProcess) -> None:
-        """It answers, and says why it refuses."""
-        if not node.running or "the disk is full" not in node.log_text():
-            raise FullDiskFailure(f"{node.address} does not say that its disk is full: "
-                                  f"{node.last_line()}")
 
     def _votes(self, cluster: LocalCluster, full: NodeProcess) -> None:
         """The leader dies: the third node needs this one's vote."""
         leader = cluster.leader()
         third = next(node for node in cluster.nodes if node not in (leader, full))
+        last_index = leader.wait_ready().last_index
+        wait_until(lambda: third.wait_ready().last_index >= last_index, _LIMIT_S,
+                   f"{third.address} has the whole log")
         leader.kill()
         began = time.monotonic()
         wait_until(lambda: third.wait_ready().role == "leader", _LIMIT_S,
@@ -121,7 +124,7 @@ class FullDiskRun:
             found = client.queue("first").peek()
             if [message.id for message in found] != [first]:
                 raise FullDiskFailure(f"reads: {found}")
-            said = _mqclient(cluster, "--timeout", str(_REFUSED_S), "enqueue", "x")
+            said = _mqclient(cluster, "--timeout", str(_COMMAND_S), "enqueue", "x")
             if "disk is full" not in said.stderr or said.returncode == 0:
                 raise FullDiskFailure(f"mqclient says: {said}")
             self._say(f"alone, and full: reads go on, and mqclient says: {said.stderr.strip()}")

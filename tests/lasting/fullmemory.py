@@ -78,7 +78,8 @@ class FullMemoryRun:
                       f"connections {int(clients.end())} times")
 
     def _run(self, cluster: LocalCluster) -> None:
-        away = next(node for node in cluster.nodes if node is not cluster.leader())
+        leader = cluster.leader()
+        away = next(node for node in cluster.nodes if node is not leader)
         self._fill(cluster, self._some_bytes)
         away.kill()
         self._fill(cluster)

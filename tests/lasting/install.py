@@ -92,7 +92,7 @@ class InstallRun:
             for _ in range(self._kills):
                 if not behind:
                     self._fall_behind(cluster, client, follower, load)
-                follower.start().wait_ready()
+                follower.start().wait_ready(_LIMIT_S)
                 time.sleep(self._random.uniform(0, _LATEST * install_s))    # the moment of the hit
                 follower.kill()
                 behind = INSTALLED not in follower.log_text()
@@ -114,10 +114,15 @@ class InstallRun:
         follower.kill()
         last_index = cluster.leader().wait_ready().last_index
         load.wait_more(_GAP_MESSAGES, _LIMIT_S)
+
+        def is_cut(node: NodeProcess) -> bool:
+            client.snapshot(node.address)
+            return _base_index(cluster.data_of(node.address)) > last_index
+        # A leader keeps its log for the follower until it has been unreachable for a while.
         for node in cluster.nodes:
             if node is not follower:
-                client.snapshot(node.address)
-        _wait_cut(cluster, follower, last_index)
+                wait_until(lambda: is_cut(node), _LIMIT_S,
+                           f"the log is cut behind entry {last_index}: {node.log_path}")
 
     def _install(self, follower: NodeProcess) -> float:
         """Seconds of an undisturbed one, from the first answer on."""

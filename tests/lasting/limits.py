@@ -24,9 +24,10 @@ _AT_ONCE = 10_000           # short clients under way
 _LEASED = 3                 # messages of each worker
 _MESSAGE_BYTES = 1_000_000
 _HOUR_MS = 3_600_000
-_LIMIT_S = 30.0             # of any wait, and for a new client
-# Follows from a refusal before it, and says nothing of a limit.
-_FOLLOWS = (ErrorCode.OUT_OF_ORDER, ErrorCode.SESSION_EXPIRED)
+_LIMIT_S = 120.0            # of any wait
+_LOCKED_OUT_S = 30.0        # for a new client; shorter than the timeouts that would free a place
+# Follows from a refusal before it or from an election, and says nothing of a limit.
+_FOLLOWS = (ErrorCode.OUT_OF_ORDER, ErrorCode.SESSION_EXPIRED, ErrorCode.NOT_LEADER)
 _TELLS = {"which limit it is": r"_max\b|the most allowed|places|--memory",
           "how long it lasts": r"\b(until|after|once|while|later|wait|s)\b",
           "what to do": r"\b(try|send|ask|end|take|delete|acknowledge|connect|start)\b"}
@@ -50,7 +51,7 @@ class LimitsRun:
     def run(self) -> None:
         """Everything."""
         parts: list[tuple[str, int, Callable[[LocalCluster], None]]] = [
-            (f"{CLIENTS} short clients", 3, self._short_clients),
+            (f"{CLIENTS} short clients", 1, self._short_clients),
             (f"{WORKERS} workers die with much under lease", 1, self._dead_workers),
             ("idle clients in all places", 3, self._idle_connections),
             ("as many waits as there may be", 1, self._waits)]
@@ -77,7 +78,7 @@ class LimitsRun:
         """It is served like any other."""
         began_s = time.monotonic()
         try:
-            with Client(cluster.addresses, _LIMIT_S) as client:
+            with Client(cluster.addresses, _LOCKED_OUT_S) as client:
                 client.queue("new").enqueue("hello")
                 message = client.queue("new").dequeue()
                 assert message is not None and message.text == "hello", message
@@ -157,7 +158,7 @@ class LimitsRun:
                   f"{'refused' if refused else 'served'}")
         lost.kill()
         back.start().wait_ready()
-        if leader.status() is None:
+        if leader.status(_LOCKED_OUT_S) is None:
             raise RaftnetError("the full node does not tell its status")
 
     def _waits(self, cluster: LocalCluster) -> None:

@@ -3,10 +3,13 @@ leader is killed twice, then `dequeue --follow`. Both are broken off by Ctrl-C o
 also by a silence of all nodes, and gone on with by the command that the last line says. When these
 nodes wake up, they still find what the earlier command had sent, beside what the later one asks.
 The memory of the commands must not grow with the file.
+
+A command's output is read from a pipe, so the command cannot run far ahead of these events.
 """
 
 import contextlib
 import os
+import select
 import shlex
 import signal
 import subprocess
@@ -29,10 +32,12 @@ _QUEUE = "lines"
 _KILL, _CTRL_C, _SILENCE = "a killed leader", "Ctrl-C", "silent nodes"
 _ON_THE_WAY_IN = ((0.2, _KILL), (0.35, _SILENCE), (0.5, _CTRL_C), (0.8, _KILL))
 _ON_THE_WAY_OUT = ((0.5, _CTRL_C),)
-_LOOK_S = 0.02
+# With fewer lines, those that are in flight can carry a command past its last event.
+LINES_MIN = 400_000
+_READ_BYTES = 1 << 16
 _TIMEOUT_S = "2"                # of the command that nobody answers
 _NO_ANSWER, _INTERRUPTED = 4, 130
-_LIMIT_S = 900.0                # for each way
+_LIMIT_S = 120.0                # without any output
 
 
 class LinesFailure(Exception):
@@ -93,6 +98,7 @@ class _Way:
         self._out = out
         self._count = count
         self._done = 0
+        self._interrupted = False       # the running command
         self._killed: NodeProcess | None = None
         self._silent: list[NodeProcess] = []
         self.events = list(events)      # that are still to happen
@@ -100,23 +106,23 @@ class _Way:
 
     def perform(self, words: list[str]) -> tuple[int, str]:
         """(exit status, stderr) of one command."""
-        with (open(self._given, "rb") as stdin, open(self._out, "ab") as stdout,
-              open(self._out, "rb") as results, tempfile.TemporaryFile("w+") as stderr):
-            results.seek(0, os.SEEK_END)
-            process = subprocess.Popen(
-                [sys.executable, os.path.join(ROOT, CLIENT_COMMAND), *words], stdin=stdin,
-                stdout=stdout, stderr=stderr, env=os.environ | {
-                    "RAFTNET_SERVERS": ",".join(self._cluster.addresses)})
+        self._interrupted = False
+        with (open(self._given, "rb") as stdin, open(self._out, "ab") as out,
+              tempfile.TemporaryFile("w+") as stderr,
+              subprocess.Popen(
+                  [sys.executable, os.path.join(ROOT, CLIENT_COMMAND), *words], bufsize=0,
+                  stdin=stdin, stdout=subprocess.PIPE, stderr=stderr,
+                  env=os.environ | {"RAFTNET_SERVERS": ",".join(self._cluster.addresses)}
+              ) as process):
             try:
-                end = time.monotonic() + _LIMIT_S
-                while process.poll() is None and time.monotonic() < end:
-                    self._done += results.read().count(b"\n")
+                while (select.select([process.stdout], [], [], _LIMIT_S)[0]
+                       and (data := process.stdout.read(_READ_BYTES))):
+                    out.write(data)
+                    self._done += data.count(b"\n")
                     self._look(process)
-                    time.sleep(_LOOK_S)
+                process.wait(_LIMIT_S)
             finally:
                 process.kill()
-                process.wait()
-            self._done += results.read().count(b"\n")
             stderr.seek(0)
             return process.returncode, stderr.read()
 
@@ -129,11 +135,13 @@ class _Way:
         if self._done > (len(self.memory) + 1) * self._count / 10:
             with contextlib.suppress(OSError, RaftnetError):        # it has ended
                 self.memory.append(peak_bytes(process.pid))
-        if not self.events or self._done < self.events[0][0] * self._count:
+        if (self._interrupted or self._silent       # the next event is for the next command
+                or not self.events or self._done < self.events[0][0] * self._count):
             return
         _, event = self.events.pop(0)
         if event == _CTRL_C:
             process.send_signal(signal.SIGINT)
+            self._interrupted = True
             return
         if event == _SILENCE:
             self._silent = [node for node in self._cluster.nodes if node.running]

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 
 from tests.lasting.measures import cpu_seconds
+from tests.support import timelimits
 from tests.web.page.whole import Whole
 
 PAGES = 20
@@ -32,20 +33,21 @@ class OpenPagesRun:
             whole.client.queue("jobs").enqueue("x")
             pids = {"nodes": [node.pid for node in whole.cluster.nodes], "web": [whole.web.pid]}
             without = self._measure(pids, [])
-            index = whole.client.leader_status().last_index
+            before = whole.client.leader_status()
             pages = [self._open(whole.address) for _ in range(PAGES)]
             try:
                 found = self._measure(pids, pages)
             finally:
                 for page in pages:
                     page.close()
-            if whole.client.leader_status().last_index != index:
+            after = whole.client.leader_status()
+            # Each new leader appends one entry.
+            if after.last_index - before.last_index > after.term - before.term:
                 raise OpenPagesFailure("open pages make the log grow")
         cost = found - without
         self._say(f"{PAGES} open pages cost {cost:.2f} % of a core")
-        if cost >= CORE_PERCENT_MAX:
-            raise OpenPagesFailure(f"{PAGES} open pages cost {cost:.2f} % of a core; "
-                                   f"{CORE_PERCENT_MAX:g} % are allowed")
+        timelimits.at_most(f"pages: CPU for {PAGES} open pages", cost, CORE_PERCENT_MAX, "%")
+        timelimits.at_most("pages: elections", after.term - before.term, 0)
 
     def _open(self, address: str) -> socket.socket:
         """A page's stream."""
@@ -61,8 +63,9 @@ class OpenPagesRun:
         began = time.monotonic()
         moments = self._read(pages, self._seconds if pages else self._seconds / 2)
         took = time.monotonic() - began
-        if moments < _MOMENTS_MIN * len(pages) * self._seconds:
-            raise OpenPagesFailure(f"{len(pages)} pages got {moments} moments in {took:.0f} s")
+        if pages:
+            timelimits.at_least("pages: updates of each page", moments / len(pages) / self._seconds,
+                                _MOMENTS_MIN, "per s")
         parts = {name: 100 * (sum(map(cpu_seconds, some)) - before[name]) / took
                  for name, some in pids.items()}
         self._say(f"{len(pages)} pages: "

@@ -10,7 +10,10 @@ import threading
 from collections.abc import Callable
 
 from raftnet.client import Client, Queue
-from tools.processes import wait_until
+from raftnet.storage.logfile import LOG_NAME
+from raftnet.storage.snapshot import SNAPSHOT_NAME
+from tests.lasting.measures import MIB, files_of
+from tools.processes import LocalCluster, wait_until
 
 ROUND = 1_000               # messages in and out again
 CALL_S = 60.0               # time limit of a call: no fault here lasts as long
@@ -19,10 +22,14 @@ DEFAULT_BYTES = (90, 110)   # of a message, from and to
 
 class Passing(threading.Thread):
     """One client and its queue. `passed` grows until `count` (None: until `end`); `error` is what
-    ended it early, None where nothing did. `rest_s` passes between two rounds."""
+    ended it early, None where nothing did. `rest_s` passes between two rounds, and `pace()`
+    is called before each."""
+
+    seed = 0                # of the message sizes, together with the name
 
     def __init__(self, name: str, addresses: list[str], count: int | None = None,
-                 sizes: tuple[int, int] = DEFAULT_BYTES, round_: int = ROUND, rest_s: float = 0.0):
+                 sizes: tuple[int, int] = DEFAULT_BYTES, round_: int = ROUND, rest_s: float = 0.0,
+                 pace: Callable[[], None] = lambda: None):
         super().__init__(name=name)
         self.passed = 0
         self.error: BaseException | None = None
@@ -31,8 +38,9 @@ class Passing(threading.Thread):
         self._sizes = sizes
         self._round = round_
         self._rest_s = rest_s
+        self._pace = pace
         self._stop_event = threading.Event()
-        self._random = random.Random(name)
+        self._random = random.Random(f"{self.seed} {name}")
 
     def run(self) -> None:
         try:
@@ -40,6 +48,7 @@ class Passing(threading.Thread):
                 queue = client.queue(self.name)
                 while not self._stop_event.is_set() and (self._count is None
                                                          or self.passed < self._count):
+                    self._pace()
                     self._pass(queue)
                     if self._rest_s:
                         self._stop_event.wait(self._rest_s)
@@ -71,6 +80,23 @@ class Passing(threading.Thread):
         if self.error is not None:
             raise AssertionError(f"{self.name} ended after {self.passed} messages: {self.error!r}"
                                  ) from self.error
+
+
+def wait_for_late_snapshots(cluster: LocalCluster) -> None:
+    """Wait while a log is so long that its snapshot is overdue, for nodes with --snapshot-after 1M.
+
+    A log grows while its snapshot is made, so on a busy machine its peak says more about the
+    scheduler than about the node. A load that waits here has the same peaks at any speed.
+    """
+    def is_short(directory: str) -> bool:
+        sizes = {name: size for name, (size, _) in files_of(directory).items()}
+        due = max(MIB, 2 * sizes.get(SNAPSHOT_NAME, 0))
+        # At twice that size, the node gives the snapshot its full priority.
+        return sizes.get(LOG_NAME, 0) <= 2 * due + MIB // 2
+
+    for node in cluster.nodes:
+        directory = cluster.data_of(node.address)
+        wait_until(lambda: is_short(directory), CALL_S, f"the log in {directory} is compacted")
 
 
 class Load:

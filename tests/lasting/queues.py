@@ -14,6 +14,7 @@ from collections.abc import Callable
 from raftnet.client import Client
 from raftnet.client.receipts import LeasedMessage
 from tests.lasting.measures import MIB, Pinger, cpu_seconds, rss_bytes
+from tests.support import timelimits
 from tools.processes import LocalCluster, NodeProcess, wait_until
 
 QUEUES = 100_000
@@ -33,15 +34,11 @@ class QueuesFailure(Exception):
 
 
 class QueuesRun:
-    """One run; `say(text)` hears the figures. `factor`: by how much the goal for stalls may be
-    missed, 0: by anything. Raises QueuesFailure, RaftnetError."""
+    """One run; `say(text)` hears the figures. Raises QueuesFailure, RaftnetError."""
 
-    def __init__(self, share: float = 1.0, say: Callable[[str], None] = lambda text: None,
-                 factor: float = 0.0):
+    def __init__(self, share: float = 1.0, say: Callable[[str], None] = lambda text: None):
         self._share = share
         self._say = say
-        self._factor = factor
-        self._missed: list[str] = []
 
     def run(self) -> None:
         """Everything."""
@@ -54,8 +51,6 @@ class QueuesRun:
                         part(cluster.nodes[0], client)
         finally:
             sys.setswitchinterval(before_s)
-        if self._missed and self._factor:
-            raise QueuesFailure("; ".join(self._missed))
 
     def _measured(self, node: NodeProcess, what: str, count: int, do: Callable[[], object]):
         """Do it and tell what it cost; gives what it gave."""
@@ -71,8 +66,7 @@ class QueuesRun:
                   f"{1000 * pinger.longest_s:.0f} ms")
         if pinger.error is not None:
             raise QueuesFailure(f"{what}: the status: {pinger.error}")
-        if pinger.longest_s > STALL_S_MAX * self._factor:
-            self._missed.append(f"{what}: a stall of {1000 * pinger.longest_s:.0f} ms")
+        timelimits.at_most(f"queues, {what}: longest stall", pinger.longest_s, STALL_S_MAX, "s")
         return result
 
     def _again(self, node: NodeProcess, client: Client, what: str, count: int) -> None:

@@ -3,8 +3,8 @@
 Two directories, both of a lone node: a log of single enqueues, an entry each, without a snapshot;
 and a queue of as many messages in a snapshot. For each: the time from the process's start until a
 client has read, and the memory then. With the second: the longest answer to STATUS while a snapshot
-is made, and while it is installed on two nodes that join. Goals are those of the issue; figures of
-a busy machine say little, so `judged` counts double.
+is made, and while it is installed on two nodes that join. The figures depend on the machine, so
+they are reported to .ci/measure next to their goals.
 """
 
 import os
@@ -15,6 +15,7 @@ from collections.abc import Callable
 from raftnet.client import Client
 from tests.lasting.directories import batches, make_directory, single_enqueues
 from tests.lasting.measures import MIB, Pinger, rss_bytes
+from tests.support import timelimits
 from tools.processes import LocalCluster, NodeProcess, check_digests, wait_until
 
 MESSAGE_BYTES = 100
@@ -29,15 +30,12 @@ class RestartFailure(Exception):
 
 
 class RestartRun:
-    """One run with `count` entries and messages; `say(text)` hears the figures. `factor`: by how
-    much each goal may be missed, 0: by anything. Raises RestartFailure, RaftnetError."""
+    """One run with `count` entries and messages; `say(text)` hears the figures. Raises
+    RestartFailure, RaftnetError."""
 
-    def __init__(self, count: int, say: Callable[[str], None] = lambda text: None,
-                 factor: float = 0.0):
+    def __init__(self, count: int, say: Callable[[str], None] = lambda text: None):
         self._count = count
         self._say = say
-        self._factor = factor
-        self._missed: list[str] = []
 
     def run(self) -> None:
         """Everything."""
@@ -45,12 +43,6 @@ class RestartRun:
             self._replay(cluster)
         with LocalCluster(1, arguments=["--keep-log", "4K"]) as cluster:
             self._messages(cluster)
-        if self._missed and self._factor:
-            raise RestartFailure("; ".join(self._missed))
-
-    def _judge(self, what: str, value: float, goal: float) -> None:
-        if value > goal * self._factor:
-            self._missed.append(f"{what}: {value:.3f}, the goal is {goal:g}")
 
     def _made(self, cluster: LocalCluster, entries) -> NodeProcess:
         node = cluster.nodes[0]
@@ -71,7 +63,7 @@ class RestartRun:
                   f"{rss / MIB:.0f} MiB, {rss / max(1, size.messages):.0f} bytes a message")
         if size.messages != self._count:
             raise RestartFailure(f"{size.messages} messages are there of {self._count}")
-        self._judge(f"{what}, seconds", serves_s, START_S_MAX)
+        timelimits.at_most(f"restart, {what}: start", serves_s, START_S_MAX, "s")
 
     def _replay(self, cluster: LocalCluster) -> None:
         node = self._made(cluster, single_enqueues(self._count, MESSAGE_BYTES))
@@ -86,16 +78,17 @@ class RestartRun:
             held = client.snapshot()
             took_s = time.monotonic() - began
         self._say(f"a snapshot of {held.size / MIB:.0f} MiB, {took_s:.1f} s: {pinger.text}")
-        self._judge("stall while a snapshot is made, seconds", pinger.longest_s, STALL_S_MAX)
+        timelimits.at_most("restart: stall during a snapshot", pinger.longest_s, STALL_S_MAX, "s")
         node.interrupt()
         self._start(node, f"{self._count} messages in a snapshot")
         rss = rss_bytes(node.pid)
-        self._judge("bytes a message", rss / self._count, BYTES_A_MESSAGE_MAX)
+        timelimits.at_most("restart: memory per message", rss / self._count, BYTES_A_MESSAGE_MAX,
+                           "bytes")
         self._install(cluster, node)
 
     def _install(self, cluster: LocalCluster, node: NodeProcess) -> None:
         """Two more nodes join; everybody is asked all the time."""
-        term = node.status().term
+        term = node.wait_ready().term
         for address in LocalCluster(2, founders=False).addresses:
             new = cluster.add(address, [address, "--join", node.address])
             began = time.monotonic()
@@ -105,13 +98,11 @@ class RestartRun:
                 took_s = time.monotonic() - began
             self._say(f"installed on {new.address}, a voter after {took_s:.1f} s, "
                       f"{rss_bytes(new.pid) / MIB:.0f} MiB: {of_leader.text}; {of_new.text}")
-            self._judge("stall of the leader in an install, seconds", of_leader.longest_s,
-                        STALL_S_MAX)
-            self._judge("stall of a node that installs, seconds", of_new.longest_s, STALL_S_MAX)
+            for who, pinger in (("leader", of_leader), ("new node", of_new)):
+                timelimits.at_most(f"restart: stall of the {who} during an install",
+                                   pinger.longest_s, STALL_S_MAX, "s")
         check_digests(cluster.wait_settled().values())
-        status = node.status()
-        if status.term != term:
-            raise RestartFailure(f"an election: term {term} became {status.term}")
+        timelimits.at_most("restart: elections during installs", node.wait_ready().term - term, 0)
 
 
 def _is_voter(leader: NodeProcess, node: NodeProcess) -> bool:

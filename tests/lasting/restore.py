@@ -71,8 +71,7 @@ class RestoreRun:
         with LocalCluster(founders=False, arguments=ARGUMENTS) as new:
             addresses = [f"{HOST}:{port}" for port in free_ports(3)]
             first = new.add(addresses[0], [addresses[0], "--restore", source])
-            first.start().wait_ready(_LIMIT_S)
-            cluster_id = first.status().cluster_id
+            cluster_id = first.start().wait_ready(_LIMIT_S).cluster_id
             for address in addresses[1:]:
                 new.add(address, [address, "--join", addresses[0]]).start()
             wait_until(lambda: _are_voters(first, addresses), _LIMIT_S,

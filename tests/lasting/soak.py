@@ -9,16 +9,16 @@ the first third.
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from raftnet.client import Client
 from tests.lasting.measures import AVAILABLE, MIB, Samples
-from tests.lasting.passing import CALL_S, Load, Passing
+from tests.lasting.passing import CALL_S, Load, Passing, wait_for_late_snapshots
 from tools.processes import LocalCluster
 
 ARGUMENTS = ["--snapshot-after", "1M", "--keep-log", "256K"]
 WARM_UP_SHARE = 0.2         # of the time
-SAMPLE_S = 2.0
+SAMPLE_S = 0.5
 # What the last third may have more than the first third.
 RSS_MARGIN = 12 * MIB       # sessions of clients that came and went are remembered for 600 s
 DESCRIPTORS_MARGIN = 8      # one client more at a time, and a file or two of a snapshot
@@ -75,14 +75,15 @@ class OddJobs(threading.Thread):
 
 
 class SoakRun:
-    """So many seconds. Raises SoakFailure, RaftnetError, AssertionError."""
+    """So many seconds; if `paced`, the load waits for late snapshots. Raises SoakFailure,
+    RaftnetError, AssertionError."""
 
     def __init__(self, seconds: float, say: Callable[[str], None] = lambda text: None,
-                 sample_s: float = SAMPLE_S):
+                 paced: bool = True):
         assert AVAILABLE, "what a process takes is read from /proc"
         self._seconds = seconds
         self._say = say
-        self._sample_s = sample_s
+        self._paced = paced
         self.passed = 0
 
     def run(self) -> None:
@@ -90,10 +91,12 @@ class SoakRun:
         with LocalCluster(3, arguments=ARGUMENTS) as cluster:
             cluster.start()
             try:
+                term = cluster.leader().wait_ready().term
                 samples = self._load(cluster)
-                cluster.wait_settled()
+                # A node that has become the leader also has the leader's clients and buffers.
+                elected = any(each.term != term for each in cluster.wait_settled().values())
                 for address, each in samples.items():
-                    self._say(judge(address, each))
+                    self._say(judge(address, each, samples.values() if elected else ()))
             except BaseException:
                 cluster.keep()
                 raise
@@ -102,9 +105,14 @@ class SoakRun:
         with Client(cluster.addresses, CALL_S) as client:
             client.queue("standing").enqueue_many(b"w%0500d" % n for n in range(STANDING))
         jobs = OddJobs(cluster.addresses, os.path.join(cluster.directory, "backup"))
+
+        def pace() -> None:
+            if self._paced:
+                wait_for_late_snapshots(cluster)
         load = Load([
-            Passing("small", cluster.addresses, sizes=(10, 200), rest_s=_REST_S),
-            Passing("large", cluster.addresses, sizes=(1_000, 30_000), round_=20, rest_s=_REST_S),
+            Passing("small", cluster.addresses, sizes=(10, 200), rest_s=_REST_S, pace=pace),
+            Passing("large", cluster.addresses, sizes=(1_000, 30_000), round_=20, rest_s=_REST_S,
+                    pace=pace),
             Passing("single", cluster.addresses, sizes=(10, 100), round_=1, rest_s=_REST_S / 3)])
         jobs.start()
         try:
@@ -128,17 +136,19 @@ class SoakRun:
                 told_s = time.monotonic()
                 self._say(f"{end_s - told_s:.0f} s are left: " + ", ".join(
                     f"{each.found[-1].rss / MIB:.0f} MiB" for each in samples.values()))
-            time.sleep(min(self._sample_s, max(0.0, end_s - time.monotonic())))
+            time.sleep(min(SAMPLE_S, max(0.0, end_s - time.monotonic())))
         return samples
 
 
-def judge(address: str, samples: Samples) -> str:
-    """The last third against the first one, in words. Raises SoakFailure."""
+def judge(address: str, samples: Samples, others: Iterable[Samples] = ()) -> str:
+    """The last third against the first one, in words. `others`: of nodes whose role it may have
+    taken over; their first third counts too. Raises SoakFailure."""
+    earlier = [samples, *others]
     third = (1 - WARM_UP_SHARE) / 3
     parts, missed = [], []
     for name, margin, unit in (("rss", RSS_MARGIN, MIB), ("disk", DISK_MARGIN, MIB),
                                ("descriptors", DESCRIPTORS_MARGIN, 1)):
-        first = samples.highest(name, WARM_UP_SHARE, WARM_UP_SHARE + third)
+        first = max(each.highest(name, WARM_UP_SHARE, WARM_UP_SHARE + third) for each in earlier)
         last = samples.highest(name, 1 - third)
         parts.append(f"{name} {first / unit:.0f}, later {last / unit:.0f}"
                      + (" MiB" if unit == MIB else ""))

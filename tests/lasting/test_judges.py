@@ -57,6 +57,13 @@ class TestJudge(unittest.TestCase):
         with self.assertRaisesRegex(SoakFailure, "node grows: rss"):
             judge("node", self.samples([40 * MIB + second * step for second in range(100)]))
 
+    def test_a_new_leader_may_take_what_the_old_one_took(self):
+        old = self.samples([60 * MIB] * 100)
+        new = self.samples([40 * MIB] * 50 + [60 * MIB] * 50)
+        judge("node", new, [old])
+        with self.assertRaises(SoakFailure):
+            judge("node", new)
+
     def test_a_single_late_peak_fails(self):
         values = [40 * MIB] * 100
         values[90] += RSS_MARGIN + 1

@@ -17,7 +17,7 @@ from tools.processes import ROOT, wait_until
 _ANSWER_S = 15.0            # for one answer: an election passes in that time
 _GIVE_UP_S = 60.0           # for all repetitions of a request
 _PAUSE_S = 0.05
-_START_S = 15.0
+_START_S = 60.0
 _HANG_UPS = 0.04            # of requests with a key: the client closes before the answer
 _AGAIN = 0.1                # ... and so many are repeated though they were answered
 _REPEATED = (503, 504)

@@ -27,6 +27,7 @@ _CREATED, _OK, _NOTHING, _STALE = 201, 200, 204, 410
 _QUEUE, _PAIRS = "jobs", "pairs"
 _LEASE_S = 3
 _HANDING_S = 30.0           # of the web process, for a `take` without a key (web/api/handover.py)
+_DRAIN_S = 60.0             # for emptying the queue, after the last lease has ended
 _BETWEEN_S = 1.0            # a killed process stays away so long, and then all run so long
 _WITHOUT_KEY = 0.25         # of all requests
 _DIES = 0.1                 # of consumers that have leased something
@@ -277,7 +278,7 @@ class WebKillsRun:
         """All that is left, when the leases of those that died are over."""
         with Client(cluster.addresses) as client:
             queue, left = client.queue(_QUEUE), {}
-            end = time.monotonic() + _HANDING_S + _LEASE_S
+            end = time.monotonic() + _HANDING_S + _LEASE_S + _DRAIN_S
             while time.monotonic() < end:
                 messages = queue.dequeue_many(10_000, wait_s=0.5)
                 left |= {message.id: message.text for message in messages}

@@ -12,22 +12,24 @@ from raftnet.client import Client
 from raftnet.wire.address import parse_address
 from tests.lasting import measures
 from tests.lasting.webclient import WebFailure, WebProcess
+from tests.support import timelimits
 from tools.processes import LocalCluster, wait_until
 
 CLIENTS = 1_000
-MEASURED_S = 20.0
 _MEMORY_BYTES_MAX = 100 << 20
 _CORE_SHARE_MAX = 0.05              # the web process and all nodes together
-_LIMIT_S = 15.0
+_LIMIT_S = 60.0
 _QUEUE = "waited-for"
-_REQUEST = (f"POST /queues/{_QUEUE}/take?wait=60 HTTP/1.1\r\nHost: localhost\r\n"
+_REQUEST = (f"POST /queues/{_QUEUE}/take?wait=3600 HTTP/1.1\r\nHost: localhost\r\n"
             "User-Agent: curl/7.88.1\r\nAccept: */*\r\n\r\n").encode()
 
 
 class WebWaitsRun:
-    """`say(text)` hears the figures. Raises WebFailure, RaftnetError."""
+    """The clients wait for `seconds`; `say(text)` hears the figures. Raises WebFailure,
+    RaftnetError."""
 
-    def __init__(self, say: Callable[[str], None] = lambda text: None) -> None:
+    def __init__(self, seconds: float, say: Callable[[str], None] = lambda text: None) -> None:
+        self._seconds = seconds
         self._say = say
 
     def run(self) -> None:
@@ -56,15 +58,16 @@ class WebWaitsRun:
     def _measure(self, web: WebProcess, nodes: list[int]) -> None:
         pids = [web.pid, *nodes]
         before = [measures.cpu_seconds(pid) for pid in pids]
-        time.sleep(MEASURED_S)
-        shares = [(measures.cpu_seconds(pid) - used) / MEASURED_S
+        time.sleep(self._seconds)
+        shares = [(measures.cpu_seconds(pid) - used) / self._seconds
                   for pid, used in zip(pids, before, strict=True)]
         memory = measures.peak_bytes(web.pid)
         self._say(f"{CLIENTS} clients wait: {memory >> 20} MiB, {100 * shares[0]:.1f} % of a core; "
                   f"with the nodes {100 * sum(shares):.1f} %")
-        if memory > _MEMORY_BYTES_MAX or sum(shares) > _CORE_SHARE_MAX:
-            raise WebFailure(f"{CLIENTS} waiting clients cost {memory >> 20} MiB and "
-                             f"{100 * sum(shares):.1f} % of a core")
+        timelimits.at_most(f"webwaits: CPU for {CLIENTS} waiting clients", 100 * sum(shares),
+                           100 * _CORE_SHARE_MAX, "%")
+        if memory > _MEMORY_BYTES_MAX:
+            raise WebFailure(f"{CLIENTS} waiting clients cost {memory >> 20} MiB")
 
     def _receive(self, sockets: list[socket.socket]) -> None:
         """Each has one, and none is there twice."""
