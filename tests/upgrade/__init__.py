@@ -1,3 +1,3 @@
-"""What commit ea093b1 stored (`stored.zip`, made by storing.py) opens whole. Its nodes go on when
-today's version is put into their folder, and are restarted one by one under load.
+"""The releases in programs.py: the files that they wrote (storing.py) open whole, and their nodes
+and clients work together with today's, also during a rolling restart under load.
 """

@@ -1,8 +1,8 @@
-"""Longer than the suite has time for: programs of commit ea093b1 and today's, in every mixture.
+"""Longer than the suite has time for: programs of each release and today's, in every mixture.
 
     python3 -m unittest tests.upgrade.mixed_versions
 
-What that commit's README.md shows is typed in, and must come as it is shown there: by its mqclient
+What the release's README.md shows is typed in, and must come as it is shown there: by its mqclient
 to today's nodes, by today's to its nodes, and by today's to today's. A program of that time works
 with today's library. A newcomer of each version is sent a snapshot that the other one made. Many
 clients work while nodes are restarted with today's program.
@@ -26,46 +26,55 @@ from tests.documents.terminal import Terminal
 from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, free_ports, wait_until
 
-WAIT_S = 30.0
-OLD, TODAYS = "old", "todays"       # folders in FOLDER, with a program each
+WAIT_S = 60.0
+OLD, TODAYS = "old", "todays"       # two folders of each release, with a program each
 FOLDER = ""
 
 
 def setUpModule() -> None:
-    """The README.md of that commit lies in both."""
+    """The release's README.md lies in both of its folders."""
     global FOLDER
     FOLDER = tempfile.mkdtemp(prefix="raftnet-")
     unittest.addModuleCleanup(shutil.rmtree, FOLDER)
-    programs.unpack_old(folder_of(OLD))
-    shutil.copytree(folder_of(OLD), folder_of(TODAYS))
-    programs.put_todays(folder_of(TODAYS))
+    for release in programs.RELEASES:
+        old, todays = (os.path.join(FOLDER, release.commit, name) for name in (OLD, TODAYS))
+        programs.unpack(release, old)
+        shutil.copytree(old, todays)
+        programs.put_todays(todays)
     unittest.enterModuleContext(forks.none())
 
 
-def folder_of(program: str) -> str:
-    """Where that program is."""
-    return os.path.join(FOLDER, program)
+class MixedCase(unittest.TestCase):
+    """A test with the programs of `release` and today's."""
+
+    release = programs.RELEASES[0]
+
+    def folder(self, program: str) -> str:
+        """The folder of that program."""
+        return os.path.join(FOLDER, self.release.commit, program)
 
 
-class ReadmeTest(unittest.TestCase):
+@programs.for_each_release
+class ReadmeTest(MixedCase):
     """Its first use and its Python, with each mixture of programs."""
 
     def read(self, client: str, nodes: str) -> None:
         """Type it in; today's library runs the Python."""
-        found = blocks.read("README.md", folder_of(OLD))
-        self.assertGreater(len(found), 5)
-        with programs.nodes_of(folder_of(nodes)):
-            with Terminal(folder_of(client)) as terminal:
+        found = blocks.read("README.md", self.folder(OLD))
+        self.assertIn(self.release.first_use, [block.heading for block in found])
+        with programs.nodes_of(self.folder(nodes)):
+            with Terminal(self.folder(client)) as terminal:
                 for block in found:
-                    if block.heading == "First use":
+                    if block.heading == self.release.first_use:
                         terminal.read(block._replace(language=blocks.CONSOLE))
             with Terminal() as terminal:
                 terminal.run_python("client.queue('a').enqueue_many(map(str, range(25)))")
                 for block in found:
                     if block.language == blocks.PYTHON:
                         terminal.read(block)
-                self.assertEqual(terminal.run_python("print(client.kv_get('sum').value)"),
-                                 "b'300'\n")
+                if self.release.commit == "ea093b1":        # its example prints nothing
+                    self.assertEqual(terminal.run_python("print(client.kv_get('sum').value)"),
+                                     "b'300'\n")
 
     def test_an_old_client(self):
         self.read(OLD, TODAYS)
@@ -77,27 +86,29 @@ class ReadmeTest(unittest.TestCase):
         self.read(TODAYS, TODAYS)
 
 
-class OldProgramTest(unittest.TestCase):
-    """The crash test as it was then. It uses raftnet.client, raftnet.errors and tools.processes."""
+class OldProgramTest(MixedCase):
+    """The crash test of the releases, which is the same in both. It uses raftnet.client,
+    raftnet.errors and tools.processes."""
 
     def test_it_holds(self):
-        done = subprocess.run([sys.executable, "-m", "tests.crash", "--rounds", "3"], text=True,
-                              cwd=folder_of(TODAYS), stdout=subprocess.PIPE,
+        done = subprocess.run([sys.executable, "-m", "tests.crash", "--rounds", "3", "--seed", "1"],
+                              text=True, cwd=self.folder(TODAYS), stdout=subprocess.PIPE,
                               stderr=subprocess.STDOUT, check=False)
         self.assertEqual(done.returncode, 0, done.stdout)
 
 
-class SnapshotsTest(unittest.TestCase):
+@programs.for_each_release
+class SnapshotsTest(MixedCase):
     """A leader whose log is cut, and a newcomer of the other version."""
 
     def join(self, leader: str, newcomer: str) -> None:
         """`leader`, `newcomer`: their programs. An old member beside them keeps the replicated
         state at the version that both know."""
-        with LocalCluster(2, arguments=("--keep-log", "4K")) as cluster:
+        with LocalCluster(2, arguments=("--keep-log", "4K"), status_s=WAIT_S) as cluster:
             first, second = cluster.nodes
-            with programs.nodes_of(folder_of(OLD)):
+            with programs.nodes_of(self.folder(OLD)):
                 second.start()
-            with programs.nodes_of(folder_of(leader)):
+            with programs.nodes_of(self.folder(leader)):
                 cluster.start()
             with Client(cluster.addresses) as client:
                 if cluster.leader() is second:
@@ -107,7 +118,7 @@ class SnapshotsTest(unittest.TestCase):
                 index = client.snapshot().index
                 address = f"{HOST}:{free_ports(1)[0]}"
                 node = cluster.add(address, [address, "--join", first.address])
-                with programs.nodes_of(folder_of(newcomer)):
+                with programs.nodes_of(self.folder(newcomer)):
                     node.start()
                 wait_until(lambda: [m.voter for m in client.members()] == [True] * 3, WAIT_S,
                            "the newcomer is a voter")
@@ -122,14 +133,15 @@ class SnapshotsTest(unittest.TestCase):
         self.join(TODAYS, OLD)
 
 
-class LoadTest(unittest.TestCase):
+@programs.for_each_release
+class LoadTest(MixedCase):
     """Old nodes whose folder gets today's program."""
 
     def test_a_rolling_restart(self):
-        folder = folder_of("running")
-        shutil.copytree(folder_of(OLD), folder)
+        folder = self.folder("running")
+        shutil.copytree(self.folder(OLD), folder)
         history, stop, steps = History(), threading.Event(), []
-        with programs.nodes_of(folder), LocalCluster(3) as cluster:
+        with programs.nodes_of(folder), LocalCluster(3, status_s=WAIT_S) as cluster:
             cluster.start()
             workers = [Worker(number, cluster.addresses, history, stop, number)
                        for number in range(CLIENTS)]

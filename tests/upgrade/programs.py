@@ -1,32 +1,71 @@
-"""The program of commit ea093b1, out of the repository, and today's in its place."""
+"""The table of releases; their programs, out of the repository, and today's in their place."""
 
 import io
 import os
 import shutil
 import subprocess
+import sys
 import unittest
 import zipfile
 from contextlib import AbstractContextManager
+from typing import NamedTuple
 from unittest import mock
 
 from raftnet.localcluster import processes
 from tools.processes import ROOT
 
-COMMIT = "ea093b1"
+
+class Release(NamedTuple):
+    """A released commit."""
+
+    commit: str
+    state_version: int
+    archive: str            # made by storing.py
+    commandline: str        # the module with mqclient's `main`
+    state: str              # the module with `encode_state`
+    first_use: str          # the heading of the first commands in its README.md
+
+
+RELEASES = (
+    Release("ea093b1", 2, "stored.zip", "raftnet.client.commandline", "raftnet.machine.state",
+            "First use"),
+    Release("5a991f6", 3, "stored-5a991f6.zip", "raftnet.cli.commandline",
+            "raftnet.machine.snapshot.state", "Start"),
+)
 PROGRAM = ("raftnet", "tools", "node.py", "mqclient.py")
 # Written against that program: tests/crash uses its public interfaces alone.
 BESIDE = ("README.md", "tests/__init__.py", "tests/crash")
+# node.py with an election timeout of 5 s, which ea093b1 has no option for. With the default, a
+# busy machine can cause an election, or make a leadership transfer time out.
+_PATIENT_NODE = """
+import functools, os, runpy
+from raftnet.config import RaftConfig
+RaftConfig.__init__ = functools.partialmethod(
+    RaftConfig.__init__, election_timeout_ms=5_000, heartbeat_ms_max=100)
+runpy.run_path(os.path.join(os.path.dirname(__file__), "node.py"), run_name="__main__")
+"""
 
 
-def unpack_old(folder: str) -> None:
-    """Into that folder, and BESIDE too. Raises SkipTest where the repository is not here, or only
-    its end."""
+def for_each_release(case: type) -> type:
+    """Class decorator: the test case gets the first release as `release`, and its module gets a
+    subclass for each of the others."""
+    case.release, *others = RELEASES
+    for release in others:
+        name = f"{case.__name__}_{release.commit}"
+        setattr(sys.modules[case.__module__], name,
+                type(name, (case,), {"release": release, "__module__": case.__module__}))
+    return case
+
+
+def unpack(release: Release, folder: str) -> None:
+    """Put its PROGRAM and BESIDE into the folder. Raises SkipTest if the commit is not here."""
+    commit = release.commit
     if not os.path.exists(os.path.join(ROOT, ".git")) or shutil.which("git") is None:
-        raise unittest.SkipTest(f"commit {COMMIT} is needed: no repository is here, or no git")
-    done = subprocess.run(["git", "-C", ROOT, "archive", "--format=zip", COMMIT, *PROGRAM, *BESIDE],
+        raise unittest.SkipTest(f"commit {commit} is needed: no repository is here, or no git")
+    done = subprocess.run(["git", "-C", ROOT, "archive", "--format=zip", commit, *PROGRAM, *BESIDE],
                           capture_output=True, check=False)
     if done.returncode:
-        raise unittest.SkipTest(f"commit {COMMIT} is needed: {done.stderr.decode().strip()}")
+        raise unittest.SkipTest(f"commit {commit} is needed: {done.stderr.decode().strip()}")
     with zipfile.ZipFile(io.BytesIO(done.stdout)) as file:
         file.extractall(folder)
 
@@ -44,4 +83,8 @@ def put_todays(folder: str) -> None:
 
 def nodes_of(folder: str) -> AbstractContextManager:
     """Within it, a node that starts is one of the program in that folder."""
-    return mock.patch.object(processes, "NODE_PROGRAM", os.path.join(folder, "node.py"))
+    path = os.path.join(folder, "patient_node.py")
+    if not os.path.exists(path):
+        with open(path, "w", encoding="utf-8") as file:
+            file.write(_PATIENT_NODE)
+    return mock.patch.object(processes, "NODE_PROGRAM", path)

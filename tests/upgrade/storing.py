@@ -1,14 +1,14 @@
-"""Makes stored.zip: what a program of the past left on disk, and what it said of that.
+"""Makes an archive of the files that a release writes, and of what it reported about them.
 
-stored.zip was made with commit ea093b1, whose files open for ever. Its own program does all the
-work, so this file is run outside the project:
+The archives are listed in programs.py. They never change, because the files of a release must open
+for ever. The release's own code does all the work, so this file is run outside the project:
 
-    git archive --prefix=ea093b1/ ea093b1 | tar -x -C /tmp
-    PYTHONPATH=/tmp/ea093b1 python3 -P tests/upgrade/storing.py tests/upgrade/stored.zip
+    git archive --prefix=5a991f6/ 5a991f6 | tar -x -C /tmp
+    PYTHONPATH=/tmp/5a991f6 python3 -P tests/upgrade/storing.py tests/upgrade/stored-5a991f6.zip
 
 Each folder in it is a data directory as kill -9 leaves it, `backup` a file of `mqclient.py backup`.
 `said.json` tells by name what the nodes said of the state: a snapshot's index, size, checksum and
-digest, and what a client saw.
+digest, and what a client saw. From state version 3 on, `plots` is the file of a web process.
 """
 
 import json
@@ -16,11 +16,17 @@ import os
 import shutil
 import sys
 import threading
+import urllib.request
 import zipfile
 
 from raftnet.client import Client, HeldSnapshot, NoAnswerError, Overflow
+from raftnet.client.connection import clock
+from raftnet.client.link import ask_node
+from raftnet.wire import commands, queuecommands, requests
+from raftnet.wire.commands import STATE_VERSION
+from raftnet.wire.frames import Kind
 from tools.filetext import log_lines
-from tools.processes import LocalCluster, NodeProcess, wait_until
+from tools.processes import LocalCluster, NodeProcess, free_ports, wait_until
 
 # Nobody else is there. A node that has moved still looks for the others where they were.
 ADDRESSES = [f"127.77.0.{number}:15001" for number in (1, 2, 3)]
@@ -30,7 +36,9 @@ DAY_S = 86_400
 LEASE_S = DAY_S / 2
 SESSION = b"kept for resume."       # its first request was "once", to the queue "resumed"
 SHOWN = 1_000
-SETTINGS = range(1, 10)
+SETTINGS = {2: range(1, 10), 3: range(1, 11)}       # by state version
+ANSWER_S = 60.0
+PLOTTED = ("", "plotted", "Käse/1")                 # "": all queues together
 # A node that knows the replicated state only as it was before leases, keys and transactions.
 _NODE_OF_VERSION_1 = ("import sys; from raftnet.wire import commands; commands.STATE_VERSION = 1; "
                       "from raftnet.nodecommand import main; main()")
@@ -45,24 +53,27 @@ def messages(client: Client) -> dict:
                    for message in client.queue(name).peek(SHOWN)] for name, _ in client.queues()}
 
 
-def listing(client: Client) -> dict:
+def listing(client: Client, version: int = STATE_VERSION) -> dict:
     """Queues and keys with all that is known of them, but for requests that wait: these are given
-    up soon after a start."""
-    queues = {name: _queue(client.queue(name)) for name, _ in client.queues()}
+    up soon after a start. It has only the fields of that state version."""
+    queues = {name: _queue(client.queue(name), version) for name, _ in client.queues()}
     keys = {name.decode("latin-1"): _fields(client.kv_get(name), "version", "expires_ms", "value")
             for name, _, _ in client.kv_list()}
     return {"messages": messages(client), "queues": queues, "keys": keys}
 
 
-def _queue(queue) -> dict:
+def _queue(queue, version: int) -> dict:
     described = queue.describe()
     found = _fields(described, "configured", "ready", "ready_bytes", "delayed", "leased",
                     "held_bytes", "dedup_ids")
-    found["settings"] = [_plain(described.settings[number]) for number in SETTINGS]
+    found["settings"] = [_plain(described.settings[number]) for number in SETTINGS[version]]
     found["leases"] = [_fields(lease, "id", "delivery", "deadline_ms", "taken_ms", "deliveries",
                                "consumer") for lease in queue.leases(SHOWN)[1]]
+    names = ["id", "priority", "deliveries", "expires_ms", "origin", "message"]
+    if version >= 3:
+        names.append("sent_ms")
     found["inspected"] = [
-        _fields(message, "id", "priority", "deliveries", "expires_ms", "origin", "message") | {
+        _fields(message, *names) | {
             "history": [_fields(event, "taken_ms", "ended_ms", "index", "deliveries", "reason",
                                 "consumer", "text") for event in message.history]}
         for message in queue.inspect(SHOWN)[1]]
@@ -75,6 +86,21 @@ def _fields(value: object, *names: str) -> dict:
 
 def _plain(value: object) -> object:
     return value.decode("latin-1") if isinstance(value, bytes) else value
+
+
+def ask(address: str, request: str) -> str:
+    """Send the body of a REQUEST to the leader and return the body of its REPLY, both in hex."""
+    return ask_node(address, Kind.REQUEST, bytes.fromhex(request), Kind.REPLY,
+                    clock() + ANSWER_S).hex()
+
+
+def plot_lines(path: str, now: float) -> dict:
+    """Every point of a plots file as seen at that time, by queue and step."""
+    from raftnet.web.page.rings import STEPS, Rings  # ea093b1 has no web process
+    with Rings(path) as rings:
+        return {name: {str(step): [point and list(point)
+                                   for point in rings.line(name.encode(), step, now)]
+                       for step in STEPS} for name in PLOTTED}
 
 
 # --- a state with something of everything
@@ -121,6 +147,47 @@ def fill(client: Client) -> None:
     client.execute([{"ack": third.receipt}, {"enqueue": "b", "messages": ["x"], "priority": 3},
                     {"put": "sum", "value": "2", "ttl": DAY_S}],
                    when=[{"kv": "gone", "absent": True}])
+
+
+def fill_version_3(client: Client) -> dict[str, str]:
+    """The features of state version 3. Returns the requests with kept replies, and the replies."""
+    fleeting = client.queue("fleeting")
+    fleeting.configure(expired="drop", dead_letter="never used")
+    fleeting.enqueue("dropped", ttl_s=0.01)
+    wait_until(lambda: fleeting.describe().ready == 0, 10, "a message expires")
+
+    for name, failures, reason in (("many failures", 20, "no"), ("long reasons", 8, "why " * 60)):
+        queue = client.queue(name)
+        queue.configure(delivery_limit=0)
+        queue.enqueue("poison")
+        for number in range(failures):
+            client.nack(queue.lease(LEASE_S, consumer="unlucky")[0], 0, f"{number} {reason}")
+
+    purged = client.queue("purged")
+    purged.enqueue_batch(["leased", "ready"])
+    purged.lease(LEASE_S, consumer="robbed")
+    assert purged.purge(leased=True) == 2
+    chosen = client.queue("chosen")
+    assert chosen.redrive("back", ids=chosen.enqueue_batch(["stays", "moves"])[1:]) == 1
+    chosen.inspect()
+
+    client.queue("held").enqueue_batch([f"held {number}" for number in range(7)])
+    lease = queuecommands.encode_lease(b"held", int(LEASE_S * 1000), 2, 0, b"keeper")
+    newest = queuecommands.newest_form
+    leader = client.leader_status().address
+
+    def send(session: bytes, sequence: int, command: bytes) -> tuple[str, str]:
+        request = requests.encode_request(session.ljust(16), sequence, 0, [command]).hex()
+        return request, ask(leader, request)
+
+    for session in (b"closed", b"reopened"):
+        send(session, 1, commands.encode_enqueue(b"sessions", [session]))
+        send(session, 2, commands.encode_close())
+    return dict([
+        send(b"reopened", 3, newest(queuecommands.encode_describe(b"fleeting"))),
+        send(b"lease", 1, lease),
+        send(b"lease with", 1, newest(lease)),
+        send(b"transaction", 1, commands.encode_execute([commands.encode_size(b"held"), lease]))])
 
 
 def keep_a_reply(addresses: list[str]) -> int:
@@ -178,14 +245,68 @@ class Making:
         self.cluster.start()
         with Client([ALONE]) as client:
             fill(client)
+            replies = fill_version_3(client) if STATE_VERSION >= 3 else {}
             resumed = keep_a_reply([ALONE])
             wait_in_vain([ALONE], leases=True)
             wait_until(lambda: sum(client.queue(f"nobody sends {number}").describe().waiting
                                    for number in (1, 2)) == 2, 10, "two requests wait")
             said = self.settle(client, "alone")
+            if STATE_VERSION >= 3:
+                shutil.copytree(self.cluster.data_of(ALONE), os.path.join(self.made, "snapshot"))
+                said["replies"] = replies
             client.backup(os.path.join(self.made, "backup"))
             said |= {"listing": listing(client), "resumed": resumed}
         self.end()
+
+    def upgraded(self) -> None:
+        """The log that ea093b1 wrote for `alone`, continued by this release. Its older messages
+        have no time of sending."""
+        directory = self.cluster.data_of(ALONE)
+        with zipfile.ZipFile(os.path.join(os.path.dirname(__file__), "stored.zip")) as file:
+            file.extractall(self.cluster.directory)
+        os.rename(os.path.join(self.cluster.directory, "alone"), directory)
+        self.cluster.add(ALONE, [ALONE])
+        self.cluster.start()
+        with Client([ALONE]) as client:
+            wait_until(lambda: client.leader_status().state_version == STATE_VERSION, 10,
+                       "the state version is raised")
+            wait_until(lambda: not any(client.queue(f"nobody sends {number}").describe().waiting
+                                       for number in (1, 2)), ANSWER_S, "nobody waits")
+            client.queue("Käse/1").enqueue("after the upgrade")
+            client.snapshot()
+            client.queue("Käse/1").enqueue("after the snapshot")
+            self.settle(client, "upgraded")["listing"] = listing(client)
+        self.end()
+        shutil.rmtree(directory)
+
+    def plots(self) -> None:
+        """A web process watches traffic on two queues for three steps, and a node's restart."""
+        from raftnet.localcluster.webprocess import WebProcess  # ea093b1 has none
+        path = os.path.join(self.made, "plots")
+        with (LocalCluster(3) as cluster, WebProcess(cluster, free_ports(1)[0]) as web,
+              Client(cluster.start().addresses) as client):
+            web.arguments[-1] = path
+            web.start()
+            wait_until(web.log_text, ANSWER_S, "the web process listens")
+
+            def get(route: str):
+                return urllib.request.urlopen(f"http://{web.address}/page/{route}", None, ANSWER_S)
+
+            follower = next(node for node in cluster.nodes if node is not cluster.leader())
+            with get("stream") as stream:
+                moments = (line for line in stream if line.startswith(b"data:"))
+                for number, _ in zip(range(30), moments):       # one a second
+                    for name, count in zip(PLOTTED[1:], (9, 4)):
+                        client.queue(name).enqueue_batch(["x"] * count)
+                        client.ack(client.queue(name).lease(LEASE_S, count - 2)[1:])
+                    if number in (10, 15):
+                        follower.kill() if follower.running else follower.start()
+            with get("events") as answer:
+                events = json.load(answer)
+            web.stop()
+            now = os.path.getmtime(path)
+            self.said["plots"] = {"time": now, "lines": plot_lines(path, now), "events": events,
+                                  "cluster_id": client.leader_status().cluster_id.hex()}
 
     def version_1(self) -> None:
         """One node whose state has the first version; its log begins with a snapshot."""
@@ -217,6 +338,8 @@ class Making:
             client.queue("passing").enqueue_many(f"{number} " * 200 for number in range(20))
             client.queue("passing").dequeue_many(19)
             fill(client)
+            if STATE_VERSION >= 3:
+                fill_version_3(client)
             for address in ADDRESSES:
                 client.snapshot(address)
             self.overwrite(client)
@@ -280,8 +403,12 @@ def main() -> None:
     """The file's path is the only argument."""
     making = Making()
     with making.cluster:
+        if STATE_VERSION >= 3:
+            making.upgraded()
+            making.plots()
+        else:
+            making.version_1()
         making.alone()
-        making.version_1()
         making.three()
         making.pack(sys.argv[1])
 

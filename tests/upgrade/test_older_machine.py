@@ -1,4 +1,4 @@
-"""While a cluster has nodes of commit ea093b1, today's program does to the last byte what that one
+"""While a cluster has nodes of a release, today's program does to the last byte what that one
 does: replies, digests, snapshots; whatever clients send, newer commands too."""
 
 import json
@@ -15,19 +15,19 @@ from tests.machine.histories import LIMITS, HistoryCase
 from tests.thorough import runs
 from tests.upgrade import programs
 
-VERSION = 2
 ENTRIES = 250
 # What the older program does: limits and entries come as JSON, a line each history.
 OLDER = """
-import json, sys
+import importlib, json, sys
 from zlib import crc32
 sys.path.insert(0, sys.argv[1])
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.machine import Machine
-from raftnet.machine.state import encode_state
 from raftnet.raft.entry import EntryKind, encode_entry
+encode_state = importlib.import_module(sys.argv[2]).encode_state
 for line in sys.stdin:
     limits, wire, version, payloads = json.loads(line)
+    limits = {name: limit for name, limit in limits.items() if hasattr(MachineConfig, name)}
     machine = Machine(MachineConfig(**limits), WireConfig(**wire))
     machine.state_version = version
     digests = []
@@ -38,6 +38,7 @@ for line in sys.stdin:
 """
 
 
+@programs.for_each_release
 class OlderMachineTest(HistoryCase):
 
     def apply(self, *bodies: bytes, at: int | None = None) -> Applied:
@@ -50,23 +51,24 @@ class OlderMachineTest(HistoryCase):
         return applied
 
     def test_random_work(self) -> None:
-        limits = {name: value for name, value in LIMITS.items() if name != "history_text_bytes_max"}
+        version = self.release.state_version
         asked, expected = [], []
-        for seed in range(runs(6, 40)):
+        for seed in range(runs(3, 40)):
             self.payloads, self.digests = [], []
             work = self.begin(seed, (4_000, 300)[seed % 2])
-            self.machine.state_version = VERSION
+            self.machine.state_version = version
             for _ in range(ENTRIES):
                 self.step(work)
             executor = self.machine.executor
             wire = {"result_bytes_max": executor.result_bytes_max,
                     "message_bytes_max": executor.message_bytes_max}
-            asked.append(json.dumps([limits, wire, VERSION, self.payloads]))
+            asked.append(json.dumps([LIMITS, wire, version, self.payloads]))
             expected.append([self.digests, crc32(b"".join(encode_state(self.machine)))])
         with tempfile.TemporaryDirectory() as folder:
-            programs.unpack_old(folder)
-            done = subprocess.run([sys.executable, "-P", "-c", OLDER, folder], text=True,
-                                  input="\n".join(asked), capture_output=True, check=False)
+            programs.unpack(self.release, folder)
+            done = subprocess.run([sys.executable, "-P", "-c", OLDER, folder, self.release.state],
+                                  input="\n".join(asked), text=True, capture_output=True,
+                                  check=False)
         self.assertEqual(done.returncode, 0, done.stderr)
         for found, (digests, state) in zip(done.stdout.splitlines(), expected, strict=True):
             theirs, their_state = json.loads(found)

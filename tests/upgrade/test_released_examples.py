@@ -1,4 +1,4 @@
-"""The Python examples of the README that counts as released run unchanged, but for the addresses:
+"""The Python examples of the READMEs of releases run unchanged, but for the addresses:
 these are nodes that are played in this process, and whose time hurries while somebody waits."""
 
 import contextlib
@@ -34,7 +34,8 @@ class ReleasedExamplesTest(unittest.TestCase):
         hurry.start()
         self.addCleanup(hurry.join)
         self.addCleanup(self.over.set)
-        self.exactly_once, self.tour = blocks.blocks(_FILE.name, _FILE.read_text("utf-8"))
+        self.exactly_once, self.tour, self.consumer = blocks.blocks(
+            _FILE.name, _FILE.read_text("utf-8"))
 
     def hurry(self) -> None:
         """A second passes in each moment in which somebody waits."""
@@ -62,6 +63,10 @@ class ReleasedExamplesTest(unittest.TestCase):
         self.assertEqual(self.run_example(self.tour), "hello\n")
         self.assertEqual(self.cluster.messages(b"jobs"), [])
         self.assertEqual(self.cluster.messages(b"b"), [b"x"])
+
+    def test_the_consumer(self) -> None:
+        self.assertEqual(self.run_example(self.consumer), "done: mail ada\n")
+        self.assertEqual(self.client.queue("jobs").describe().held_bytes, 0)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """A newer version is put into the folder of nodes that run, and they are restarted one by one.
 
-Nodes of commit ea093b1 start a process of their own folder for every snapshot, whatever lies there
-by then.
+Nodes of a release start a process of their own folder for every snapshot, whatever lies there by
+then.
 """
 
 import json
@@ -22,33 +22,34 @@ from tools.processes import ROOT, LocalCluster, NodeProcess, wait_until
 
 setUpModule = forks.instead_of_starts
 
-WAIT_S = 30.0
+WAIT_S = 60.0
 BEFORE, AFTER = b"leased before...", b"... and after it"       # sessions
 # Commands as JSON on stdin, a line each; behind what each prints comes a line with its exit status.
 OLD_MQCLIENT = """
-import json, sys
+import importlib, json, sys
 sys.path.insert(0, sys.argv[1])
-from raftnet.client.commandline import main
+main = importlib.import_module(sys.argv[2]).main
 for line in sys.stdin:
     print(f"\\nended {main(json.loads(line))}", flush=True)
 """
 
 
+@programs.for_each_release
 class RunningNodesTest(unittest.TestCase):
     """Three nodes, a client that works all the while, and both versions of mqclient."""
 
     def setUp(self):
-        self.cluster = LocalCluster(3, arguments=("--keep-log", "4K"))
+        self.cluster = LocalCluster(3, arguments=("--keep-log", "4K"), status_s=WAIT_S)
         self.addCleanup(self.cluster.close)
         self.folder = os.path.join(self.cluster.directory, "program")
-        programs.unpack_old(self.folder)
+        programs.unpack(self.release, self.folder)
         self.enterContext(programs.nodes_of(self.folder))
         with forks.none():
             self.cluster.nodes[0].start().wait_ready()      # the others need not compile it again
             self.cluster.start()
             self.old = self.enterContext(subprocess.Popen(
-                [sys.executable, "-P", "-c", OLD_MQCLIENT, self.folder], stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                [sys.executable, "-P", "-c", OLD_MQCLIENT, self.folder, self.release.commandline],
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
                 env=os.environ | {"RAFTNET_SERVERS": ",".join(self.cluster.addresses)}))
         self.addCleanup(self.old.kill)
         self.client = self.enterContext(Client(self.cluster.addresses))

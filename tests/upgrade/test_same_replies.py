@@ -1,4 +1,4 @@
-"""A state of version 2 is the same under today's program and under that of commit ea093b1: equal
+"""A state of a release's version is the same under today's program and under that release: equal
 digests, and so equal replies, entry by entry. Both may run in one cluster."""
 
 import json
@@ -14,7 +14,6 @@ from tests.machine.histories import LIMITS, HistoryCase
 from tests.thorough import runs
 from tests.upgrade import programs
 
-VERSION = 2
 # Histories as JSON on stdin, each with its limits; the digests after each entry come back.
 OLD_MACHINE = """
 import json, sys
@@ -24,8 +23,9 @@ from raftnet.machine.machine import Machine
 from raftnet.raft.entry import decode_entry
 found = []
 for machine_limits, wire_limits, entries in json.load(sys.stdin):
-    machine = Machine(MachineConfig(**machine_limits), WireConfig(**wire_limits))
-    machine.state_version = 2
+    known = {name: limit for name, limit in machine_limits.items() if hasattr(MachineConfig, name)}
+    machine = Machine(MachineConfig(**known), WireConfig(**wire_limits))
+    machine.state_version = int(sys.argv[2])
     found.append([])
     for data in entries:
         machine.apply(decode_entry(bytes.fromhex(data)))
@@ -34,6 +34,7 @@ json.dump(found, sys.stdout)
 """
 
 
+@programs.for_each_release
 class SameRepliesTest(unittest.TestCase):
 
     def setUp(self):
@@ -53,26 +54,25 @@ class SameRepliesTest(unittest.TestCase):
         machine.apply = recorded
         wire = {"result_bytes_max": machine.executor.result_bytes_max,
                 "message_bytes_max": machine.executor.message_bytes_max}
-        known = {name: limit for name, limit in limits.items()
-                 if name not in ("closed_sessions_max", "history_text_bytes_max")}
-        self.histories.append((known, wire, entries))
+        self.histories.append((limits, wire, entries))
         self.digests.append(digests)
 
     def test_random_histories(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        programs.unpack_old(folder)
-        for seed in range(runs(4, 40)):
+        programs.unpack(self.release, folder)
+        version = self.release.state_version
+        for seed in range(runs(2, 40)):
             work = HistoryCase()
             random = work.begin(seed)
-            work.machine.state_version = VERSION
+            work.machine.state_version = version
             self.record(work, LIMITS)
             clients = sessions.RandomSessionsTest()
-            clients.begin(seed, VERSION)
+            clients.begin(seed, version)
             self.record(clients, sessions.LIMITS)
             for _ in range(200):
                 work.step(random)
                 clients.step()
-        done = subprocess.run([sys.executable, "-P", "-c", OLD_MACHINE, folder],
+        done = subprocess.run([sys.executable, "-P", "-c", OLD_MACHINE, folder, str(version)],
                               input=json.dumps(self.histories), stdout=subprocess.PIPE, text=True,
                               env=os.environ | {"PYTHONDONTWRITEBYTECODE": "1"}, check=True)
         for mine, old in zip(self.digests, json.loads(done.stdout), strict=True):
