@@ -20,7 +20,7 @@ Refuse, DROP_AFTER or SILENT_AFTER; so a test plays what this module does not.
 A snapshot is bytes that look random, the same for the same index, `snapshot_bytes` of them; making
 one takes `making_s`. A node holds those in its `snapshots`, by index; taking one drops no other.
 
-While a cluster is open, time does not count the pauses of this process (steadytime.py).
+While a cluster is open, time passes only when this process is idle (steadytime.py).
 """
 
 import random

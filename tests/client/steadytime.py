@@ -1,9 +1,13 @@
-"""A clock that leaves out the pauses of this process, for tests whose nodes are threads of it.
+"""A clock that runs only while this process is idle, for tests whose nodes are threads of it.
 
-Such tests give a node a tenth of a second to answer. A garbage collection or a busy machine stops
-all threads for longer, and the client would take a living node for a silent one. So a thread looks
-at the time again and again, and a gap between two looks is not counted: by the library's `clock`,
-by its waits for a socket, by `time.sleep`, or by asyncio.
+Such tests give a node a tenth of a second to answer. On a busy machine the answer can take longer,
+and the client would take a healthy node for an unreachable one. So a thread looks at the time
+whenever all other threads are waiting, and a gap between two looks is not counted: by the library's
+`clock`, by its waits for a socket, by `time.sleep`, or by asyncio. Time spent computing, waiting
+for a core or paused therefore uses up no timeout. Without Linux's /proc, only pauses of the whole
+process are left out.
+
+A test must not spin until this clock advances: it has to sleep between its checks.
 """
 
 import asyncio
@@ -20,7 +24,8 @@ from raftnet.client.connection import Connection
 
 _LOOK_S = 0.01
 _GAP_S = 0.02               # so much of a gap is counted
-_PAUSE_S_MAX = 1.0          # and what is beyond this: time limits hold if the thread is stuck
+_PAUSE_S_MAX = 5.0          # and what is beyond this: time limits hold if the thread is stuck
+_SLEEP_S_MIN = 0.001        # shorter sleeps in a loop would look like work
 _real_clock = clocks.clock
 _users: set[object] = set()
 _patches = contextlib.ExitStack()
@@ -60,7 +65,26 @@ class _SteadyClock:
 
     def watch(self, stop: threading.Event) -> None:
         while not stop.wait(_LOOK_S):
-            self._look = self._read()
+            if not _another_thread_works():
+                self._look = self._read()
+
+
+def _another_thread_works() -> bool:
+    """Whether one is running, or is waiting for a core or a disk."""
+    own = str(threading.get_native_id())
+    with contextlib.suppress(FileNotFoundError):
+        for thread in os.listdir("/proc/self/task"):
+            if thread != own and _state(thread) in (b"R", b"D"):
+                return True
+    return False
+
+
+def _state(thread: str) -> bytes:
+    try:
+        with open(f"/proc/self/task/{thread}/stat", "rb", buffering=0) as file:
+            return file.read(256).rpartition(b") ")[2][:1]
+    except OSError:                             # the thread has ended
+        return b""
 
 
 @contextlib.contextmanager
@@ -80,7 +104,7 @@ def _steady() -> Iterator[None]:
         deadline = steady() + seconds
         real_sleep(seconds)
         while (seconds := deadline - steady()) > 0:
-            real_sleep(seconds)
+            real_sleep(max(seconds, _SLEEP_S_MIN))
 
     thread = threading.Thread(target=steady.watch, args=(stop,), daemon=True)
     thread.start()
