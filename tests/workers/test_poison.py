@@ -13,6 +13,7 @@ import unittest
 from raftnet.client import Client
 from raftnet.wire.queueresults import Reason
 from tests import forks
+from tests.support import timelimits
 from tests.thorough import only_thorough
 from tests.workers.consumer import POISON
 from tools.processes import ROOT, LocalCluster, die_with_parent, wait_until
@@ -21,16 +22,16 @@ setUpModule = forks.instead_of_starts
 
 QUEUE = "jobs"
 LIMIT = 3               # deliveries
-LEASE_S = 1.0
 PAUSE_S = 0.02          # that a consumer spends on a message
 CONSUMERS = LIMIT + 1   # one is left
 WAITING_MIN = 50        # messages: a consumer takes not even that many between two looks
 WAIT_S = 30.0
 
 
-@only_thorough
-class PoisonTest(unittest.TestCase):
-    """One run, looked at from all sides."""
+class PoisonCase(unittest.TestCase):
+    """A cluster, its consumers, and the checks of a run."""
+
+    lease_s: float
 
     def setUp(self):
         self.cluster = LocalCluster(3)
@@ -47,7 +48,7 @@ class PoisonTest(unittest.TestCase):
                   "wb") as log:
             process = subprocess.Popen(
                 [sys.executable, "-m", "tests.workers.consumer", ",".join(self.cluster.addresses),
-                 QUEUE, str(LEASE_S), str(PAUSE_S)],
+                 QUEUE, str(self.lease_s), str(PAUSE_S)],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=ROOT,
                 preexec_fn=die_with_parent if sys.platform == "linux" else None)
         self.processes.append(process)
@@ -64,33 +65,35 @@ class PoisonTest(unittest.TestCase):
                   encoding="utf-8") as log:
             return [line.split() for line in log.read().splitlines()]
 
-    def test_it_is_buried_with_its_history_and_the_others_go_on(self):
-        queue = self.client.queue(QUEUE)
-        queue.configure(delivery_limit=LIMIT)
-        sent = [f"before-{number}" for number in range(50)]
-        running = [self.start_consumer() for _ in range(CONSUMERS)]
-        wait_until(lambda: queue.describe().waiting == CONSUMERS, WAIT_S, "all have started")
-        queue.enqueue_batch([*sent, POISON])
+    def begin(self) -> int:
+        """Start the consumers and enqueue messages, the poison last; returns its id."""
+        self.queue = self.client.queue(QUEUE)
+        self.queue.configure(delivery_limit=LIMIT)
+        self.sent = [f"before-{number}" for number in range(50)]
+        for _ in range(CONSUMERS):
+            self.start_consumer()
+        wait_until(lambda: self.queue.describe().waiting == CONSUMERS, WAIT_S, "all have started")
+        return self.queue.enqueue_batch([*self.sent, POISON])[-1]
 
-        def buried() -> bool:
-            """Looks after the consumers and keeps the queue filled, until the poison is buried."""
-            for place, process in enumerate(running):
-                if process.poll() is not None and process.pid not in self.killed:
-                    self.assertEqual(process.returncode, -signal.SIGKILL, self.lines(place))
-                    self.killed.append(process.pid)
-            if queue.size().messages < WAITING_MIN:
-                texts = [f"job-{len(sent) + number}" for number in range(WAITING_MIN)]
-                queue.enqueue_batch(texts)
-                sent.extend(texts)
-            return self.client.queue(f"{QUEUE}.dead").size().messages > 0
+    def note_deaths(self) -> int:
+        """Returns how many consumers the poison has killed."""
+        for place, process in enumerate(self.processes):
+            if process.poll() is not None and process.pid not in self.killed:
+                self.assertEqual(process.returncode, -signal.SIGKILL, self.lines(place))
+                self.killed.append(process.pid)
+        return len(self.killed)
 
-        wait_until(buried, WAIT_S, "the poison is a dead letter")
-        wait_until(lambda: not queue.describe().held_bytes, WAIT_S, "all else is done")
-        self.check_letter()
-        self.check_others(sent)
+    def enqueue(self, count: int) -> None:
+        texts = [f"job-{len(self.sent) + number}" for number in range(count)]
+        self.queue.enqueue_batch(texts)
+        self.sent.extend(texts)
 
-    def check_letter(self) -> None:
-        """Where it came from, who took it when, and how each delivery ended."""
+    def is_buried(self) -> bool:
+        return self.client.queue(f"{QUEUE}.dead").size().messages > 0
+
+    def check_letter(self) -> list[int]:
+        """Where it came from, who took it when, and how each delivery ended. Returns how long each
+        delivery lasted, in ms."""
         _, (letter,) = self.client.queue(f"{QUEUE}.dead").inspect()
         self.assertEqual((letter.message, letter.origin), (POISON.encode(), QUEUE.encode()))
         history = letter.history
@@ -98,30 +101,73 @@ class PoisonTest(unittest.TestCase):
         self.assertEqual([event.deliveries for event in history], list(range(1, LIMIT + 1)))
         self.assertEqual([int(event.consumer.rpartition(b":")[2]) for event in history],
                          self.killed[:LIMIT])
-        self.assertEqual([event.ended_ms - event.taken_ms for event in history],
-                         [1000 * LEASE_S] * LIMIT)
         indexes = [event.index for event in history]
         self.assertEqual(indexes, sorted(set(indexes)))
         for earlier, later in zip(history, history[1:]):
             self.assertLessEqual(earlier.ended_ms, later.taken_ms)
         entries = {entry.index for entry in self.client.log()}
         self.assertLessEqual(set(indexes), entries)
+        return [event.ended_ms - event.taken_ms for event in history]
 
-    def check_others(self, sent: list[str]) -> None:
-        """Each once; and while a lease of the poison ran, they were delivered all the time."""
+    def check_others(self) -> tuple[list[float], list[float]]:
+        """Each was delivered once. Returns the times of the poison's deliveries, and of theirs."""
+        wait_until(lambda: not self.queue.describe().held_bytes, WAIT_S, "all else is done")
         lines = [line for number in range(len(self.processes)) for line in self.lines(number)]
         others = [line for line in lines if line[2] != POISON]
-        self.assertEqual(sorted(line[2] for line in others), sorted(sent))
+        self.assertEqual(sorted(line[2] for line in others), sorted(self.sent))
         self.assertEqual({line[1] for line in others}, {"1"})
         taken = sorted(float(line[0]) for line in lines if line[2] == POISON)
         self.assertEqual(len(taken), LIMIT)
-        times = sorted(float(line[0]) for line in others)
+        return taken, sorted(float(line[0]) for line in others)
+
+
+@only_thorough
+class PoisonTest(PoisonCase):
+    """A lease expires only when the test shortens it."""
+
+    lease_s = 600.0
+
+    def test_it_is_buried_with_its_history_and_the_others_go_on(self):
+        poison = self.begin()
+        for delivery in range(1, LIMIT + 1):
+            wait_until(lambda: self.note_deaths() == delivery, WAIT_S, "a consumer is killed")
+            self.enqueue(3 * CONSUMERS)
+            wait_until(lambda: (found := self.queue.describe()).ready + found.leased == 1,
+                       WAIT_S, "all others are done while the poison is leased")
+            (lease,) = self.queue.leases()[1]
+            self.assertEqual((lease.id, lease.deliveries), (poison, delivery))
+            self.client.extend([lease[:2]], 0.001)
+        wait_until(self.is_buried, WAIT_S, "the poison is a dead letter")
+        self.check_others()
+        self.check_letter()
+
+
+@timelimits.only_measured
+class TimedPoisonTest(PoisonCase):
+    """Leases of one second, which healthy consumers have to meet."""
+
+    lease_s = 1.0
+
+    def test_the_others_are_delivered_all_the_time(self):
+        def buried() -> bool:
+            """Looks after the consumers and keeps the queue filled, until the poison is buried."""
+            self.note_deaths()
+            if self.queue.size().messages < WAITING_MIN:
+                self.enqueue(WAITING_MIN)
+            return self.is_buried()
+
+        self.begin()
+        wait_until(buried, WAIT_S, "the poison is a dead letter")
+        taken, times = self.check_others()
+        self.assertEqual(self.check_letter(), [1000 * self.lease_s] * LIMIT)
         for begin in taken:
-            during = [at for at in times if begin <= at <= begin + LEASE_S]
-            gaps = [later - earlier for earlier, later in zip([begin, *during],
-                                                              [*during, begin + LEASE_S])]
-            self.assertLess(max(gaps), 0.8 * LEASE_S)
-            self.assertGreater(len(during), 2 * CONSUMERS)
+            end = begin + self.lease_s
+            during = [at for at in times if begin <= at <= end]
+            gaps = [later - earlier for earlier, later in zip([begin, *during], [*during, end])]
+            timelimits.at_most("poison: longest gap between other deliveries", max(gaps),
+                               0.8 * self.lease_s, "s")
+            timelimits.at_least("poison: other deliveries during one of its leases", len(during),
+                                2 * CONSUMERS + 1)
 
 
 if __name__ == "__main__":

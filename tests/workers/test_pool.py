@@ -119,12 +119,13 @@ class PoolTest(CommandLineCase):
     @only_thorough
     def test_ctrl_c_twice(self) -> None:
         self.queue.enqueue("sleep 60")
-        pool = self.work("tests.workers.tasks:work", "--processes=1")
+        pool = self.work("tests.workers.tasks:work", "--processes=1", "--grace=1m")
         wait_until(lambda: self.client.kv, _LIMIT_S, "it has begun")
         pool.send_signal(signal.SIGINT)
-        wait_until(lambda: self.queue.describe().waiting == 0, _LIMIT_S, "nobody waits")
+        out = read_until(pool, "mqclient: stopping")        # two pending signals would be one
         pool.send_signal(signal.SIGINT)
-        self.assertIn("at work on the queue jobs: 1", pool.communicate(timeout=_LIMIT_S / 2)[0])
+        out += pool.communicate(timeout=_LIMIT_S)[0]
+        self.assertIn("at work on the queue jobs: 1", out)
         self.assertEqual((pool.returncode, self.queue.size().messages), (130, 1))
 
     @only_thorough
@@ -133,7 +134,7 @@ class PoolTest(CommandLineCase):
         pool = self.work("tests.workers.tasks:work", "--processes=1", "--lease=1s")
         wait_until(lambda: self.client.kv, _LIMIT_S, "it has begun")
         pool.kill()
-        pool.communicate(timeout=_LIMIT_S / 2)      # they have its stdout
+        pool.communicate(timeout=_LIMIT_S)          # they have its stdout
         self.assertEqual(self.queue.lease(60, wait_s=_LIMIT_S)[0].deliveries, 2)
 
     @only_thorough

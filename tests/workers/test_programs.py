@@ -137,8 +137,8 @@ class Survival(ProgramsCase):
             self.client.queue(name).purge(leased=True)
         self.client.queue("jobs").configure(backoff=0.1)
 
-    def enqueue(self, count: int, queue: str = "jobs") -> set[str]:
-        names = [f"{queue} {number}" for number in range(count)]
+    def enqueue(self, count: int, queue: str = "jobs", first: int = 0) -> set[str]:
+        names = [f"{queue} {number}" for number in range(first, first + count)]
         self.client.queue(queue).enqueue_batch(json=[{"to": name} for name in names])
         return set(names)
 
@@ -204,10 +204,11 @@ class Survival(ProgramsCase):
             self.assertEqual(self.client.queue(name).size().messages, 51, "each once")
 
     def test_fanout_while_it_and_the_leader_are_killed(self) -> None:
-        self.enqueue(500, "orders")
-        for _ in range(3):
+        self.enqueue(410, "orders")
+        for first in range(410, 500, 30):
+            self.enqueue(30, "orders", first)       # the round before may have taken all
+            left = self.client.queue("orders").size().messages - 20
             with self.program("fanout"):
-                left = self.client.queue("orders").size().messages - 20
                 wait_until(lambda left=left: self.client.queue("orders").size().messages < left,
                            _LIMIT_S, "it works")
                 self.kill_leader()

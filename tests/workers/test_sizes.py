@@ -9,6 +9,7 @@ import contextlib
 import io
 import json
 import os
+import random
 import tempfile
 import unittest
 
@@ -134,7 +135,7 @@ class SizesTest(unittest.TestCase):
 
     def test_messages_and_values_of_any_size(self):
         queue = self.client.queue("sizes")
-        bodies = [os.urandom(size) for size in SIZES]
+        bodies = [random.Random(size).randbytes(size) for size in SIZES]
         for how in ({}, {"priority": 3}, {"ttl_s": 60}):
             queue.enqueue_batch(bodies, **how)
             self.assertEqual([message.data for message in queue.peek(len(bodies))], bodies)
