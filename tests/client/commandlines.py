@@ -2,6 +2,7 @@
 run commands against it."""
 
 import argparse
+import contextlib
 import io
 import os
 import subprocess
@@ -11,6 +12,7 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
+from raftnet.cli import lineinput
 from raftnet.cli.commandline import main
 from raftnet.cli.output import Output
 from raftnet.cli.shell import Prompt
@@ -59,6 +61,11 @@ class CommandLineCase(unittest.TestCase):
                 except SystemExit as error:
                     status = error.code
         return status, out.buffer.getvalue().decode("utf-8", "surrogateescape"), err.getvalue()
+
+    @staticmethod
+    def stdin_with_a_pause(before: bytes, after: bytes) -> contextlib.AbstractContextManager:
+        """Within it, `enqueue -` of `run_words` reads these from a producer that pauses."""
+        return mock.patch.object(lineinput, "_pieces", lambda _: iter((before, None, after, b"")))
 
     def run_on_terminal(self, *words: str) -> tuple[int, str]:
         """(exit status, all that a terminal gets) of the command line, run in this process."""

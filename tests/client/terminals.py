@@ -22,6 +22,17 @@ os.execvp(sys.argv[1], sys.argv[1:])
 _STEERING = re.compile(r"\x1b\[[\d;?]*[a-zA-Z]|\x1b[=>]|\x1b\][^\x07]*\x07|[\x07\x0f]")
 
 
+def wait_until_asleep(pid: int) -> None:
+    """Until the process waits for something, so it has handled the signals sent to it."""
+    deadline = time.monotonic() + LIMIT_S
+    while os.path.exists("/proc/self/stat"):        # elsewhere nobody tells
+        with open(f"/proc/{pid}/stat") as file:
+            if file.read().rpartition(")")[2].split()[0] == "S":
+                break
+        assert time.monotonic() < deadline, "it never sleeps"
+        time.sleep(0.001)
+
+
 class Typed:
     """A context manager. `shown` is all that came, without what only steers the terminal."""
 
@@ -54,13 +65,7 @@ class Typed:
     def wait_until_it_reads(self) -> None:
         """Until it sleeps, and a signal wakes it. Python's readline notes a Ctrl-C that comes while
         it draws, and acts at the next key only."""
-        deadline = time.monotonic() + LIMIT_S
-        while os.path.exists("/proc/self/stat"):        # elsewhere nobody tells
-            with open(f"/proc/{self.process.pid}/stat") as file:
-                if file.read().rpartition(")")[2].split()[0] == "S":
-                    break
-            assert time.monotonic() < deadline, "it never sleeps"
-            time.sleep(0.001)
+        wait_until_asleep(self.process.pid)
 
     def wait_for(self, pattern: str) -> str:
         """Until that came, behind what was waited for last; gives all of it."""

@@ -83,6 +83,7 @@ class LeavingTest(AsyncCase):
             with self.assertRaises(TimeoutError):
                 async with asyncio.timeout(0.02):
                     await anext(messages)
+        await self.until(self.cluster.waits)
         self.assertEqual(len(self.cluster.waits()), 1)
         await self.client.queue("later").enqueue("a")
         message = await anext(messages)
@@ -104,16 +105,15 @@ class LeavingTest(AsyncCase):
     async def test_what_is_given_back_while_the_client_is_closed(self) -> None:
         """It is no call that ends then."""
         await self.queue.purge()
-        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)))
+        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a")
         put_back = asyncio.Event()
         begin = spares.Line.begin
 
         def slowly(line: spares.Line, *args: object, **kwargs: object) -> asyncio.Future:
             put_back.set()
             return begin(line, *args, **kwargs)
-        await self.put("a")
         with mock.patch.object(spares.Line, "begin", slowly):
-            await put_back.wait()
+            await asyncio.wait_for(put_back.wait(), LIMIT_S)
         await self.client.close()
         self.assertEqual((self.left(), self.told), (["a"], []))
 

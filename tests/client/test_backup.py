@@ -26,6 +26,7 @@ from raftnet.wire.snapshots import (Part, Taken, decode_read_snapshot, encode_sn
                                     encode_snapshot_taken)
 from tests.client import fakenode
 from tests.client.fakenode import FakeCluster, Refuse
+from tests.support import timelimits
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 PARTS = 20              # of the snapshots here: more than are on their way at a time
@@ -180,7 +181,8 @@ class SnapshotTest(ClusterTest):
             began = time.monotonic()
             with self.subTest(case), self.assertRaises(NoAnswerError):
                 self.client(0.2, self.leader.address).snapshot()
-            self.assertLess(time.monotonic() - began, 2.0)
+            timelimits.at_most("client: snapshot with a timeout of 0.2 s gives up",
+                               time.monotonic() - began, 2.0, "s")
 
 
 class BackupTest(ClusterTest):

@@ -1,7 +1,10 @@
 """Client against nodes that misbehave: exactly once, whatever is lost on the way."""
 
+import atexit
 import itertools
+import math
 import socket
+import sys
 import threading
 import time
 import unittest
@@ -10,8 +13,9 @@ from unittest import mock
 from raftnet.client import Client, QueueSize
 from raftnet.client import client as clients
 from raftnet.client import link as links
-from raftnet.client import pool, timeouts
+from raftnet.client import clocks, pool, timeouts
 from raftnet.client import session as sessions
+from raftnet.client.aio import pulse
 from raftnet.client.calls import dequeues, queues
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
@@ -29,8 +33,14 @@ HICCUPS = [fakenode.DROP_BEFORE, fakenode.DROP_AFTER, fakenode.GARBAGE, fakenode
 
 def unused_address() -> str:
     """An address where nobody listens."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+    sock = socket.socket()
+    sock.bind(("127.0.0.1", 0))
+    address = f"127.0.0.1:{sock.getsockname()[1]}"
+    if sys.platform == "linux":     # it refuses connections, and no other test can get the port
+        atexit.register(sock.close)
+    else:
+        sock.close()
+    return address
 
 
 class ClientTest(unittest.TestCase):
@@ -266,8 +276,11 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(waiting, commands.encode_dequeue(b"default", 1, 120_000))
 
     def test_a_long_wait_outlives_its_leader(self):
-        for module, name, value in ((sessions, "RESEND_S", 1.0), (links, "QUIET_S_MAX", 0.1),
-                                    (timeouts, "QUIET_S_MIN", 0.1)):
+        for module, name, value in ((sessions, "RESEND_S", 0.5), (links, "QUIET_S_MAX", 0.05),
+                                    (pulse, "QUIET_S_MAX", 0.05), (timeouts, "QUIET_S_MIN", 0.05),
+                                    (timeouts, "ANSWER_S_MIN", 0.2),
+                                    (timeouts.Timeouts, "round_trip_s", lambda *_: 0.0),
+                                    (clocks, "_WALL_CLOCK_AHEAD", math.inf)):
             patcher = mock.patch.object(module, name, value)
             patcher.start()
             self.addCleanup(patcher.stop)
@@ -277,10 +290,10 @@ class ClientTest(unittest.TestCase):
         waiter.start()
         self.addCleanup(waiter.join)
         self.until(lambda: self.cluster.waits())
-        began, first = time.monotonic(), self.cluster.waits()
+        first = self.cluster.waits()
         # it waits for longer than anything else could be sent again; then the leader dies, and
         # what it promised stays
-        self.until(lambda: time.monotonic() - began > 1.3)
+        time.sleep(1.3 * sessions.RESEND_S)
         with mock.patch.object(self.cluster, "cancel_waits"):
             self.cluster.leader = self.follower.address
             self.leader.close()
@@ -320,10 +333,11 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(first, second)
 
     def test_a_long_wait_is_asked_in_pieces(self):
-        with mock.patch.object(dequeues, "WAIT_PIECE_S", 0.05):
-            self.assertIsNone(self.client().queue().dequeue(wait_s=0.5))
+        with mock.patch.object(dequeues, "WAIT_PIECE_S", 0.05), \
+                mock.patch.object(dequeues, "clock", lambda: 0.05 * len(self.cluster.bodies)):
+            self.assertIsNone(self.client().queue().dequeue(wait_s=0.18))
         heads = [requests.decode_request_head(body) for body in self.cluster.bodies]
-        self.assertGreaterEqual(len(heads), 3)
+        self.assertEqual(len(heads), 4)
         self.assertEqual([head[1] for head in heads], list(range(1, len(heads) + 1)))
         self.assertEqual(len({head[0] for head in heads}), 1)
 

@@ -85,13 +85,10 @@ class CommandLineTest(CommandLineCase):
 
     def test_lines_without_an_answer_are_numbered(self):
         self.leader.script += [None, *[fakenode.SILENT_AFTER] * 9]
-        process = self.start("--timeout", "0.3", "enqueue", "-", stdin=subprocess.PIPE)
-        process.stdin.write(b"a\n")
-        process.stdin.flush()
-        process.stdout.readline()
-        _, err = process.communicate(b"b\nc\n", timeout=20)
-        self.assertEqual(process.returncode, 4)
-        self.assertIn(b"lines 2 to 3 are possibly enqueued", err)
+        with self.stdin_with_a_pause(b"a\n", b"b\nc\n"):
+            status, out, err = self.run_words("--timeout", "0.3", "enqueue", "-")
+        self.assertEqual((status, out), (4, "1\n"))
+        self.assertIn("lines 2 to 3 are possibly enqueued", err)
 
     def test_execute(self):
         operations = [{"enqueue": "q", "messages": ["a", "b"]}, {"dequeue": "q"}, {"size": "q"}]

@@ -75,6 +75,7 @@ class OutOfTheCluster(CommandLineCase):
             self.run_words("enqueue", "-q", queue, "x")
         for key in ("colour", "cost"):
             self.run_words("kv", "put", key, "x")
+        self.enterContext(unittest.mock.patch.object(completion, "LIMIT_S", 30.0))
         self.names = Names([self.follower.address])
         self.addCleanup(self.names.close)
 
@@ -97,7 +98,9 @@ class OutOfTheCluster(CommandLineCase):
     def test_nobody_answers(self):
         self.leader.script += [fakenode.SILENT_AFTER] * 99
         with unittest.mock.patch.object(completion, "LIMIT_S", 0.05):
-            self.assertEqual(offered("size -q ", self.names), [])
+            names = Names([self.follower.address])
+            self.addCleanup(names.close)
+            self.assertEqual(offered("size -q ", names), [])
 
     def test_at_the_prompt(self):
         prompt, _ = self.prompt()

@@ -20,7 +20,7 @@ from raftnet.client.session import ClientSession, enqueue_encoder
 from raftnet.wire import requests
 from tests.client import fakenode
 from tests.client.commandlines import CommandLineCase
-from tests.client.terminals import Typed
+from tests.client.terminals import Typed, wait_until_asleep
 from tests.thorough import only_thorough, runs
 
 
@@ -139,8 +139,8 @@ class Lines(GoingOn):
             process = self.start("enqueue", "-", stdin=file)
             self.wait_until(lambda: len(self.cluster.messages()) > 1_000)
             for _ in range(2):          # the second one waits for no answer
+                wait_until_asleep(process.pid)      # two that are pending are one
                 process.send_signal(signal.SIGINT)
-                time.sleep(0.01)        # two that are pending are one
             self.assertEqual(process.wait(20), 130)
         self.leader.script.clear()
         err = process.stderr.read().decode()

@@ -4,7 +4,6 @@ the real machine behind nodes played in this process. The rest of kv: test_queue
 import argparse
 import io
 import json
-import time
 from unittest import TestCase, main, mock
 
 from raftnet.cli import kvactions, parsers
@@ -15,6 +14,7 @@ from raftnet.errors import ErrorCode, RaftnetError
 from raftnet.wire import commands
 from raftnet.wire.frames import Kind
 from tests.client import test_commandline
+from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import Refuse
 
 CONFLICT = "mqclient: CONFLICT: the key {}: nothing was done; get it and decide again\n"
@@ -127,18 +127,18 @@ class Known(KvCase):
             "index": index}))
 
     def test_the_time_left_is_that_of_now(self):
+        now = ClusterTime(self.cluster)
         self.kv("put", "k", "v", "--ttl", "60")
         index = len(self.cluster.entries)
         first = self.json("get", "k")[1]
-        self.assertEqual(first["index"], index)
-        deadline = time.monotonic() + 10
+        self.assertEqual((first["index"], first["expires_in_s"]), (index, 60))
         # nothing else is written meanwhile: the time of a read would stand still
-        while (later := self.json("get", "k")[1])["expires_in_s"] > first["expires_in_s"] - 0.1:
-            self.assertLess(time.monotonic(), deadline)
-        self.assertEqual((later["version"], later["expires_ms"]), (1, first["expires_ms"]))
-        self.assertTrue(50 < later["expires_in_s"] < first["expires_in_s"] <= 60, (first, later))
-        out = self.kv("get", "k", "--verbose")[1]
-        self.assertRegex(out, r"\Aversion\t1\nexpires-in\t5\d(\.\d+)? s\nvalue\tv\n\Z")
+        now.let_pass(8)
+        later = self.json("get", "k")[1]
+        self.assertEqual((later["version"], later["expires_ms"], later["expires_in_s"]),
+                         (1, first["expires_ms"], 52))
+        self.assertEqual(self.kv("get", "k", "--verbose")[1],
+                         "version\t1\nexpires-in\t52 s\nvalue\tv\n")
 
     def test_where_the_time_cannot_be_had(self):
         self.kv("put", "k", "v", "--ttl", "60")

@@ -1,7 +1,9 @@
 """What `why` makes of the limits that nodes tell; also where some nodes are too old to tell."""
 
 import unittest
+from unittest import mock
 
+from raftnet.cli import memberactions
 from raftnet.client.why import explain, look_around
 from raftnet.wire.frames import Kind
 from raftnet.wire.limits import limit_advice, limit_text
@@ -25,7 +27,8 @@ class MixedTest(CommandLineCase):
         answer(self.leader, SESSIONS, Limit("memory", 85, 100))
         self.assertEqual(look_around([self.leader.address], 5.0).memory[self.leader.address],
                          MemoryUse(85, 100, False))
-        out = self.run_words("why")[1]
+        with mock.patch.object(memberactions, "SECOND_LOOK_S", 0.0):
+            out = self.run_words("why")[1]
         self.assertIn("95 of 100 sessions are used (sessions_max); at the limit new clients are "
                       "refused. Let each program keep one client", out)
 

@@ -1,7 +1,6 @@
 """enqueue from stdin: what became of each line; and what - and -- mean before words."""
 
 import os
-import subprocess
 import unittest
 from unittest import mock
 
@@ -72,13 +71,10 @@ class LinesTest(CommandLineCase):
     def test_what_is_known_when_no_answer_comes(self):
         self.run_words("configure", "-q", "G", "--max-bytes", "6")
         self.leader.script += [None, *[fakenode.SILENT_AFTER] * 9]
-        process = self.start("--timeout", "0.3", "enqueue", "-q", "G", "-", stdin=subprocess.PIPE)
-        process.stdin.write(b"aaaaaaa\na\n")
-        process.stdin.flush()
-        process.stdout.readline()
-        _, err = process.communicate(b"b\n", timeout=20)
-        self.assertEqual(process.returncode, 4)
-        self.assertIn(b"of the first 2 lines 1 are enqueued, 1 refused, line 3 is possibly", err)
+        with self.stdin_with_a_pause(b"aaaaaaa\na\n", b"b\n"):
+            status, out, err = self.run_words("--timeout", "0.3", "enqueue", "-q", "G", "-")
+        self.assertEqual((status, out), (4, "1\n"))
+        self.assertIn("of the first 2 lines 1 are enqueued, 1 refused, line 3 is possibly", err)
 
     def test_stdin_that_breaks_off(self):
         real, given = os.read, iter((b"a\nb\nc", OSError(5, "Input/output error")))

@@ -1,5 +1,6 @@
 """The way to the leader: whom the client waits for, whom it leaves, and where it goes then."""
 
+import math
 import socket
 import threading
 import time
@@ -19,6 +20,7 @@ from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tests.client import fakenode, steadytime
 from tests.client.fakenode import FakeCluster, Refuse
+from tests.support import timelimits
 from tests.thorough import only_thorough
 
 NOBODY = Refuse(ErrorCode.NOT_LEADER)
@@ -217,7 +219,8 @@ class TestSilence(LinkTest):
         messages = [bytes(1000)] * 6000
         client = self.client(stuck, self.leader, timeout_s=60.0)
         ids = client.queue().enqueue_many(messages)
-        self.assertLess(time.monotonic() - began, 20.0)
+        timelimits.at_most("client: enqueue past a node that reads nothing",
+                           time.monotonic() - began, 20.0, "s")
         self.assertEqual(ids, list(range(1, 6001)))
         self.assertEqual(stuck.dialled, 1)
 
@@ -248,7 +251,7 @@ class TestSilence(LinkTest):
 
     def test_a_limit_that_nobody_gave_follows_the_greeting(self):
         """The leader is ready after the limit of a usual network."""
-        ready_at = clock() + 1.0
+        ready_at = math.inf
 
         def answer(_: bytes):
             if clock() < ready_at:
@@ -259,6 +262,7 @@ class TestSilence(LinkTest):
         self.patch(timeouts, "CALL_ROUND_TRIPS", 1_000_000)
         with self.assertRaises(NoAnswerError):
             self.client(self.leader, timeout_s=0.2).queue().size()
+        ready_at = clock() + 0.3
         self.assertEqual(self.client(self.leader, timeout_s=None).queue().size(), (0, 0))
 
     def test_a_node_that_is_far_away_has_longer_than_usual(self):
@@ -302,10 +306,17 @@ class TestNames(unittest.TestCase):
     def test_all_addresses_share_the_time(self):
         sock = self.connect(self.full, self.good, limit_s=0.4)
         self.assertEqual(sock.getpeername(), self.good.getsockname())
-        began = clock()
-        with self.assertRaises(TimeoutError):
-            self.connect(self.full, self.full, self.full, limit_s=0.3)
-        self.assertLess(clock() - began, 0.8)
+        given = []
+
+        def use_up(sock, where):
+            given.append(sock.gettimeout())
+            raise TimeoutError("timed out")
+        with mock.patch.object(socket.socket, "connect", use_up), \
+                mock.patch.object(connections, "clock", lambda: sum(given)), \
+                mock.patch.object(connections, "is_foreign", lambda error: False), \
+                self.assertRaises(TimeoutError):
+            self.connect(self.full, self.full, self.full, limit_s=30.0)
+        self.assertEqual(given, [10.0] * 3)
 
 
 class TestLeaving(LinkTest):
@@ -402,6 +413,7 @@ class TestLeaving(LinkTest):
 
     def test_an_answer_that_lay_unread_is_no_measure(self):
         self.patch(links, "LOOK_S_FIRST", 0.0)
+        self.patch(timeouts, "QUIET_S_MIN", 10.0)
         self.leader.handlers[Kind.STATUS] = lambda body: None
         client = self.client(self.leader)
         client.queue().enqueue("a")
@@ -410,10 +422,11 @@ class TestLeaving(LinkTest):
         deadline = time.monotonic() + 10
         while not client._link.connection.readable:
             self.assertLess(time.monotonic(), deadline)
+        before = client._link.timeouts.round_trip_s(self.leader.address)
         with mock.patch.object(links, "session_clock", lambda: session_clock() + 5.0):
             client.queue().enqueue("b")
         self.assertEqual(client._nodes.learned, [self.follower.address])
-        self.assertLess(client._link.timeouts.round_trip_s(self.leader.address), 4.0)
+        self.assertEqual(client._link.timeouts.round_trip_s(self.leader.address), before)
 
 
 if __name__ == "__main__":

@@ -19,6 +19,7 @@ from tests import forks
 from tests.client import asyncface
 from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import FakeCluster
+from tests.support import timelimits
 from tests.thorough import only_thorough
 from tools.processes import LocalCluster
 
@@ -132,7 +133,8 @@ class KeysTest(unittest.TestCase):
             self.assertEqual(next(events).text, "blue")
             began = time.monotonic()
             self.assertIsNone(events.take(0.05))
-            self.assertLess(time.monotonic() - began, _LIMIT_S / 2)
+            timelimits.at_most(f"{type(self).__name__}: take(0.05) of an idle watch",
+                               time.monotonic() - began, _LIMIT_S / 2, "s")
             thread = threading.Thread(target=self.client.kv_put, args=("colour", "red"))
             thread.start()
             self.assertEqual(events.take(_LIMIT_S).text, "red")

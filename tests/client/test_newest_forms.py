@@ -1,15 +1,15 @@
 """Commands whose newest form tells or does more, also while some node does not know it."""
 
 import json
-import time
 import unittest
 from unittest import mock
 
-from raftnet.client import Client, MalformedError, NoAnswerError
+from raftnet.client import Client, MalformedError, NoAnswerError, receipts
 from raftnet.client.calls import queues
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Operation
 from tests.client import fakenode, test_commandline
+from tests.client.clustertime import ClusterTime
 
 
 class NewestFormsCase(unittest.TestCase):
@@ -32,14 +32,14 @@ class SentTest(NewestFormsCase):
     """When a message was sent."""
 
     def test_a_lease_tells_it(self) -> None:
-        queue = self.client().queue("q")
-        began = time.time()
-        queue.enqueue("a")
-        (message,) = queue.lease(60)
-        self.assertTrue(began - 0.1 <= message.sent <= time.time(), message)
-        queue.enqueue("b")
-        ((listed,),) = self.client().execute([{"lease": "q", "seconds": 5}])
-        self.assertTrue(began - 0.1 <= listed.sent <= time.time(), listed)
+        queue, now = self.client().queue("q"), ClusterTime(self.cluster)
+        now.let_pass(1)
+        queue.enqueue_batch(["a", "b"])
+        now.let_pass(8)
+        with mock.patch.object(receipts, "time", mock.Mock(time=lambda: 1_000.0)):
+            (message,) = queue.lease(60)
+            ((listed,),) = self.client().execute([{"lease": "q", "seconds": 5}])
+        self.assertEqual((message.sent, listed.sent), (992.0, 992.0))
 
     def test_inspect_tells_it(self) -> None:
         self.cluster._now_ms = lambda: 1_000

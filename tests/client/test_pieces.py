@@ -75,7 +75,7 @@ class TakingTest(PiecesCase):
                     self.run_words("purge", "-q", "Y")
                     texts = self.fill(PIECE + 70)
                     self.leader.script += [None] * (1 + (count == "all")) + [how]
-                    status, out, err = self.run_words("--timeout", "1", *words)
+                    status, out, err = self.run_words("--timeout", "0.5", *words)
                     self.leader.script.clear()
                     self.assertEqual((status, self.texts(out)), (4, texts[:PIECE]), err)
                     self.assertIn(f"{PIECE} messages were taken and printed; of the others: no "
@@ -94,7 +94,7 @@ class TakingTest(PiecesCase):
     def test_what_was_taken_is_readable_json_nevertheless(self):
         texts = self.fill(PIECE + 5)
         self.leader.script += [None, fakenode.SILENT_AFTER]
-        status, out, _ = self.run_words("--timeout", "1", "--json", "dequeue", "-q", "Y", "-n",
+        status, out, _ = self.run_words("--timeout", "0.5", "--json", "dequeue", "-q", "Y", "-n",
                                         "20000")
         self.assertEqual(status, 4)
         self.assertEqual([message["text"] for message in json.loads(out)], texts[:PIECE])
@@ -102,7 +102,7 @@ class TakingTest(PiecesCase):
     def test_the_library_keeps_what_it_gave(self):
         self.fill(PIECE + 5)
         given = []
-        with Client([self.leader.address], timeout_s=1.0) as client:
+        with Client([self.leader.address], timeout_s=0.5) as client:
             self.leader.script += [None, fakenode.SILENT_AFTER]
             with self.assertRaises(NoAnswerError):
                 for piece in client.queue("Y").dequeue_pieces(PIECE + 5):

@@ -16,6 +16,7 @@ from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.queueresults import Outcome
 from tests.client import fakenode, test_commandline
+from tests.client.clustertime import ClusterTime
 
 
 class ActionsTest(unittest.TestCase):
@@ -25,6 +26,7 @@ class ActionsTest(unittest.TestCase):
     run_words = test_commandline.CommandLineTest.run_words
 
     def test_lease_ack_nack_extend(self):
+        ClusterTime(self.cluster).let_pass(1)
         self.run_words("enqueue", "a\tb", "c")
         self.assertEqual(self.run_words("dequeue", "--lease", "60", "-n", "2"),
                          (0, "1:1\ta\tb\n2:2\tc\n", ""))
@@ -54,6 +56,7 @@ class ActionsTest(unittest.TestCase):
         self.assertEqual(self.run_words("ack", "1:2")[0], 0)
 
     def test_leases_and_inspect(self):
+        ClusterTime(self.cluster).let_pass(1)
         self.run_words("enqueue", "one", "two")
         self.run_words("dequeue", "--lease", "60", "--consumer", "me")
         status, out, _ = self.run_words("leases")
@@ -62,7 +65,7 @@ class ActionsTest(unittest.TestCase):
         self.assertEqual((receipt, delivery, consumer), ("1:1", "delivery 1", "me"))
         (lease,) = json.loads(self.run_words("--json", "leases", "-n", "1")[1])
         self.assertEqual((lease["receipt"], lease["consumer"]), ("1:1", "me"))
-        self.assertLess(50_000, lease["ends_in_ms"])
+        self.assertEqual(lease["ends_in_ms"], 60_000)
         self.run_words("nack", "--reason", "no luck", "1:1")
         first, event, second = self.run_words("inspect", "--sent")[1].splitlines()
         self.assertTrue(first.startswith("1\tpriority 0\tdeliveries 1\t"), first)
@@ -92,6 +95,7 @@ class ActionsTest(unittest.TestCase):
         self.assertEqual(self.run_words("peek", "-q", "other")[1], "poison\n")
 
     def test_priority_delay_ttl_and_dedup(self):
+        now = ClusterTime(self.cluster)
         self.assertEqual(self.run_words("enqueue", "--dedup", "x", "once")[:2], (0, "1\n"))
         status, out, err = self.run_words("enqueue", "--dedup", "x", "once")
         self.assertEqual((status, out), (0, "1\n"))
@@ -102,6 +106,7 @@ class ActionsTest(unittest.TestCase):
         self.run_words("enqueue", "--priority", "7", "--ttl", "60", "high")
         self.run_words("enqueue", "--delay", "0.05", "late")
         self.run_words("enqueue", "--ttl", "0.001", "gone")
+        now.let_pass(0.05)
         found = [self.run_words("dequeue", "--wait", "10")[1] for _ in range(4)]
         self.assertEqual((found[0], sorted(found)),
                          ("high\n", ["high\n", "late\n", "low\n", "once\n"]))
@@ -219,7 +224,10 @@ class KeysTest(unittest.TestCase):
         self.assertEqual(self.run_words("kv", "put", b"\xff" * 255, "v")[0], 0)
 
     def test_a_key_expires(self):
+        now = ClusterTime(self.cluster)
         self.run_words("kv", "put", "k", "v", "--ttl", "0.05")
+        self.assertEqual(self.run_words("kv", "get", "k")[0], 0)
+        now.let_pass(0.05)
         deadline = time.monotonic() + 10
         while self.run_words("kv", "get", "k")[0] != 3:
             self.assertLess(time.monotonic(), deadline)

@@ -1,11 +1,11 @@
 """Nodes that cannot be reached, or not by the name that the others call them by."""
 
-import time
 import unittest
 from unittest import mock
 
 from raftnet.client import Client, NoAnswerError, leadersearch, link
 from raftnet.errors import ErrorCode
+from tests.client import steadytime
 from tests.client.fakenode import FakeCluster, Refuse
 from tests.client.test_client import unused_address
 
@@ -51,19 +51,19 @@ class MappedPortsTest(unittest.TestCase):
         for node in self.nodes:             # each names the next one, and nobody leads
             following = self.nodes[(self.nodes.index(node) + 1) % 3]
             node.script += [Refuse(ErrorCode.NOT_LEADER, following.address)] * 1_000
-        began = time.monotonic()
         with self.assertRaises(NoAnswerError):
-            Client([self.nodes[0].address], timeout_s=1.5).queue().enqueue("x")
-        lasted_s = int(time.monotonic() - began)
-        self.assertLessEqual(self.dialled(), leadersearch.DIALS_MAX * (1 + lasted_s))
+            Client([self.nodes[0].address], timeout_s=1.2).queue().enqueue("x")
+        self.assertLessEqual(self.dialled(), 2 * leadersearch.DIALS_MAX)
 
 
 class NobodyTest(unittest.TestCase):
     """No cluster runs there."""
 
     def test_it_is_told_once_and_at_once(self):
+        steadytime.begin(self)
+        self.addCleanup(steadytime.end, self)
         servers, told = [unused_address(), unused_address()], []
-        client = Client(servers, timeout_s=0.5, nobody=told.append)
+        client = Client(servers, timeout_s=0.3, nobody=told.append)
         with mock.patch.object(link.time, "sleep", side_effect=KeyboardInterrupt), \
                 self.assertRaises(KeyboardInterrupt):       # before the first pause
             client.queue().enqueue("x")

@@ -9,6 +9,7 @@ from raftnet.errors import ErrorCode, MalformedError
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.queuecommands import encode_enqueue_with
+from tests.support import timelimits
 
 COMMAND = commands.encode_enqueue(b"q", [b"m"])
 
@@ -274,8 +275,8 @@ class SessionTest(unittest.TestCase):
             for message in (b"", b"m", bytes(range(256)) * 40):
                 self.assertEqual(encode(message), commands.encode_enqueue(queue, [message]))
 
+    @timelimits.only_measured
     def test_packing_and_replies_are_cheap(self):
-        """The bound is a microsecond each; ten here, so that a busy machine does not fail it."""
         count = 50_000
         encode = enqueue_encoder(b"default")
         message = bytes(100)
@@ -287,4 +288,5 @@ class SessionTest(unittest.TestCase):
                 self.reply(request_id, head)
             self.session.take_answers()
             count -= 1000
-        self.assertLess((time.process_time() - began) / 50_000, 20e-6)
+        timelimits.at_most("client session: CPU for a pipelined message",
+                           (time.process_time() - began) / 50_000 * 1e6, 20, "us")

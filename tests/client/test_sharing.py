@@ -5,7 +5,6 @@ import os
 import pickle
 import signal
 import sys
-import threading
 import time
 import traceback
 import unittest
@@ -153,13 +152,10 @@ class ThreadsTest(SharingTest):
         self.assertEqual((self.client.resume_token, self.client.read_index), (token, index))
 
     def test_few_connections_are_kept(self):
-        barrier = threading.Barrier(12)
-
-        def work() -> None:
-            self.queue.size()
-            barrier.wait()
-            self.queue.dequeue(wait_s=0.2)
-        self.run_all(*[work] * 12)
+        def feed() -> None:
+            self.until(lambda: len(self.cluster.waits()) == 12)
+            self.queue.enqueue_batch(["x"] * 12)
+        self.run_all(*[lambda: self.queue.dequeue(wait_s=_WAIT_S)] * 12, feed)
         self.assertGreater(len(self.client._pool._free), 8)
         for channel in self.client._pool._free:
             channel.used -= 100
@@ -184,9 +180,6 @@ class InterruptTest(SharingTest):
                 raise kind("struck")
             return strike
         self.client._link.close()
-        # Python ignores what is raised while it collects an old generator: none is collected now.
-        gc.collect()
-        gc.disable()
         try:
             sys.settrace(strike)
             self.queue.enqueue("x")
@@ -196,13 +189,15 @@ class InterruptTest(SharingTest):
             self.assertEqual(str(error), "struck")
         finally:
             sys.settrace(None)
-            gc.enable()
         return left <= 0
 
     @only_thorough
     @mock.patch.object(leadersearch, "DIAL_SPAN_S", 0.0)
     def test_in_any_line(self):
         warnings.simplefilter("ignore", ResourceWarning)    # of a socket that was not kept yet
+        # Python ignores what is raised while it collects an old generator: none is collected now.
+        gc.disable()
+        self.addCleanup(gc.enable)
         place, struck, step = 1, 0, runs(5, 1)      # an odd step: either error in turn
         while self.strike_at(place, (KeyboardInterrupt, TimeoutError)[place % 2]):
             place += step
@@ -214,10 +209,13 @@ class InterruptTest(SharingTest):
     @unittest.skipUnless(hasattr(signal, "SIGALRM"), "this system has no SIGALRM")
     def test_a_time_limit_ends_a_wait(self):
         def strike(number, frame):
-            raise TimeoutError("the job took too long")
+            if self.cluster.waits():
+                signal.setitimer(signal.ITIMER_REAL, 0)
+                raise TimeoutError("the job took too long")
         before = signal.signal(signal.SIGALRM, strike)
         self.addCleanup(signal.signal, signal.SIGALRM, before)
-        signal.setitimer(signal.ITIMER_REAL, 0.05)
+        self.addCleanup(signal.setitimer, signal.ITIMER_REAL, 0)
+        signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
         with self.assertRaisesRegex(TimeoutError, "the job took too long"):
             self.queue.dequeue(wait_s=_WAIT_S)
         self.until(lambda: not self.cluster.waits())

@@ -9,10 +9,12 @@ import unittest
 
 from raftnet import CLIENT_COMMAND
 from tests.client.commandlines import ROOT, CommandLineCase
-from tests.client.terminals import Typed
+from tests.client.terminals import LIMIT_S, Typed
 from tests.thorough import runs
 
 KILL_LINE = "\x15"
+# Tab offers no names if the node does not answer at once, which a busy machine cannot promise.
+PATIENT = f"from raftnet.cli import completion\ncompletion.LIMIT_S = {LIMIT_S}\n"
 
 
 class Shells(CommandLineCase):
@@ -37,7 +39,10 @@ class Shells(CommandLineCase):
             with open(raftnet, "w", encoding="utf-8") as file:      # as pip installs one
                 file.write(f'#!/bin/sh\nexec {program} "$@"\n')
             os.chmod(raftnet, 0o700)
+            with open(os.path.join(home, "sitecustomize.py"), "w", encoding="utf-8") as file:
+                file.write(PATIENT)
             environment = {
+                "PYTHONPATH": f"{home}:{ROOT}",
                 "HOME": home, "TERM": "xterm", "PS1": "$ ", "LC_ALL": "C.UTF-8",
                 "PATH": f"{home}:{os.environ['PATH']}", "RAFTNET_SERVERS": self.follower.address}
             with Typed(command, env=environment, cwd=ROOT) as typed:

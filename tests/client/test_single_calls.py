@@ -4,7 +4,7 @@ import signal
 import unittest
 from unittest import mock
 
-from raftnet.client import Client, timeouts
+from raftnet.client import Client, link, timeouts
 from raftnet.client.connection import Connection
 from raftnet.client.link import Link
 from raftnet.errors import ErrorCode, NoAnswerError, StateRefusedError
@@ -13,11 +13,11 @@ from tests.client.fakenode import FakeCluster, Refuse
 
 
 class SingleCallTest(unittest.TestCase):
-    """One fake node, two messages in the queue, and short waits."""
+    """One fake node, two messages in the queue, and waits that no answer outlasts."""
 
     def setUp(self):
-        for name, seconds in (("QUIET_S_MIN", 0.03), ("ANSWER_S_MIN", 0.2)):
-            self.enterContext(mock.patch.object(timeouts, name, seconds))
+        self.enterContext(mock.patch.object(timeouts, "QUIET_S_MIN", 10.0))
+        self.enterContext(mock.patch.object(link, "LOOK_S_FIRST", 60.0))
         self.enterContext(mock.patch.object(timeouts.Timeouts, "round_trip_s", lambda *_: 0.0))
         self.cluster = FakeCluster()
         self.addCleanup(self.cluster.close)
@@ -26,7 +26,12 @@ class SingleCallTest(unittest.TestCase):
         self.queue = self.client.queue()
         self.assertEqual([self.queue.enqueue("a"), self.queue.enqueue("b")], [1, 2])
 
+    def shorten_waits(self):
+        for name, seconds in (("QUIET_S_MIN", 0.03), ("ANSWER_S_MIN", 0.1)):
+            self.enterContext(mock.patch.object(timeouts, name, seconds))
+
     def test_trouble_changes_nothing(self):
+        self.shorten_waits()
         for version, how in enumerate((
                 Refuse(ErrorCode.BUSY), fakenode.DROP_BEFORE, fakenode.DROP_AFTER, fakenode.GARBAGE,
                 fakenode.SPLIT, fakenode.LATE, fakenode.DEAF, fakenode.HALF), 1):
@@ -48,19 +53,22 @@ class SingleCallTest(unittest.TestCase):
             self.assertGreater(self.client.kv_put("key", "value"), 0)
 
     def test_a_silent_node_is_asked_for_a_sign_of_life_as_soon_as_ever(self):
-        waits, real = [], Connection._is_ready
+        self.shorten_waits()
+        waits, real, used = [], Connection._is_ready, self.client._link
+        first = used.connection
 
         def is_ready(connection: Connection, seconds: float, to_write: bool = False) -> bool:
-            waits.append(seconds)
+            if not used._probed and connection is first:
+                waits.append(seconds)
             return real(connection, seconds, to_write)
 
         self.node.script.append(fakenode.DEAF)
         with mock.patch.object(Connection, "_is_ready", is_ready):
             self.assertEqual(self.queue.enqueue("c"), 3)
-        self.assertLess(waits[0], 0.1)
-        self.assertGreater(waits[1], 0.1, "the silence was waited for twice")
+        self.assertEqual(waits, [timeouts.QUIET_S_MIN], "one wait before the probe")
 
     def test_an_unknown_outcome_can_be_asked_for(self):
+        self.shorten_waits()
         self.client.timeout_s = 0.1
         self.node.script += [fakenode.SILENT_AFTER] * 9
         with self.assertRaises(NoAnswerError) as caught:

@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 import unittest
 from pathlib import Path
 
@@ -245,7 +246,12 @@ class AgainstNodes(NodesCase):
             next(self.watch(KEY, b"k"))
         self.answers[self.leader].append(self.event(3))
         events = self.watch(KEY, b"k")
-        later = threading.Timer(0.4, lambda: self.push(self.leader, 2, *self.event(4, put(4, 1))))
+
+        def push_after_the_limit():
+            wait_until(lambda: not self.answers[self.leader], LIMIT_S, "the first answer")
+            time.sleep(2 * self.client.timeout_s)
+            self.push(self.leader, 2, *self.event(4, put(4, 1)))
+        later = threading.Thread(target=push_after_the_limit)
         later.start()
         self.addCleanup(later.join)
         self.assertEqual(next(events).index, 4)

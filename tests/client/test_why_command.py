@@ -6,12 +6,14 @@ import unittest
 from unittest import mock
 
 from raftnet.cli import memberactions
+from raftnet.client import link
 from raftnet.client.clocks import clock
 from raftnet.client.clusterview import Look
 from raftnet.client.why import explain, look_around
 from tests.client import test_commandline
 from tests.client.fakenode import FakeCluster
 from tests.client.test_why import REFUSED, Play
+from tests.support import timelimits
 
 
 class WhyCommandTest(unittest.TestCase):
@@ -80,13 +82,24 @@ class WhyCommandTest(unittest.TestCase):
         self.assertEqual(status, 4)
         self.assertIn("no node answers", out)
 
+    @timelimits.only_measured
     def test_the_time_limit_is_kept(self):
         with socket.create_server(("127.0.0.1", 0)) as silent:
             servers = f"{self.follower.address},127.0.0.1:{silent.getsockname()[1]}"
             for word in ("why", "status"):
                 began = clock()
                 self.run_words("--timeout", "0.8", "-s", servers, word)
-                self.assertLess(clock() - began, 1.2, word)
+                timelimits.at_most(f"{word} --timeout 0.8 with an unreachable node",
+                                   clock() - began, 1.2, "s")
+
+    def test_no_node_is_waited_for_beyond_the_time_limit(self):
+        now = clock()
+        for word in ("why", "status"):
+            with (self.subTest(word), mock.patch.object(memberactions, "clock", lambda: now),
+                  mock.patch.object(link, "Connection", side_effect=TimeoutError("late")) as dial,
+                  mock.patch.object(link, "is_foreign", lambda error: False)):
+                self.assertEqual(self.run_words("--timeout", "0.8", word)[0], 4)
+                self.assertLessEqual(max(call.args[1] for call in dial.call_args_list), now + 0.8)
 
     def test_look_around_follows_members(self):
         look = look_around([self.follower.address], 5.0)

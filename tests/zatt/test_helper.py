@@ -12,7 +12,8 @@ LARGE = 10_000_000          # more than sockets hold
 
 
 class Slow(unittest.TestCase):
-    def serve(self, sent: bytes, answer: bytes = b"") -> tuple[bytes, list[str]]:
+    def serve(self, sent: bytes, answer: bytes = b"",
+              silent_s: float = 0.02) -> tuple[bytes, list[str]]:
         """(what comes back, what is said) to a client that sends this, and reads afterwards."""
         client, theirs = socket.socketpair()
         said: list[str] = []
@@ -23,7 +24,7 @@ class Slow(unittest.TestCase):
                   mock.patch.object(served._answers, "answer", return_value=answer)):
                 await served._serve(theirs)
 
-        with client, mock.patch.object(helper, "SILENT_S", 0.02):
+        with client, mock.patch.object(helper, "SILENT_S", silent_s):
             client.sendall(sent)
             asyncio.run(run())
             client.settimeout(10)
@@ -33,7 +34,7 @@ class Slow(unittest.TestCase):
         return found, said
 
     def test_a_whole_request(self):
-        self.assertEqual(self.serve(pack({"type": "get"}), b"answer"), (b"answer", []))
+        self.assertEqual(self.serve(pack({"type": "get"}), b"answer", 30.0), (b"answer", []))
 
     def test_a_request_that_does_not_go_on(self):
         self.assertEqual(self.serve(b"\x81\xa4type"),
