@@ -67,6 +67,8 @@ class ReadmeTest(MixedCase):
                 for block in found:
                     if block.heading == self.release.first_use:
                         terminal.read(block._replace(language=blocks.CONSOLE))
+            if client == OLD:
+                return          # another test runs the Python with the same library and nodes
             with Terminal() as terminal:
                 terminal.run_python("client.queue('a').enqueue_many(map(str, range(25)))")
                 for block in found:

@@ -16,6 +16,7 @@ import os
 import shutil
 import sys
 import threading
+import time
 import urllib.request
 import zipfile
 
@@ -304,7 +305,7 @@ class Making:
             with get("events") as answer:
                 events = json.load(answer)
             web.stop()
-            now = os.path.getmtime(path)
+            now = time.time()
             self.said["plots"] = {"time": now, "lines": plot_lines(path, now), "events": events,
                                   "cluster_id": client.leader_status().cluster_id.hex()}
 

@@ -226,6 +226,7 @@ class Version3Test(StoredCase):
         for lines in said["lines"].values():
             for points in lines.values():
                 self.assertTrue(any(point and all(point) for point in points))
+            self.assertGreaterEqual(sum(map(bool, lines["10"])), 3)
         self.assertGreaterEqual(len(said["events"]), 3)
         self.assertEqual(plot_lines(self.path("plots"), said["time"]), said["lines"])
         with Rings(self.path("plots")) as rings:
