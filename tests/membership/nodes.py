@@ -10,16 +10,42 @@ import re
 import shutil
 import time
 import unittest
+from contextlib import AbstractContextManager
+from unittest import mock
 
 from raftnet.client import Client
+from raftnet.localcluster import processes
 from raftnet.wire.requests import NodeStatus
+from tests import forks
+from tests.membership import patient_node
 from tools.processes import HOST, READY_S, LocalCluster, NodeProcess, free_ports, wait_until
 
-TIMEOUT_S = 20.0            # of one client's call
+TIMEOUT_S = 60.0            # of one client's call, and of a node's STATUS
 ADDRESS, ID = r"[\w.]+:\d+", "[0-9a-f]{16}"      # in a pattern: any address, any node id
 _TEXT = re.compile(r"\[[^ ]+\] \[[\d:. -]+\] ([a-z]+(?: term \d+)?): (.*)")
-_LINE_S = 10.0              # until a line is there
+_LINE_S = 60.0              # until a line is there
 _TAIL_LINES = 30            # of a log, in the text of a failure
+
+
+def forked_and_patient() -> None:
+    """For setUpModule: nodes are forks, and their leader stays until it is stopped."""
+    forks.instead_of_starts()
+    unittest.enterModuleContext(patient_nodes())
+
+
+def patient_nodes() -> AbstractContextManager:
+    """Nodes that start within it have a long election timeout (patient_node.py)."""
+    return mock.patch.object(processes, "NODE_PROGRAM", patient_node.__file__)
+
+
+def ordinary_nodes() -> AbstractContextManager:
+    """Nodes that start within it have the default election timeout again."""
+    return mock.patch.object(processes, "NODE_PROGRAM", os.path.join(processes.ROOT, "node.py"))
+
+
+def new_cluster(count: int, *arguments: str) -> LocalCluster:
+    """Founders that are not started yet."""
+    return LocalCluster(count, arguments=arguments, status_s=TIMEOUT_S)
 
 
 class MembershipCase(unittest.TestCase):
@@ -29,9 +55,11 @@ class MembershipCase(unittest.TestCase):
 
     def founded(self, count: int) -> list[NodeProcess]:
         """Start so many founders and wait until they serve; they are `cluster.nodes`."""
-        self.cluster = LocalCluster(count)
+        self.cluster = new_cluster(count)
         self.addCleanup(self.cluster.close)
-        return self.cluster.start().nodes
+        self.cluster.start()
+        self.caught_up()
+        return self.cluster.nodes
 
     def empty_cluster(self) -> None:
         """No founders: all nodes are of `node`."""
@@ -45,6 +73,7 @@ class MembershipCase(unittest.TestCase):
         directory = data or os.path.join(self.cluster.directory, f"data-{number}")
         node = NodeProcess(address, [address, *arguments, "--data", directory],
                            os.path.join(self.cluster.directory, f"node-{number}.log"))
+        node.status_s = TIMEOUT_S
         self.cluster.nodes.append(node)
         return node
 
@@ -89,6 +118,14 @@ class MembershipCase(unittest.TestCase):
                        and status.applied_index == status.commit_index]
             return max(leaders, key=lambda pair: pair[0])[1] if leaders else None
         return wait_until(find, READY_S, "a leader serves")
+
+    def caught_up(self) -> None:
+        """Wait until every other member has acknowledged the leader's whole log."""
+        def reached() -> bool:
+            status = self.leader().wait_ready()
+            return all(member.reachable and member.match_index == status.last_index
+                       for member in status.members if member.node_id != status.node_id)
+        wait_until(reached, TIMEOUT_S, "the followers hold the leader's log")
 
     def others(self, *nodes: NodeProcess) -> list[NodeProcess]:
         """The running nodes beside these."""

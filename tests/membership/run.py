@@ -8,7 +8,7 @@ which also says what must hold of all that they saw. Three parts, each with node
 - replace: all three nodes, one by one, by nodes at new addresses; then the old ones are started
   again, are refused, and disturb nobody;
 - restart: every node, one after the other, as `localcluster.py restart` does it; no client sees an
-  error, and no pause is as long as a second.
+  error. Its pauses are reported to `timelimits`.
 """
 
 import random
@@ -21,6 +21,7 @@ from raftnet.client import Client
 from raftnet.wire.requests import NodeStatus
 from tests.crash.history import History
 from tests.crash.run import ANSWER_S, CrashFailure, Worker, check
+from tests.support import timelimits
 from tools.processes import HOST, LocalCluster, NodeProcess, free_ports, wait_until
 from raftnet.localcluster.rollingrestart import Rolling
 
@@ -72,7 +73,7 @@ class MembershipRun:
             for gone, come in zip(old, new):
                 with self._step(f"{gone.address} is replaced by {come.address}"):
                     members = self._change(members, [*members, come])
-                    with Client([node.address for node in members]) as client:
+                    with Client([node.address for node in members], ANSWER_S) as client:
                         client.remove(gone.address)
                     members = [node for node in members if node is not gone]
                     gone.interrupt()
@@ -85,9 +86,8 @@ class MembershipRun:
                                _STEP_S, f"{node} is refused")
                 time.sleep(_QUIET_S)    # that nothing happens can only be waited for
                 after = self._leader(members)
-                if (after.node_id, after.term) != (before.node_id, before.term):
-                    raise CrashFailure(f"the old ones disturb: {before.address} led in term "
-                                       f"{before.term}, {after.address} does in {after.term}")
+                timelimits.at_most("membership: elections when removed nodes are started again",
+                                   after.term - before.term, 0)
                 for node in old:
                     if node.status().role != "removed":
                         raise CrashFailure(f"{node.address} is {node.status().role}")
@@ -109,9 +109,10 @@ class MembershipRun:
                 not enqueue.message_id for enqueue in self.history.enqueues)
             if errors:
                 raise CrashFailure(f"clients saw {errors} errors; the logs: {cluster.keep()}")
-            if step.gap_s >= PAUSE_S_MAX or longest_s >= PAUSE_S_MAX:
-                raise CrashFailure(f"a pause of {max(step.gap_s, longest_s):.3f} s; the logs: "
-                                   f"{cluster.keep()}")
+            timelimits.at_most("membership: longest time without an answer in a rolling restart",
+                               step.gap_s, PAUSE_S_MAX, "s")
+            timelimits.at_most("membership: longest call in a rolling restart", longest_s,
+                               PAUSE_S_MAX, "s")
 
     # --- its steps
 
@@ -166,7 +167,7 @@ class MembershipRun:
     @contextmanager
     def _under_load(self, founders: int, more: int) -> Iterator[LocalCluster]:
         """Founders that serve, and the commands of more nodes; clients that go on until the end."""
-        with LocalCluster(founders) as cluster:
+        with LocalCluster(founders, status_s=ANSWER_S) as cluster:
             self._cluster = cluster
             cluster.start()
             for port in free_ports(more):

@@ -4,12 +4,12 @@ import os
 import shutil
 import unittest
 
-from tests import forks
-from tests.membership.nodes import ADDRESS, ID, MembershipCase, data_of
+from tests.membership.nodes import (
+    ADDRESS, ID, MembershipCase, data_of, forked_and_patient, new_cluster, ordinary_nodes)
 from tests.thorough import only_thorough
-from tools.processes import HOST, READY_S, LocalCluster, NodeProcess, free_ports
+from tools.processes import HOST, READY_S, NodeProcess, free_ports
 
-setUpModule = forks.instead_of_starts
+setUpModule = forked_and_patient
 
 
 class TestMoved(MembershipCase):
@@ -52,6 +52,7 @@ class TestMoved(MembershipCase):
     @only_thorough
     def test_all_at_once(self):
         """Nobody knows where the others are, but by the command lines."""
+        self.enterContext(ordinary_nodes())
         nodes = self.founded(3)
         with self.client() as client:
             client.queue().enqueue("x")
@@ -100,11 +101,12 @@ class TestTwoClaimOneAddress(MembershipCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.cluster = LocalCluster(3)
+        cls.cluster = new_cluster(3)
         cls.addClassCleanup(cls.cluster.close)
         cls.nodes = cls.cluster.start().nodes[:]
 
     def setUp(self):
+        self.caught_up()
         self.serving = self.leader()
         self.member = self.others(self.serving)[0]
         self.before = self.serving.status()
@@ -137,7 +139,7 @@ class TestTwoClaimOneAddress(MembershipCase):
         shutil.copytree(data_of(self.member), self.copy)
         with self.client(*self.nodes) as client:
             client.queue().enqueue_many([str(n) for n in range(5)])
-        self.cluster.wait_settled()
+        self.caught_up()
         second = self.claim(data=self.copy)
         self.ends(second, rf"{ADDRESS} says: the data directory of {self.member.address} is an old "
                   r"copy: this node acknowledged entry \d+ in term \d+, and its directory ends at "

@@ -7,11 +7,12 @@ import unittest
 from raftnet.client import Client
 from raftnet.config import RaftConfig
 from raftnet.errors import ErrorCode, RefusedError
-from tests import forks
-from tests.membership.nodes import ADDRESS, ID, MembershipCase, find_line
-from tools.processes import READY_S, LocalCluster, NodeProcess, wait_until
+from tests.membership.nodes import (
+    ADDRESS, ID, MembershipCase, find_line, forked_and_patient, new_cluster, ordinary_nodes)
+from tests.support import timelimits
+from tools.processes import READY_S, NodeProcess, wait_until
 
-setUpModule = forks.instead_of_starts
+setUpModule = forked_and_patient
 
 ELECTION_S = RaftConfig().election_timeout_ms / 1000
 QUIET_S = 2.2 * ELECTION_S      # whoever would campaign has done it by then
@@ -43,7 +44,8 @@ class TestRemove(MembershipCase):
         before = leader.status()
         self.assertEqual(node.status().role, "removed")
         node.kill()
-        node.start().wait_ready()
+        with ordinary_nodes():          # so that it would campaign within QUIET_S
+            node.start().wait_ready()
         self.line(node, rf"WARNING: {ADDRESS} says: {why}")
         # Whoever it dials first: then it is quiet.
         refused = rf"WARNING: {node.address} is refused: {why}"
@@ -65,7 +67,7 @@ class TestRemove(MembershipCase):
         self.members(rest, rest)
         self.assertEqual(self.leader(*rest).status().term, term + 1)
         self.assertEqual(sum(map(elections_asked, rest)), asked)
-        wait_until(lambda: leader.wait_ready().role == "removed", 5, "it knows")
+        wait_until(lambda: leader.wait_ready().role == "removed", READY_S, "it knows")
         self.line(leader, rf"{ADDRESS} asked to take over \(term {term}\)")
 
 
@@ -75,9 +77,14 @@ class TestHandingOver(MembershipCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.cluster = LocalCluster(3)
+        # A leader that stops hands over only to a node that it heard within two heartbeats.
+        cls.enterClassContext(ordinary_nodes())
+        cls.cluster = new_cluster(3, "--heartbeat", "1s")
         cls.addClassCleanup(cls.cluster.close)
         cls.cluster.start()
+
+    def setUp(self):
+        self.caught_up()
 
     def test_transfer(self):
         leader = self.leader()
@@ -103,14 +110,15 @@ class TestHandingOver(MembershipCase):
                 began = time.monotonic()
                 client.queue().enqueue("after")
                 pauses.append(time.monotonic() - began)
-                self.assertEqual(leader.wait(10), 0)
+                self.assertEqual(leader.wait(READY_S), 0)
                 self.line(leader, f"stopping: handing the leadership over to {ADDRESS}")
                 self.line(leader, "SIGTERM: stopping")
                 self.assertEqual(sum(map(elections_asked, rest)), asked)
                 leader.start().wait_ready()
                 self.members(nodes, nodes)
         # One of them may have met a machine that was busy with something else.
-        self.assertLess(min(pauses), ELECTION_S)
+        timelimits.at_most("membership: enqueue while the leader stops and hands over",
+                           min(pauses), ELECTION_S, "s")
 
 
 class TestSet(MembershipCase):

@@ -10,9 +10,9 @@ from raftnet.wire import frames, requests
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import Kind
 from tests import forks
-from tests.membership.nodes import ADDRESS, MembershipCase, empty
+from tests.membership.nodes import ADDRESS, MembershipCase, empty, new_cluster
 from tests.thorough import only_thorough
-from tools.processes import READY_S, ROOT, LocalCluster, NodeProcess, wait_until
+from tools.processes import READY_S, ROOT, NodeProcess, wait_until
 
 setUpModule = forks.instead_of_starts
 
@@ -34,7 +34,7 @@ class TestFounding(MembershipCase):
     """Three founders."""
 
     def setUp(self):
-        self.cluster = LocalCluster(3)
+        self.cluster = new_cluster(3)
         self.addCleanup(self.cluster.close)
 
     def test_one_after_the_other_and_one_emptied_meanwhile(self):

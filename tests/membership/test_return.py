@@ -5,12 +5,13 @@ import re
 import shutil
 import unittest
 
-from tests import forks
-from tests.membership.nodes import ADDRESS, ID, MembershipCase, data_of, empty
+from tests.membership.nodes import (
+    ADDRESS, ID, MembershipCase, data_of, empty, find_line, forked_and_patient, new_cluster,
+    ordinary_nodes)
 from tests.thorough import only_thorough
-from tools.processes import READY_S, LocalCluster, NodeProcess, wait_until
+from tools.processes import READY_S, NodeProcess, wait_until
 
-setUpModule = forks.instead_of_starts
+setUpModule = forked_and_patient
 
 
 class TestFiles(MembershipCase):
@@ -30,6 +31,8 @@ class TestFiles(MembershipCase):
 
     @only_thorough
     def test_with_an_emptied_directory_it_comes_as_another(self):
+        # The old identity is replaced only after an election timeout of silence.
+        self.enterContext(ordinary_nodes())
         nodes = self.founded(3)
         leader = self.leader()
         self.member = nodes[nodes[0] is leader]
@@ -61,8 +64,9 @@ class TestFiles(MembershipCase):
         now = self.members(running, running)
         new_id = new.status().node_id
         self.assertNotIn(old_id, [m.node_id for m in now.members])
-        self.line(leader, rf"{new.address} \(node {new_id:016x}\) asks to join: a learner, "
-                  rf"in the place of node {old_id:016x} once it has caught up at index \d+")
+        asks = (rf"{new.address} \(node {new_id:016x}\) asks to join: a learner, "
+                rf"in the place of node {old_id:016x} once it has caught up at index \d+")
+        wait_until(lambda: any(find_line(node, asks) for node in self.others(new)), READY_S, asks)
         self.line(new, rf"joined cluster [0-9a-f]{{8}} as node {new_id:016x}")
         return new
 
@@ -73,11 +77,12 @@ class TestWrongFiles(MembershipCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.cluster = LocalCluster(3)
+        cls.cluster = new_cluster(3)
         cls.addClassCleanup(cls.cluster.close)
         cls.cluster.start()
 
     def setUp(self):
+        self.caught_up()
         self.nodes = self.cluster.nodes[:3]
         self.serving = self.leader()
         self.member = self.others(self.serving)[0]
@@ -120,7 +125,7 @@ class TestWrongFiles(MembershipCase):
         shutil.copytree(self.data, self.old)
         with self.client() as client:
             client.queue().enqueue_many([str(n) for n in range(5)])
-        self.cluster.wait_settled()
+        self.caught_up()
         before = self.serving.status()
         self.bring_in(self.old)
         self.see_refused(r"this node acknowledged entry \d+ in term \d+, and its directory ends "

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from unittest import mock
 
 from raftnet.localcluster import processes
+from tests.membership import patient_node
 from tools.processes import ROOT
 
 
@@ -35,15 +36,6 @@ RELEASES = (
 PROGRAM = ("raftnet", "tools", "node.py", "mqclient.py")
 # Written against that program: tests/crash uses its public interfaces alone.
 BESIDE = ("README.md", "tests/__init__.py", "tests/crash")
-# node.py with an election timeout of 5 s, which ea093b1 has no option for. With the default, a
-# busy machine can cause an election, or make a leadership transfer time out.
-_PATIENT_NODE = """
-import functools, os, runpy
-from raftnet.config import RaftConfig
-RaftConfig.__init__ = functools.partialmethod(
-    RaftConfig.__init__, election_timeout_ms=5_000, heartbeat_ms_max=100)
-runpy.run_path(os.path.join(os.path.dirname(__file__), "node.py"), run_name="__main__")
-"""
 
 
 def for_each_release(case: type) -> type:
@@ -82,9 +74,6 @@ def put_todays(folder: str) -> None:
 
 
 def nodes_of(folder: str) -> AbstractContextManager:
-    """Within it, a node that starts is one of the program in that folder."""
-    path = os.path.join(folder, "patient_node.py")
-    if not os.path.exists(path):
-        with open(path, "w", encoding="utf-8") as file:
-            file.write(_PATIENT_NODE)
-    return mock.patch.object(processes, "NODE_PROGRAM", path)
+    """Within it, a node that starts is one of the program in that folder, with a long election
+    timeout."""
+    return mock.patch.object(processes, "NODE_PROGRAM", shutil.copy(patient_node.__file__, folder))
