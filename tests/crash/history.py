@@ -63,6 +63,10 @@ class History:
         self.answers_s.append(time.monotonic())
         self.deliveries.setdefault(consumer, []).extend(messages)
 
+    def first_answer_s(self, after_s: float) -> float:
+        """When the first answer after that moment came; the moment itself if none has come."""
+        return min((t for t in self.answers_s if t > after_s), default=after_s)
+
     def longest_gap_s(self, start_s: float, end_s: float) -> float:
         """The longest time without an answer between two moments."""
         inside = sorted(t for t in self.answers_s if start_s <= t <= end_s)

@@ -21,7 +21,7 @@ QUEUE = "crash"
 # Kills: the leader in half of the rounds of one node.
 ROUNDS = ("leader", "any", "leader", "two", "any")
 ANSWER_S = 60.0             # each call's time limit: no crash here lasts as long
-_AFTER_ROUND = 60           # answers before the next round begins
+_AFTER_ROUND = 60           # enqueues before the next round begins
 _DOWN_S = (0.05, 0.8)       # how long a node stays dead
 _STAGGER_S = 0.3
 _DRAIN = 500                # messages at once
@@ -103,7 +103,7 @@ class CrashRun:
 
     def run(self, rounds: list[str]) -> None:
         """The rounds, then all at once, then the checks."""
-        with LocalCluster(3) as cluster:
+        with LocalCluster(3, status_s=ANSWER_S) as cluster:
             cluster.start()
             workers = [Worker(number, cluster.addresses, self.history, self._stop,
                               self._random.randrange(1 << 32)) for number in range(CLIENTS)]
@@ -156,12 +156,12 @@ class CrashRun:
                   f"{len(self.history.answers_s)} answers so far")
 
     def _await_answers(self, cluster: LocalCluster) -> None:
-        target = len(self.history.answers_s) + _AFTER_ROUND
+        target = len(self.history.enqueues) + _AFTER_ROUND
 
         def enough() -> bool:
             if self._stop.is_set():
                 return True         # a client failed: `check` says why
-            return len(self.history.answers_s) >= target
+            return len(self.history.enqueues) >= target
         wait_until(enough, ANSWER_S, f"answers go on; the logs: {cluster.directory}")
 
     def summary(self) -> str:
@@ -184,7 +184,7 @@ def check(cluster: LocalCluster, addresses: list[str], history: History,
         queue = client.queue(QUEUE)
         while messages := queue.dequeue_many(_DRAIN):
             history.deliver("drain", [(m.id, m.text) for m in messages])
-        cluster.wait_settled()      # digests are equal at equal applied index
+        cluster.wait_settled(ANSWER_S)      # digests are equal at equal applied index
         logs = {address: b"".join(entry.data for entry in client.log(local=address))
                 for address in addresses}
     if len(set(logs.values())) != 1:

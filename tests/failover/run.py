@@ -1,9 +1,9 @@
 """Fail-over of real nodes under load: the leader killed, the leader stopped, a follower stopped.
 
 Three nodes on loopback with their default settings, clients of the library under steady load (those
-of tests/crash, whose history is checked), and load whose reads can be judged (load.py). Figures are
-told, and judged in the long form by whoever reads them: how fast this is depends on what else the
-machine does. What must hold at any speed raises FailoverFailure.
+of tests/crash, whose history is checked), and load whose reads can be judged (load.py). Times and
+the number of elections depend on what else the machine does, so they are printed or reported to
+`timelimits`. What must hold at any speed raises FailoverFailure.
 """
 
 import os
@@ -18,12 +18,14 @@ from tests.crash.history import History
 from tests.crash.run import ANSWER_S, CrashFailure, Worker, check
 from tests.failover.load import Known, Reader, Watcher, Writer
 from tests.failover.timeline import Timeline
+from tests.support import timelimits
 from tools.processes import LocalCluster, NodeProcess, wait_until
 
 CLIENTS = 4
 STOPS_S = (0.1, 0.5, 2.0, 5.0, 30.0)
 NO_ELECTION_S = 0.1         # a leader that stands still for so long is not missed
 ELECTIONS_MAX = 2           # because a leader stands still for longer
+REPLACED_S = 1.0            # a longer stop lasts until the other two nodes have answered
 _REST_S = 0.005             # of each client between two calls
 _ALONE_S = 0.06             # followers stand still for so long before a leader does, and after
 _STEADY = 100               # answers before the next thing happens
@@ -53,17 +55,18 @@ class FailoverRun:
     measured before and after a stop, at least; 0: not at all, where nobody looks at the figures.
     """
 
-    def __init__(self, judged: bool, say: Callable[[str], None] = lambda text: None,
+    def __init__(self, judged: bool, seed: int, say: Callable[[str], None] = lambda text: None,
                  clients: int = CLIENTS, window_s: float = WINDOW_S):
         self.history = History()
         self.known = Known()
         self.gaps_s: list[float] = []           # of the kills
         self.timelines: list[Timeline] = []     # of the kills
+        self._random = random.Random(seed)
         self._say = say
         self._judged = judged
         self._window_s = window_s
         self._stop = threading.Event()
-        self.cluster = LocalCluster(3)
+        self.cluster = LocalCluster(3, status_s=ANSWER_S)
         self._clients = clients
         self._threads: list = []
         self._workers: list[Worker] = []
@@ -71,8 +74,9 @@ class FailoverRun:
     def __enter__(self) -> "FailoverRun":
         try:
             cluster = self.cluster.start()
-            self._workers = [Worker(number, cluster.addresses, self.history, self._stop, number,
-                                    _REST_S) for number in range(self._clients)]
+            self._workers = [Worker(number, cluster.addresses, self.history, self._stop,
+                                    self._random.getrandbits(32), _REST_S)
+                             for number in range(self._clients)]
             self._threads = list(self._workers)
             if self._judged:
                 self._threads += [
@@ -100,14 +104,14 @@ class FailoverRun:
 
     def kill_leader(self) -> float:
         """kill -9, start it again, settle; the longest time without an answer, in seconds."""
+        time.sleep(self._random.uniform(0.0, 0.1))      # any phase of the heartbeats
         leader = self.cluster.leader()
-        time.sleep(random.uniform(0.0, 0.1))    # any phase of the heartbeats
         start_s, wall_s = time.monotonic(), time.time()
         leader.kill()
         self._await_answers()
         gap_s = self.history.longest_gap_s(start_s - 0.05, time.monotonic())
         self.gaps_s.append(gap_s)
-        first_s = min(t for t in self.history.answers_s if t > start_s + gap_s / 2) - start_s
+        first_s = self.history.first_answer_s(start_s + gap_s / 2) - start_s
         others = [node for node in self.cluster.nodes if node is not leader]
         timeline = Timeline(wall_s, leader.address, {n.address: n.log_text() for n in others},
                             first_s)
@@ -132,23 +136,21 @@ class FailoverRun:
                   f"{stop.gap_s * 1000:.0f} ms, {stop.elections} elections, "
                   f"{self.known.reads} reads judged so far")
         # One suffices; a vote that is split costs another.
-        if stop.elections > (0 if seconds <= NO_ELECTION_S else ELECTIONS_MAX):
-            raise FailoverFailure(f"{stop.elections} elections because a leader stood still for "
-                                  f"{seconds:g} s; the logs: {self.cluster.keep()}")
+        timelimits.at_most(f"fail-over: elections when the leader is stopped for {seconds:g} s",
+                           stop.elections, 0 if seconds <= NO_ELECTION_S else ELECTIONS_MAX)
         return stop
 
     def stop_follower(self, seconds: float) -> Stop:
         """SIGSTOP of one that does not lead, and SIGCONT after that time."""
         leader = self.cluster.leader()
-        follower = random.choice([n for n in self.cluster.nodes if n is not leader])
+        follower = self._random.choice([n for n in self.cluster.nodes if n is not leader])
         stop = self._suspended(follower, seconds)
+        rates = (f"; answers a second {stop.before:.0f} before, {stop.during / stop.before:.2f} of "
+                 f"that during, {stop.after / stop.before:.2f} after") if self._window_s else ""
         self._say(f"follower stopped for {seconds:g} s: longest time without an answer "
-                  f"{stop.gap_s * 1000:.0f} ms, {stop.elections} elections; answers a second "
-                  f"{stop.before:.0f} before, {stop.during / stop.before:.2f} of that during, "
-                  f"{stop.after / stop.before:.2f} after")
-        if stop.elections:
-            raise FailoverFailure(f"an election because a follower stood still for {seconds:g} s; "
-                                  f"the logs: {self.cluster.keep()}")
+                  f"{stop.gap_s * 1000:.0f} ms, {stop.elections} elections{rates}")
+        timelimits.at_most(f"fail-over: elections when a follower is stopped for {seconds:g} s",
+                           stop.elections, 0)
         return stop
 
     def _suspended(self, node: NodeProcess, seconds: float, others: Iterable[NodeProcess] = ()
@@ -166,6 +168,8 @@ class FailoverRun:
             for other in others:
                 other.resume()
             during = self._rate(seconds)
+            if seconds > REPLACED_S:
+                self._await_answers()
         finally:
             node.resume()
         after = self._rate(window_s)
@@ -185,11 +189,12 @@ class FailoverRun:
 
     def _await_answers(self) -> None:
         target = len(self.history.answers_s) + _STEADY
+        self.await_load(lambda: len(self.history.answers_s) >= target, "answers go on")
 
-        def enough() -> bool:
-            # a thread failed: `finish` says why
-            return self._stop.is_set() or len(self.history.answers_s) >= target
-        wait_until(enough, ANSWER_S, f"answers go on; the logs: {self.cluster.directory}")
+    def await_load(self, condition: Callable[[], object], what: str) -> None:
+        """Wait until the condition holds, or a thread has failed: `finish` then says why."""
+        wait_until(lambda: self._stop.is_set() or condition(), ANSWER_S,
+                   f"{what}; the logs: {self.cluster.directory}")
 
     def _await_caught_up(self, node: NodeProcess) -> None:
         """Until it has applied what is committed now."""

@@ -6,6 +6,8 @@ from unittest import mock
 from tests import forks
 from tests.failover import load, run
 from tests.failover.run import FailoverRun
+from tests.membership.nodes import patient_nodes
+from tests.support import timelimits  # so that .ci/measure runs this module
 from tests.thorough import only_thorough
 
 
@@ -20,7 +22,7 @@ class TestKill(unittest.TestCase):
     """kill -9 of the leader."""
 
     def test_it_is_noticed_by_the_end_of_its_connections(self):
-        with FailoverRun(judged=False) as failover:
+        with patient_nodes(), FailoverRun(judged=False, seed=1) as failover:
             failover.kill_leader()
             failover.finish()
         steps = failover.timelines[0].steps
@@ -33,15 +35,16 @@ class TestStop(unittest.TestCase):
     """SIGSTOP and SIGCONT; a leader that wakes up answers nothing that is stale."""
 
     def test_of_the_leader_and_of_a_follower(self):
-        with FailoverRun(judged=True, window_s=0.0) as failover:
-            leader = failover.cluster.leader()
+        with FailoverRun(judged=True, seed=1, window_s=0.0) as failover:
+            known = failover.known
+            failover.await_load(lambda: known.watched.get(failover.cluster.leader().address),
+                                "the leader has answered its watcher")
             failover.stop_leader(1.2)
-            self.assertGreater(failover.known.watched[leader.address], 0)
-            reads = failover.known.reads
+            reads = known.reads
             failover.stop_follower(1.0)
+            failover.await_load(lambda: known.reads > reads + 50, "50 more reads are judged")
+            failover.await_load(lambda: len(failover.history.enqueues) > 100, "100 enqueues")
             failover.finish()
-        self.assertGreater(failover.known.reads, reads + 50)
-        self.assertGreater(len(failover.history.enqueues), 100)
 
 
 if __name__ == "__main__":

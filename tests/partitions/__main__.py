@@ -10,13 +10,13 @@ import sys
 from raftnet.errors import RaftnetError
 from tests.partitions.faults import FAR, FAULTS, HOLD_S, OF_THREE
 from tests.partitions.run import (
-    FAR_PROFILE, FLAPPING_S, NEAR_PROFILE, SILENT_PROFILE, PartitionFailure, PartitionRun)
+    FAR_PROFILE, FLAPPING_S, NEAR_PROFILE, SILENT_PROFILE, STEADY_S, PartitionFailure, PartitionRun)
 from tools.netem import unavailable
 
 
 def main() -> int:
-    """Exit status 0 only where everything held (or nothing can run here); how fast it was is
-    printed, and not judged."""
+    """Exit status 0 only where everything held (or nothing can run here); only .ci/measure
+    judges times and the number of elections."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--times", type=int, default=20,
                         help="the leader falls silent, so often; 0: never")
@@ -28,6 +28,8 @@ def main() -> int:
                         help="how long flapping goes on")
     parser.add_argument("--hold", type=float, default=HOLD_S, metavar="SECONDS",
                         help="how long any other fault lasts, at least")
+    parser.add_argument("--steady", type=float, default=STEADY_S, metavar="SECONDS",
+                        help="measure throughput before each fault; 0: do not")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32),
                         help="of who is cut off when; the rest is up to the machine")
     arguments = parser.parse_args()
@@ -46,7 +48,7 @@ def main() -> int:
         for nodes, profile, names in plans:
             if names:
                 with PartitionRun(nodes, profile, arguments.seed, _say, arguments.flap,
-                                  arguments.hold) as run:
+                                  arguments.hold, arguments.steady) as run:
                     for name in names:
                         run.fault(name)
                     _say(run.summary())

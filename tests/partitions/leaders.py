@@ -29,14 +29,16 @@ class Election(NamedTuple):
 
 def elections(log: str) -> list[Election]:
     """Those that a log of less than half a day tells of, in order."""
-    now = time.time()
+    # In this order, a pause between the two calls moves elections back in time. The other way,
+    # a leader would seem to answer before it was elected.
+    monotonic_s, now = time.monotonic(), time.time()
     local = time.localtime(now)
     today_s = local.tm_hour * 3600 + local.tm_min * 60 + local.tm_sec + now % 1
     found = []
     for address, hours, minutes, seconds, term in _ELECTED.findall(log):
         at_s = int(hours) * 3600 + int(minutes) * 60 + float(seconds)
         ago_s = (today_s - at_s + _DAY_S / 2) % _DAY_S - _DAY_S / 2
-        found.append(Election(time.monotonic() - ago_s, address, int(term)))
+        found.append(Election(monotonic_s - ago_s, address, int(term)))
     return found
 
 

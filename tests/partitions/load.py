@@ -1,6 +1,6 @@
 """Load for clients that are cut off: calls with short time limits, and what is said when they end.
 
-What can be proven of a call that ends without an answer: it ended in time; where it says that it
+What can be proven of a call that ends without an answer: where it says that it
 was not executed, its message never comes out of the queue; where it says that this is
 unknown, asking again under the same session tells the outcome, and executes nothing twice. So no
 outcome of a dequeue is ever missing from the history, and some of the enqueues that were left
@@ -27,9 +27,9 @@ from tests.failover.load import QUEUE as NUMBERED
 from tests.failover.load import Bounds, Known
 
 LIMIT_S = 1.5               # of each call; faults last several times as long
-PATIENT_S = 20.0            # of a call that must find whoever leads by itself
+PATIENT_S = 20.0            # a call that can reach a quorum finds the leader within this time
 LATE_S = 1.0                # so much later a call may return
-AGAIN_S = 60.0              # until an outcome that is asked for again must be there
+AGAIN_S = 60.0              # until such a call, or one that is asked again, has failed
 REST_S = 0.015              # of each caller between two calls
 ASK_S = 0.04                # a LeaderWatcher asks so often
 BIG_BYTES = 200 * 1024
@@ -56,6 +56,10 @@ class Record:
     refused: set[str] = field(default_factory=set)      # enqueues that surely never happened
     unanswered: int = 0         # calls whose time was over
     asked_again: int = 0        # outcomes that came after all, under the same session
+    # By caller, in seconds: the longest call of a patient one; how much later than its limit a
+    # call returned.
+    longest_s: dict[int, float] = field(default_factory=dict)
+    late_s: dict[int, float] = field(default_factory=dict)
 
     @property
     def counts(self) -> tuple[int, int, int]:
@@ -83,7 +87,7 @@ class Caller(threading.Thread):
         self.number = number
         self.error: BaseException | None = None
         self._patient = patient
-        self._limit_s = PATIENT_S if patient else LIMIT_S
+        self._limit_s = AGAIN_S if patient else LIMIT_S
         self._addresses = addresses
         self._record = record
         self._stop_event = stop
@@ -139,7 +143,7 @@ class Caller(threading.Thread):
         self._stop_event.wait(REST_S)
 
     def _timed(self, call: Callable):
-        """What the call gives; it must come, or fail, in time."""
+        """The result of the call; its duration is recorded."""
         began = time.monotonic()
         try:
             return call()
@@ -150,9 +154,10 @@ class Caller(threading.Thread):
             raise
         finally:
             took = time.monotonic() - began
-            if took > self._limit_s + LATE_S:
-                self._record.problems.append(f"late: a call of {self.name} with a limit of "
-                                             f"{self._limit_s:g} s took {took:.2f} s")
+            late, longest = self._record.late_s, self._record.longest_s
+            late[self.number] = max(late.get(self.number, 0.0), took - self._limit_s)
+            if self._patient:
+                longest[self.number] = max(longest.get(self.number, 0.0), took)
 
     def _again(self, error: NoAnswerError, call: Callable):
         """Ask for the outcome of a call until it is told."""

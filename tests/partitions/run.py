@@ -3,8 +3,8 @@
 Each node is a host; clients are on two more, one of which may be cut off with a minority. All nodes
 have their default settings. A fault begins under load, lasts until answers go on and a while
 longer, and is healed; then all must become equal. load.py, leaders.py, tests/crash and
-tests/failover judge what was seen, faults.py says how many elections each kind may cost. How fast
-it was is told, and judged by whoever reads it. This needs root: see tools/netem.py.
+tests/failover judge what was seen, faults.py says how many elections each kind may cost. Times
+and upper limits on elections are reported to `timelimits`. This needs root: see tools/netem.py.
 """
 
 import contextlib
@@ -23,7 +23,9 @@ from tests.failover.load import Known, Reader, Writer
 from tests.failover.timeline import Timeline
 from tests.partitions import leaders
 from tests.partitions.faults import FAULTS, FLAPPING, HOLD_S, Scene
-from tests.partitions.load import BIG_QUEUE, Answer, BigSender, Caller, LeaderWatcher, Record
+from tests.partitions.load import (
+    BIG_QUEUE, LATE_S, PATIENT_S, Answer, BigSender, Caller, LeaderWatcher, Record)
+from tests.support import timelimits
 from tools.netem import Network
 from tools.processes import LocalCluster, NodeProcess, check_digests, wait_until
 
@@ -33,9 +35,10 @@ SILENT_PROFILE = "delay 0.1ms"
 CALLERS = 3                 # on each of the two hosts of clients
 FLAPPING_S = 20.0
 STEADY_S = 1.0
-GO_ON_S = 30.0              # until answers go on; nothing here takes a tenth of it
+GO_ON_S = 60.0              # until answers go on
 HEAL_S = 60.0               # until all is equal after a heal
 SPLIT_MAX = 2               # votes of one fault that may be split between two candidates
+READS_MIN = 50              # more reads than this are judged with each fault
 _STEADY = 60                # answers before a fault begins, and until they go on
 _DRAIN = 500
 _CALLERS_MAX = 100          # numbers of callers of one load
@@ -77,6 +80,7 @@ class PartitionRun:
         self.reads = 0
         self._nodes = nodes
         self._profile = profile
+        self._name = f"partitions, {nodes} nodes, {profile}"
         self._random = random.Random(seed)
         self._say = say
         self._flap_s = flap_s
@@ -95,7 +99,7 @@ class PartitionRun:
             self.near, self.far = hosts[self._nodes:]
             stack.enter_context(self.near.inside())
             self.cluster = stack.enter_context(LocalCluster(
-                self._nodes, hosts=hosts[:self._nodes], ask_inside=True))
+                self._nodes, hosts=hosts[:self._nodes], ask_inside=True, status_s=GO_ON_S))
             self.cluster.start()
             self._stack = stack.pop_all()
         return self
@@ -105,6 +109,10 @@ class PartitionRun:
             self._stop.set()
             self.network.heal()
             self._join()
+        timelimits.at_most(f"{self._name}: longest call that could reach a quorum",
+                           max(self.record.longest_s.values(), default=0.0), PATIENT_S, "s")
+        timelimits.at_most(f"{self._name}: longest overrun of a call's timeout",
+                           max(self.record.late_s.values(), default=0.0), LATE_S, "s")
 
     # --- load
 
@@ -199,13 +207,13 @@ class PartitionRun:
         kind, record = FAULTS[name], self.record
         counts = record.counts
         with self.load(kind.big):
-            leader = self.cluster.leader()
+            steady_s = time.monotonic()
+            self._stop.wait(self._steady_s)
+            leader, term = wait_until(self._leader, GO_ON_S, "a node leads")
             followers = [node.host for node in self.cluster.nodes if node is not leader]
             self._random.shuffle(followers)
             scene = Scene(self.network, leader.host, followers, self.near, self.far, self._profile,
                           self._random, self._stop, self._flap_s)
-            steady_s, term = time.monotonic(), self._term()
-            self._stop.wait(self._steady_s)
             start_s = time.monotonic()
             kind.inflict(scene)
             if name not in FLAPPING:
@@ -219,6 +227,8 @@ class PartitionRun:
             self.network.set(self._profile)
             equal_s = self._await_equal()
             self._await_answers()
+            wait_until(lambda: self._stop.is_set() or self.known.reads > READS_MIN, GO_ON_S,
+                       "reads are judged")
             gap_s = record.history.longest_gap_s(start_s, time.monotonic())
         terms = self._term() - term
         won = len({election.term for node in self.cluster.nodes
@@ -228,16 +238,25 @@ class PartitionRun:
                           *(after - before for after, before in zip(record.counts, counts)))
         self._tell(name, figures)
         least, most = kind.elections
-        if not least <= won <= most or figures.split > (SPLIT_MAX if most else 0):
-            self._fail([f"{name}: {won} elections were won and {figures.split} terms by nobody, "
-                        f"{least} to {most} are right: {kind.why}"])
+        if won < least:
+            self._fail([f"{name}: {won} elections were won, at least {least} must be: {kind.why}"])
+        timelimits.at_most(f"{self._name}, {name}: elections won", won, most)
+        timelimits.at_most(f"{self._name}, {name}: split votes", figures.split,
+                           SPLIT_MAX if most else 0)
         return figures
+
+    def _leader(self) -> tuple[NodeProcess, int] | None:
+        """The leader and its term; None if it has just stepped down."""
+        leader = self.cluster.leader()
+        status = leader.wait_ready()
+        return (leader, status.term) if status.role == "leader" else None
 
     def _tell(self, name: str, figures: Figures) -> None:
         split = f" (and {figures.split} split votes)" if figures.split else ""
+        before = f"{figures.before:.0f} before, " if self._steady_s else ""
         self._say(f"{name}: longest time without an answer {figures.gap_s:.2f} s, elections "
                   f"{figures.elections}{split}, equal {figures.equal_s:.2f} s after the heal; "
-                  f"{figures.before:.0f} answers a second before, {figures.during:.0f} during; "
+                  f"answers a second {before}{figures.during:.0f} during; "
                   f"{figures.unanswered} calls out of time ({figures.refused} enqueues not "
                   f"executed, {figures.asked_again} outcomes asked for again), {self.known.reads} "
                   "reads")
@@ -270,14 +289,14 @@ class PartitionRun:
                     break
 
     def _silent_leader(self, name: str) -> None:
-        leader, history = self.cluster.leader(), self.record.history
         self._stop.wait(self._random.uniform(0.0, 0.1))     # any phase of the heartbeats
+        leader, history = self.cluster.leader(), self.record.history
         logs = {node: len(node.log_text()) for node in self.cluster.nodes}
         start_s, wall_s = time.monotonic(), time.time()
         self.network.isolate(leader.host)
         self._await_answers()
         gap_s = history.longest_gap_s(start_s - 0.05, time.monotonic())
-        first_s = min(t for t in history.answers_s if t > start_s + gap_s / 2) - start_s
+        first_s = history.first_answer_s(start_s + gap_s / 2) - start_s
         timeline = Timeline(wall_s, leader.address, {
             node.address: node.log_text()[length:] for node, length in logs.items()
             if node is not leader}, first_s)
@@ -296,7 +315,7 @@ class PartitionRun:
         known = sum(1 for enqueue in record.history.enqueues if enqueue.message_id)
         lines = [f"{self._nodes} nodes, {self._profile}: {known} enqueues acknowledged, each "
                  f"delivered once and in order; {self.reads} reads judged, none stale; "
-                 f"{record.unanswered} calls out of time, none late, none untrue"]
+                 f"{record.unanswered} calls out of time, none untrue"]
         if self.gaps_s:
             lines.append(f"{len(self.gaps_s)} silent leaders: time between two acknowledged "
                          f"writes: median {statistics.median(self.gaps_s) * 1000:.0f} ms, worst "

@@ -2,6 +2,7 @@
 
 import time
 import unittest
+from unittest import mock
 
 from tests.partitions.leaders import Election, elections, problems
 from tests.partitions.load import Answer, Record
@@ -41,12 +42,14 @@ class TestLeaders(unittest.TestCase):
         self.assertEqual(self.kinds(), 1)
 
     def test_elections_of_a_log(self):
-        now = time.time() - 2.0
-        clock = time.strftime("%H:%M:%S", time.localtime(now)) + f".{int(now * 1000) % 1000:03d}"
+        now = time.mktime((2024, 1, 10, 12, 0, 2, 0, 0, -1)) + 0.25
+        clock = "12:00:00.250"
+        self.enterContext(mock.patch("tests.partitions.leaders.time", wraps=time, **{
+            "time.return_value": now, "monotonic.return_value": 100.0}))
         found = elections(f"[x:1] [{clock}] candidate term 6: vote for term 7 asked of 2 nodes\n"
                           f"[x:1] [{clock}] leader term 7: elected leader\n")
         self.assertEqual([(e.address, e.term) for e in found], [("x:1", 7)])
-        self.assertAlmostEqual(time.monotonic() - found[0].won_s, 2.0, delta=0.5)
+        self.assertAlmostEqual(found[0].won_s, 98.0)
 
 
 class TestRecord(unittest.TestCase):
