@@ -12,9 +12,8 @@ _VIEWS = ("", "queues", "queues/jobs", "cluster", "log", "keys/a%2F/a%2Fb")
 _BAD = ("serious", "critical")
 
 
-def _faults(page: Page, script: str) -> list[str]:
+def _faults(page: Page) -> list[str]:
     """What it finds on the page as it is."""
-    page.run(f"{script}; 0")
     found = json.loads(page.run("axe.run().then(found => JSON.stringify(found.violations))"))
     return [f"{each['impact']}: {each['help']}: {node['html'][:200]}"
             for each in found if each["impact"] in _BAD for node in each["nodes"]]
@@ -29,21 +28,27 @@ def main() -> int:
         client = whole.client
         client.queue("jobs").configure(delivery_limit=1)
         client.queue("jobs").enqueue_many(["first", "second", "x" * 5_000])
-        client.queue("jobs").lease(60)[0].nack(reason="it failed")
-        client.queue("jobs").lease(60)
+        client.queue("jobs").lease(3_600)[0].nack(reason="it failed")
+        client.queue("jobs").lease(3_600)
         client.kv_put("a/b", "c")
         whole.cluster.nodes[0].kill()
-        page = browser.open(whole.url)
+        whole.cluster.leader()
+        page = browser.open()
+        page.resize(1440, 900, calm=True)       # an animation would change the contrast
+        page.go(whole.url)
         page.sees("does not answer")
+        page.run(f"{script}; 0")
         for view in _VIEWS:
-            page.run(f"location.hash = '#/{view}'")
+            # The page's own listener runs first, so the previous view is gone afterwards.
+            page.run("new Promise(done => { addEventListener('hashchange', () => done()); "
+                     f"location.hash = '#/{view}'; }})")
             page.wait("document.querySelector('main h1')")
             page.wait("!document.body.innerText.includes('Asking')")
             for width in (390, 1440):
                 for scheme in ("light", "dark"):
                     page.resize(width, 900, scheme, calm=True)
                     faults |= {f"{view or 'overview'}, {width}, {scheme}: {fault}"
-                               for fault in _faults(page, script)}
+                               for fault in _faults(page)}
     for fault in sorted(faults):
         print(fault)
     print(f"{len(_VIEWS)} views in 4 forms: {len(faults)} serious faults")

@@ -22,7 +22,7 @@ from typing import Any, Self
 
 PROGRAM = shutil.which("chromium")
 MISSING = "this machine has no chromium (apt-get install chromium)"
-_WAIT_S = 10.0
+_WAIT_S = 60.0              # only a guard against hanging
 _KEYS = {"Enter": 13, "Escape": 27, "ArrowDown": 40, "ArrowUp": 38, "Tab": 9, "/": 191}
 _FLAGS = (
     "--headless=new", "--remote-debugging-pipe", "--disable-gpu", "--no-first-run", "--mute-audio",
@@ -76,7 +76,7 @@ class Browser:
         data = json.dumps(message).encode() + b"\0"
         while data:
             data = data[os.write(self._out, data):]
-        deadline = time.monotonic() + 3 * _WAIT_S
+        deadline = time.monotonic() + 2 * _WAIT_S
         while number not in self._answers:
             assert time.monotonic() < deadline, f"no answer to {method}"
             self.read(deadline - time.monotonic())
@@ -201,20 +201,24 @@ class Page:
                 f"each.innerText.trim() === {text})")
 
     def click(self, selector: str) -> None:
-        """With the mouse, in its middle."""
-        found = self._find(selector)
-        self.wait(f"{found} && !{found}.disabled")
-        x, y = self.run(f"(each => {{ each.scrollIntoView({{block: 'center'}}); "
-                        "const box = each.getBoundingClientRect(); "
-                        f"return [box.x + box.width / 2, box.y + box.height / 2]; }})({found})")
-        for kind in ("mouseMoved", "mousePressed", "mouseReleased"):
-            self.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
+        """Click an element once it is enabled and a mouse would hit it in its middle.
+
+        One script aims and clicks, so a redraw cannot move the element in between."""
+        self.wait(f"""(each => {{
+            if (!each || each.disabled) return false;
+            each.scrollIntoView({{block: 'center'}});
+            const box = each.getBoundingClientRect();
+            const hit = document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2);
+            if (!each.contains(hit)) return false;
+            each.focus();
+            each.click();
+            return true;
+        }})({self._find(selector)})""")
 
     def type(self, selector: str, text: str) -> None:
         """Into a field, in the place of what is there."""
-        found = self._find(selector)
-        self.wait(found)
-        self.run(f"(each => {{ each.focus(); each.select(); }})({found})")
+        self.wait("(each => { each?.focus(); each?.select(); return each === document.activeElement"
+                  f"; }})({self._find(selector)})")
         self.call("Input.insertText", text=text)
 
     def press(self, key: str) -> None:

@@ -1,7 +1,7 @@
 """The page in a real browser, as its reader sees and uses it.
 
 `python3 -m unittest tests.web.page.in_browser`; .ci/run does that. Not found by the suite: a
-browser takes long to start.
+browser takes long to start. Response times are reported to .ci/measure.
 """
 
 import os
@@ -10,6 +10,7 @@ import unittest
 from urllib.parse import quote
 
 from raftnet.localcluster.processes import free_ports
+from tests.support import timelimits
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
 
@@ -49,6 +50,7 @@ class PageTest(unittest.TestCase):
         self.assertEqual(self.page.run("document.querySelectorAll('main img, main script').length"),
                          0)
 
+    @timelimits.only_measured
     def test_it_is_there_in_a_second(self):
         took = []
         for _ in range(TRIES):
@@ -56,9 +58,7 @@ class PageTest(unittest.TestCase):
             self.page.go(self.whole.url + f"?{began}")
             self.page.wait(HEADLINE)
             took.append(time.monotonic() - began)
-            if took[-1] < THERE_S:
-                return
-        self.fail(f"the page was there after {took} s")
+        timelimits.at_most(f"dashboard: load, best of {TRIES}", min(took), THERE_S, "s")
 
     def test_a_life_of_a_message(self):
         client, page = self.whole.client, self.page
@@ -70,7 +70,7 @@ class PageTest(unittest.TestCase):
         page.click("text=Send")
         page.sees("Sent: message")
         page.wait("document.querySelector('.figures .name, .figures dd').innerText === '1'")
-        (message,) = client.queue("bills").lease(60)
+        (message,) = client.queue("bills").lease(3_600)
         message.nack(reason=f"ValueError: {MARKUP}")
         page.sees(f"ValueError: {MARKUP}")
         page.sees(f"pay {MARKUP}")
@@ -111,6 +111,7 @@ class PageTest(unittest.TestCase):
     def test_pressed_twice_it_is_sent_once(self):
         self.go("queues/twice")
         self.page.type("textarea[name=message]", "x")
+        self.page.wait("document.querySelector('button.main:enabled')")
         self.page.run("for (const _ of '12') document.querySelector('button.main').click()")
         self.page.sees("Sent: message")
         self.assertEqual(self.whole.client.queue("twice").size().messages, 1)
@@ -157,17 +158,17 @@ class PageTest(unittest.TestCase):
         page.sees("Saved: version")
         self.assertEqual(client.kv_get("settings/colour").text, "green")
         page.type("textarea.value", "red")
-        client.kv_put("settings/colour", MARKUP)
+        theirs = client.kv_put("settings/colour", MARKUP)
         page.wait(f"document.querySelector('.conflict')?.innerText.includes('{MARKUP}')")
         self.assertTrue(page.run(
             "[...document.querySelectorAll('button')].find(b => b.innerText === 'Save').disabled"))
         page.click("text=Keep mine")
         page.click("text=Save")
-        page.wait("[...document.querySelectorAll('.notice')].filter("
-                  "each => each.innerText.startsWith('Saved')).length === 2")
+        page.wait("[...document.querySelectorAll('.notice')].some(each => "
+                  f"Number(each.innerText.match(/^Saved: version (\\d+)/)?.[1]) > {theirs})")
         self.assertEqual(client.kv_get("settings/colour").text, "red")
-        follower = next(address for address in self.whole.cluster.addresses
-                        if address != self.whole.cluster.leader().address)
+        leader = self.whole.cluster.leader().address
+        follower = next(address for address in self.whole.cluster.addresses if address != leader)
         page.run(f"""(select => {{ select.value = {follower!r};
                      select.dispatchEvent(new Event('change')); }})(
                      document.querySelector('.editor select'))""")
@@ -179,14 +180,17 @@ class PageTest(unittest.TestCase):
         client.queue("looked.at").enqueue_many(["x", "y"])
         client.queue("looked.at").lease(600)
         client.kv_put("looked/at", "x")
-        before = client.leader_status().last_index
+        before = client.leader_status()
         pages = [self.open(path, window=True) for path in (
             "", "queues", "queues/looked.at", "cluster", "log", "keys/looked%2F/looked%2Fat")]
         time.sleep(LOOKED_S)
         for page in pages:
             self.assertFalse(page.run("document.hidden"), "a hidden page asks nothing")
-            self.assertNotIn("Asking", page.text)
-        self.assertEqual(client.leader_status().last_index, before)
+            page.wait("!document.body.innerText.includes('Asking')")
+        after = client.leader_status()
+        # Each new leader appends one entry.
+        self.assertLessEqual(after.last_index - before.last_index, after.term - before.term)
+        timelimits.at_most("dashboard: elections while it is open", after.term - before.term, 0)
 
     def test_many_tabs(self):
         pages = [self.open("queues") for _ in range(8)]
@@ -206,14 +210,15 @@ class PageTest(unittest.TestCase):
                       "document.querySelector('.tile.leads') && "
                       f"!document.querySelector('.tile.leads').innerText.includes('{old.address}')")
             took = time.monotonic() - began
-            page.sees("without a leader.")
-            self.assertTrue(page.run("document.title").startswith("(1) "))
+            page.sees(" leads in term ")
+            page.wait("document.title.startsWith('(1) ')")
         finally:
             old.start()
             cluster.wait_settled()
-        self.assertLess(took, SHOWN_S)
+        timelimits.at_most("dashboard: a new leader is shown", took, SHOWN_S, "s")
         page.wait(f"{HEADLINE} === 'All is well.'")
         self.go("cluster")
+        page.sees("without a leader")
         page.sees(f"{old.address} is back, after ")
 
     def test_the_web_process_is_away(self):
@@ -240,9 +245,11 @@ class MembersTest(unittest.TestCase):
     def test_lead_snapshot_add_and_remove(self):
         with Whole(3) as whole, Browser() as browser:
             page = browser.open(f"{whole.url}#/cluster")
+            term = whole.client.leader_status().term
             page.click("text=Let it lead")
             page.sees("leads now.")
-            page.sees("leads in term 3")
+            page.wait("[...document.body.innerText.matchAll(/leads in term (\\d+)/g)].some("
+                      f"found => Number(found[1]) > {term})")
             page.click("text=Make a snapshot")
             page.sees("has made a snapshot.")
             (port,) = free_ports(1)
@@ -281,7 +288,8 @@ class ManyQueuesTest(unittest.TestCase):
                           f"each => each.innerText.includes('{text}')) && "
                           "document.querySelector('.total').innerText !== '10,000 queues'")
                 took.append(time.monotonic() - began)
-            self.assertLess(min(took), LISTED_S, took)
+            timelimits.at_most(f"dashboard: search in {MANY} queues, best of {len(took)}",
+                               min(took), LISTED_S, "s")
             page.run("document.querySelector('#search').value = ''; "
                      "document.querySelector('#search').dispatchEvent(new Event('input'))")
             page.sees("1 to 100")
