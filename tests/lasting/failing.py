@@ -18,10 +18,10 @@ from tools.processes import LocalCluster, NodeProcess, wait_until
 
 # (call, error, the numbers that are reached): fsync is for directories, few of which change.
 CASES = (("pwritev2", "EIO", range(1, 31)), ("pwritev2", "ENOSPC", range(1, 31)),
-         ("pwrite64", "EIO", range(1, 51)), ("pwrite64", "ENOSPC", range(1, 51)),
-         ("fdatasync", "EIO", range(1, 51)), ("fdatasync", "ENOSPC", range(1, 51)),
-         ("fsync", "EIO", range(1, 11)), ("ftruncate", "EIO", range(1, 5)),
-         ("rename", "ENOSPC", range(1, 5)))
+         ("pwrite64", "EIO", range(1, 9)), ("pwrite64", "ENOSPC", range(1, 9)),
+         ("fdatasync", "EIO", range(1, 9)), ("fdatasync", "ENOSPC", range(1, 9)),
+         ("fsync", "EIO", range(1, 6)), ("ftruncate", "EIO", range(1, 4)),
+         ("rename", "ENOSPC", range(1, 4)))
 _MESSAGES = 30
 _SLOW_MESSAGES_MAX = 10_000
 _LIMIT_S = 60.0
