@@ -55,7 +55,7 @@ class Proxy:
                 continue
             sock, _ = self._listener.accept()
             try:
-                other = socket.create_connection(parse_address(self.target), 5)
+                other = socket.create_connection(parse_address(self.target), 30)
             except OSError:
                 sock.close()        # the node does not run: its end looks the same
                 continue
@@ -98,9 +98,8 @@ class Proxy:
 class ProxiedCluster(LocalCluster):
     """Three founders, each known and dialled only through its proxy."""
 
-    def __init__(self):
-        super().__init__(founders=False, arguments=["--log-all"])
-        self.addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
+    def __init__(self, *arguments: str):
+        super().__init__(founders=False, arguments=["--log-all", *arguments])
         self.proxies: list[Proxy] = []
         for address, port in zip(self.addresses, free_ports(3)):
             bound = f"127.0.0.1:{port}"

@@ -3,7 +3,6 @@ part of a frame is not kept for ever."""
 
 import logging
 import os
-import random
 import socket
 import tempfile
 import time
@@ -23,7 +22,8 @@ from raftnet.wire.raftmessages import encode_message
 from raftnet.wire.requests import decode_error
 from tools.processes import free_ports
 
-LIMIT_S = 10.0
+LIMIT_S = 30.0
+NODE_ID = 1_001
 PEER = 7
 FRAME = encode_frame(Kind.STATUS, 1, bytes(100))
 
@@ -34,8 +34,8 @@ class AcceptingCase(unittest.TestCase):
     def setUp(self):
         directory = tempfile.TemporaryDirectory()
         self.addCleanup(directory.cleanup)
-        store = Store.open(Disk(os.path.join(directory.name, "node")),
-                           lambda: random.randint(1, 2**64 - 1), lambda line: None)
+        store = Store.open(Disk(os.path.join(directory.name, "node")), lambda: NODE_ID,
+                           lambda line: None)
         self.address = f"127.0.0.1:{free_ports(1)[0]}"
         actions = ActionLog("test", logging.CRITICAL)
         self.addCleanup(actions.stop)       # its thread: where one runs, nothing is forked

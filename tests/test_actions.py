@@ -19,6 +19,7 @@ class TestActionLog(unittest.TestCase):
         patch = mock.patch("raftnet.node.actionlog.time.monotonic", lambda: self.now)
         patch.start()
         self.addCleanup(patch.stop)
+        self.enterContext(mock.patch("raftnet.node.actionlog._STOP_WAIT_S", 30.0))
 
     def log(self, **settings) -> ActionLog:
         return ActionLog("127.0.0.1:5001", stream=self.stream, **{"form": TERMINAL} | settings)

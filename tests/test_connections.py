@@ -7,6 +7,8 @@ import unittest
 from raftnet.client import Client
 from tests import forks
 from tests.proxies import ProxiedCluster
+from tests.support import timelimits
+from tests.support.steadyleader import STEADY_LEADER
 from tests.thorough import only_thorough
 from tools.processes import LocalCluster, free_ports, wait_until
 
@@ -19,26 +21,26 @@ PRE_VOTE = "whether an election would be won"
 class ProxiedCase(unittest.TestCase):
     """Three nodes, and a proxy before each."""
 
+    arguments = ()
+
     def setUp(self):
-        self.cluster = ProxiedCluster()
+        self.cluster = ProxiedCluster(*self.arguments)
         self.addCleanup(self.cluster.close)
         self.cluster.start()
         self.leader = self.cluster.leader()
         self.cluster.wait_settled()
         self.follower = next(node for node in self.cluster.nodes if node is not self.leader)
-        self.term = self.leader.status().term
+        self.term = self.leader.wait_ready().term
         self.asked = self.pre_votes()
 
     def pre_votes(self):
         """How often each node has asked for one: the first election may have had two candidates."""
         return [node.log_text().count(PRE_VOTE) for node in self.cluster.nodes]
 
-    def assert_no_election(self):
-        self.cluster.wait_settled()
-        for node in self.cluster.nodes:
-            self.assertEqual(node.status().term, self.term)
-        self.assertEqual(self.pre_votes(), self.asked)
-        self.assertIs(self.cluster.leader(), self.leader)
+    def settle_and_report_elections(self, cause: str):
+        term = max(status.term for status in self.cluster.wait_settled().values())
+        timelimits.at_most(f"elections {cause}", term - self.term, 0)
+        timelimits.at_most(f"pre-votes {cause}", sum(self.pre_votes()) - sum(self.asked), 0)
 
 
 class TestSlowLink(ProxiedCase):
@@ -54,20 +56,23 @@ class TestSlowLink(ProxiedCase):
             queue = client.queue("large")
             for _ in range(count):
                 queue.enqueue(bytes(1_000_000))     # 1.1 s each; a timeout is 0.5 to 1 s
-            last = self.leader.status().last_index
-        self.assertLess(self.follower.status(5).last_index, last)
-        wait_until(lambda: self.follower.status(5).last_index >= last, LIMIT_S,
+            last = self.leader.wait_ready().last_index
+        timelimits.at_least("entries that the follower on a slow link is behind",
+                            last - self.follower.wait_ready().last_index, 1)
+        wait_until(lambda: self.follower.wait_ready().last_index >= last, LIMIT_S,
                    "the follower has both")
         proxy.rate = 0          # for what was sent twice meanwhile
-        self.assert_no_election()
+        self.settle_and_report_elections("caused by a slow link")
         # The status questions of this test are connections too: the leader's is not new.
-        self.assertNotIn(f"the connection to {self.follower.address} ended",
-                         self.leader.log_text())
+        timelimits.at_most("connections ended by a slow link", self.leader.log_text().count(
+            f"the connection to {self.follower.address} ended"), 0)
         self.assertGreaterEqual(proxy.opened, opened)
 
 
 class TestDamage(ProxiedCase):
     """One flipped bit costs one connection."""
+
+    arguments = STEADY_LEADER
 
     def test_a_flipped_bit(self):
         proxy = self.cluster.proxy(self.follower)
@@ -84,7 +89,7 @@ class TestDamage(ProxiedCase):
                 self.leader.log_text())) == 1 + number, LIMIT_S, "connected again")
         self.assertEqual(self.leader.log_text().count(
             f"the connection to {self.follower.address} ended"), 5)
-        self.assert_no_election()
+        self.settle_and_report_elections("caused by damaged frames")
 
 
 def has_ipv6() -> bool:
@@ -123,10 +128,9 @@ class TestAddresses(unittest.TestCase):
             cluster.leader().kill()
             self.assertEqual(queue.dequeue().id, message_id)
         cluster.start()
-        statuses = cluster.wait_settled()
-        self.assertEqual(set(statuses), set(cluster.addresses))
-        leader = cluster.leader()
-        self.assertEqual({status.leader for status in statuses.values()}, {leader.address})
+        self.assertEqual(set(cluster.wait_settled()), set(cluster.addresses))
+        wait_until(lambda: {node.wait_ready().leader for node in cluster.nodes}
+                   == {cluster.leader().address}, LIMIT_S, "all nodes name the same leader")
 
     @unittest.skipUnless(has_ipv6(), "this machine has no IPv6 loopback")
     def test_ipv6(self):

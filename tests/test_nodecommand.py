@@ -19,6 +19,7 @@ from raftnet.client import Client
 from raftnet.config import RaftConfig
 from raftnet.server import command as nodecommand
 from tests import forks
+from tests.support.steadyleader import STEADY_LEADER
 from tools.processes import NODE_PROGRAM, ROOT, NodeProcess, free_ports, wait_until
 
 setUpModule = forks.instead_of_starts
@@ -310,8 +311,9 @@ class TestForms(NodeCase):
 
     def test_addresses_in_separate_words(self):
         first, *others = (["127.0.0.1", str(port)] for port in self.ports)
-        nodes = self.cluster_of([first, *([*other, *first] for other in others)])
-        leaders = [node for node in nodes if node.status().role == "leader"]
+        nodes = self.cluster_of([[*words, *STEADY_LEADER] for words in (
+            first, *([*other, *first] for other in others))])
+        leaders = [node for node in nodes if node.wait_ready().role == "leader"]
         self.assertEqual(leaders, [nodes[0]])
 
     def test_a_configuration_in_zatts_form_and_the_other_quorum(self):
@@ -319,11 +321,11 @@ class TestForms(NodeCase):
             "cluster": {str(n): ["127.0.0.1", port] for n, port in enumerate(self.ports)},
             "quorum": "half-rounded-up-plus-one", "log-level": "debug"}))
         nodes = self.cluster_of([[address, "--config", config] for address in self.addresses])
-        self.assertEqual(nodes[0].status().quorum_rule, 1)
+        self.assertEqual(nodes[0].wait_ready().quorum_rule, 1)
         # Three of three decide: one that is gone stops all.
         with Client(self.addresses, timeout_s=LIMIT_S) as client:
             client.queue().enqueue("x")
-        follower = next(node for node in nodes if node.status().role != "leader")
+        follower = next(node for node in nodes if node.wait_ready().role != "leader")
         follower.kill()
         wait_until(lambda: not any((status := node.status()) and status.role == "leader"
                                    for node in nodes), LIMIT_S, "nobody leads")
@@ -337,7 +339,7 @@ class TestForms(NodeCase):
             with Client([self.address], timeout_s=LIMIT_S) as client:
                 self.assertEqual(client.queue().size().messages, round_ * 10)
                 client.queue().enqueue_many([b"x"] * 10)
-            self.assertEqual(node.status().boot, round_ + 1)
+            self.assertEqual(node.wait_ready().boot, round_ + 1)
             node.kill()
 
 

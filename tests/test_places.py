@@ -128,9 +128,8 @@ class FullNodeTest(LoneLeaderCase):
         for _ in range(CLIENTS + 1):
             self.connect()
         self.server._began -= 10        # what was said so far is long ago
-        first = self.connect()
         with mock.patch.object(self.server, "now_ms", return_value=self.server.now_ms()):
-            second = self.connect()
+            first, second = self.connect(), self.connect()
             socks = [socket.create_connection(parse_address(self.address), LIMIT_S)
                      for _ in range(3)]
             for sock in socks:

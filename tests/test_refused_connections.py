@@ -1,6 +1,7 @@
 """A connection that is refused or closed is in no table any more: nothing uses its socket later."""
 
 import socket
+import time
 import unittest
 
 from raftnet.errors import ErrorCode
@@ -19,15 +20,16 @@ class LoneLeaderCase(AcceptingCase):
     def setUp(self):
         super().setUp()
         self.replica = self.server.replica
+        # Skip the time for which a node waits before it founds a cluster alone.
+        self.server._began -= self.config().raft.lone_founder_ms / 1000
         self.turn_until(lambda: self.replica.state.leads)
 
     def turn_until(self, condition):
-        for _ in range(10_000):
-            if condition():
-                return
+        deadline = time.monotonic() + LIMIT_S
+        while not condition():
+            self.assertLess(time.monotonic(), deadline, "it does not come to that")
             self.server._loop.wait(0.001)
             self.server._turn()
-        self.fail("it does not come to that")
 
     def pass_time(self, seconds):
         """So long; everybody is looked at before and after it."""

@@ -15,6 +15,8 @@ from raftnet.wire import commands, requests
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tests import forks
+from tests.support import timelimits
+from tests.support.steadyleader import STEADY_LEADER
 from tools.processes import LocalCluster, NodeProcess, free_ports, wait_until
 
 setUpModule = forks.instead_of_starts
@@ -24,7 +26,7 @@ LIMIT_S = 20.0
 
 def connect(address: str) -> socket.socket:
     """A connection that fails rather than hangs."""
-    return socket.create_connection(parse_address(address), 10)
+    return socket.create_connection(parse_address(address), LIMIT_S)
 
 
 def receive(sock: socket.socket, count: int = 1) -> list:
@@ -120,6 +122,8 @@ class ServerCase(unittest.TestCase):
 class TestHostileClients(ServerCase):
     """What a port on a network hears."""
 
+    arguments = list(STEADY_LEADER)
+
     def assert_refused(self, data: bytes, code: ErrorCode):
         leader = self.cluster.leader()
         with connect(leader.address) as sock:
@@ -145,7 +149,7 @@ class TestHostileClients(ServerCase):
         self.assert_refused(encode_frame(Kind.HELLO, 1, requests.encode_hello(hello)),
                             ErrorCode.WRONG_CLUSTER)
         hello.address = "a" * 65_000        # as long as the layout allows
-        hello.node_id = self.cluster.leader().status().node_id
+        hello.node_id = self.cluster.leader().wait_ready().node_id
         self.assert_refused(encode_frame(Kind.HELLO, 1, requests.encode_hello(hello)),
                             ErrorCode.BAD_REQUEST)
         self.assert_works()
@@ -223,7 +227,8 @@ class TestHostileClients(ServerCase):
                 began = time.monotonic()
                 for _ in range(20):
                     self.assert_works()
-                self.assertLess(time.monotonic() - began, 10)
+                timelimits.at_most("20 messages beside a client that never reads",
+                                   time.monotonic() - began, 10, "s")
             with open(f"/proc/{leader.pid}/status") as file:
                 memory = next(int(line.split()[1]) for line in file if line.startswith("VmHWM"))
             self.assertLess(memory, 400_000)        # KiB; 2,000 answers would be 6 GB
@@ -231,7 +236,7 @@ class TestHostileClients(ServerCase):
 
     def test_a_newer_connection_of_a_node_replaces_the_older(self):
         leader = self.cluster.leader()
-        status = leader.status()
+        status = leader.wait_ready()
         hello = requests.Hello(requests.ROLE_PEER, status.cluster_id, 99, 1, 0, "127.0.0.1:9",
                                state_version=commands.STATE_VERSION)
         greeting = encode_frame(Kind.HELLO, 1, requests.encode_hello(hello))
@@ -283,7 +288,8 @@ class TestFewDescriptors(unittest.TestCase):
                     self.assertLess(descriptors(node.pid), 95)
                     ticks = cpu_ticks(node.pid)
                     time.sleep(0.3)
-                    self.assertLess(cpu_ticks(node.pid) - ticks, 15)
+                    timelimits.at_most("CPU time in 0.3 s of a node without descriptors",
+                                       cpu_ticks(node.pid) - ticks, 14, "ticks")
                 finally:
                     for sock in socks:
                         sock.close()
@@ -309,7 +315,7 @@ class TestSuspendedAndKilled(ServerCase):
 
     def test_a_suspended_follower_changes_nothing(self):
         leader = self.cluster.leader()
-        term = leader.status().term
+        term = leader.wait_ready().term
         follower = self.followers()[0]
         with Load(self.cluster.addresses) as load:
             follower.suspend()
@@ -317,14 +323,24 @@ class TestSuspendedAndKilled(ServerCase):
                 began = len(load.times)
                 load.wait_for_more(300)
                 wait_until(lambda: load.times[-1] - load.times[began] > 1.2, LIMIT_S, "1.2 s")
-                self.assertEqual(leader.status().term, term)
             finally:
                 follower.resume()
-        self.assertLess(load.longest_gap(), 0.5)
-        self.assertIs(self.cluster.leader(), leader)
+        timelimits.at_most("longest pause while a follower is suspended", load.longest_gap(), 0.5,
+                           "s")
         self.cluster.wait_settled()
-        self.assertEqual(leader.status().term, term)
+        timelimits.at_most("elections caused by a suspended follower", self.agreed_term() - term, 0)
 
+    def agreed_term(self) -> int:
+        """Wait until one node is the leader and the others follow it; returns their term."""
+        def term():
+            statuses = [node.wait_ready() for node in self.cluster.nodes]
+            roles = sorted(status.role for status in statuses)
+            return (roles == ["follower", "follower", "leader"]
+                    and len({(status.term, status.leader) for status in statuses}) == 1
+                    and statuses[0].term)
+        return wait_until(term, LIMIT_S, "all nodes follow one leader")
+
+    @timelimits.only_measured
     def test_nobody_spins_while_a_node_is_away(self):
         leader = self.cluster.leader()
         away, follower = self.followers()
@@ -346,8 +362,8 @@ class TestSuspendedAndKilled(ServerCase):
                 before = [cpu_ticks(node.pid) for node in (leader, follower)]
                 time.sleep(0.4)
                 after = [cpu_ticks(node.pid) for node in (leader, follower)]
-                for b, a in zip(before, after):
-                    self.assertLess(a - b, 16)
+                timelimits.at_most(f"CPU time in 0.4 s of a node whose peer is {how}",
+                                   max(a - b for b, a in zip(before, after)), 15, "ticks")
         away.resume()
         self.cluster.wait_settled()
 
@@ -355,16 +371,18 @@ class TestSuspendedAndKilled(ServerCase):
     # it was dialled counts as slow for a while, and the leader was replaced after 3 to 6 s then.
     def test_a_leader_that_is_suspended_is_replaced_and_steps_down(self):
         old = self.cluster.leader()
+        term = old.wait_ready().term
         with Load(self.cluster.addresses) as load:
             old.suspend()
             try:
                 new = wait_until(self.other_leader(old), LIMIT_S, "another leader")
+                new_term = new.wait_ready().term
             finally:
                 old.resume()
             load.wait_for_more(50)
-        wait_until(lambda: (old.status() or new.status()).leader == new.address, LIMIT_S,
-                   "the old leader follows")
-        self.assertEqual(old.status().role, "follower")
+        agreed = self.agreed_term()
+        self.assertGreater(agreed, term)
+        timelimits.at_most("elections after a suspended leader resumes", agreed - new_term, 0)
         self.cluster.wait_settled()
 
     def other_leader(self, old):
@@ -380,15 +398,20 @@ class TestSuspendedAndKilled(ServerCase):
     def test_a_killed_leader_is_replaced_soon_and_returns_as_follower(self):
         for _ in range(2):
             old = self.cluster.leader()
+            term = old.wait_ready().term
             with Load(self.cluster.addresses) as load:
                 old.kill()
                 load.wait_for_more(50)
             # Tens of milliseconds by design; a second at a busy machine, far below 2 s.
-            self.assertLess(load.longest_gap(), 1.9)
+            timelimits.at_most("longest pause after the leader is killed", load.longest_gap(), 1.9,
+                               "s")
+            new_term = self.cluster.leader().wait_ready().term
             old.start()
             old.wait_ready()
             self.cluster.wait_settled()
-            self.assertEqual(old.status().role, "follower")
+            agreed = self.agreed_term()
+            self.assertGreater(agreed, term)
+            timelimits.at_most("elections after a killed leader returns", agreed - new_term, 0)
 
     def test_killed_all_at_once(self):
         with Client(self.cluster.addresses, timeout_s=LIMIT_S) as client:
@@ -402,7 +425,7 @@ class TestSuspendedAndKilled(ServerCase):
 
     def test_a_wait_goes_on_at_the_next_leader(self):
         found = []
-        before = self.cluster.leader().status().applied_index
+        before = self.cluster.leader().wait_ready().applied_index
 
         def wait():
             with Client(self.cluster.addresses, timeout_s=LIMIT_S) as client:

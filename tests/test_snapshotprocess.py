@@ -5,6 +5,7 @@ import os
 import resource
 import subprocess
 import tempfile
+import threading
 import time
 import unittest
 from unittest import mock
@@ -44,6 +45,7 @@ class SnapshotProcessTest(unittest.TestCase):
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
         self.folder = folder.name
+        self.enterContext(mock.patch.object(snapshotprocess, "_STATUS_WAIT_S", LIMIT_S))
         self.disk = Disk(os.path.join(folder.name, "data"))
         store = open_store(self.disk)
         self.addCleanup(store.close)
@@ -151,11 +153,15 @@ class SnapshotProcessTest(unittest.TestCase):
     def test_one_that_cannot_be_killed_does_not_hold_up_the_end(self):
         child = self.start(WAITING)
         self.wait_for(lambda: self.told)
-        begin = time.monotonic()
-        with mock.patch.object(child, "kill"), mock.patch.object(snapshotprocess, "_CLOSE_WAIT_S",
-                                                                 0.05):
+        waits = []
+
+        def wait(timeout=None):
+            if threading.current_thread() is threading.main_thread():
+                waits.append(timeout)
+                raise subprocess.TimeoutExpired(child.args, timeout)
+        with mock.patch.object(child, "kill"), mock.patch.object(child, "wait", wait):
             self.process.close()
-        self.assertLess(time.monotonic() - begin, 5.0)
+        self.assertEqual(waits, [snapshotprocess._CLOSE_WAIT_S])
         self.process.close()
         self.assertEqual(child.wait(LIMIT_S), 0)        # its stdin has ended
         self.assertEqual(self.ends, [])

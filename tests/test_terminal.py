@@ -37,6 +37,7 @@ class TerminalTest(unittest.TestCase):
         self.stream = Terminal()
         self.now = 100.0
         for patch in (mock.patch("raftnet.node.actionlog.time.monotonic", lambda: self.now),
+                      mock.patch("raftnet.node.actionlog._STOP_WAIT_S", 30.0),
                       mock.patch.dict("os.environ", {"TERM": "xterm", "NO_COLOR": ""})):
             patch.start()
             self.addCleanup(patch.stop)

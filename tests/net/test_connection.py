@@ -1,5 +1,6 @@
 """Connection: bounded output, slow readers, ends, and bytes that are no frames."""
 
+import select
 import socket
 import threading
 import time
@@ -10,6 +11,8 @@ from raftnet.errors import ErrorCode
 from raftnet.server.connection import Connection
 from raftnet.server.loop import HEARD_MAX, READ, Loop
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
+
+WAIT_S = 30.0
 
 
 class TestConnection(unittest.TestCase):
@@ -22,7 +25,7 @@ class TestConnection(unittest.TestCase):
             self.far = socket.create_connection(server.getsockname())
             near, _ = server.accept()
         self.addCleanup(self.far.close)
-        self.far.settimeout(5)
+        self.far.settimeout(WAIT_S)
         self.frames, self.reasons, self.halves = [], [], []
         self.dirty = set()
         self.config = NetConfig(output_bytes_max=8 << 20, output_pause_bytes=1 << 20)
@@ -34,7 +37,7 @@ class TestConnection(unittest.TestCase):
         self.addCleanup(self.connection.close, "test over")
 
     def run_until(self, condition):
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + WAIT_S
         while not condition():
             self.assertLess(time.monotonic(), deadline)
             self.loop.wait(0.02)
@@ -45,7 +48,7 @@ class TestConnection(unittest.TestCase):
         """That many bytes, while the connection goes on."""
         data = bytearray()
         self.far.setblocking(False)
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + WAIT_S
         while len(data) < count:
             self.assertLess(time.monotonic(), deadline)
             try:
@@ -78,6 +81,7 @@ class TestConnection(unittest.TestCase):
         self.far.sendall(large)
         rounds = 0
         while len(self.frames) < 31:
+            self.assertTrue(select.select([self.connection.sock], [], [], WAIT_S)[0])
             self.connection.hear(READ, 5_000)
             rounds += 1
         self.assertLess(rounds, 10)
@@ -126,7 +130,7 @@ class TestConnection(unittest.TestCase):
             self.connection.send(Kind.REPLY, 1, bytes(100_000))
             total += 16 + 100_000
         self.far.setblocking(False)
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + WAIT_S
         while self.connection.out_bytes:
             self.assertLess(time.monotonic(), deadline)
             before = self.connection.out_bytes

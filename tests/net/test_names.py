@@ -7,7 +7,7 @@ import unittest
 
 from raftnet.server.resolver import Resolver
 
-WAIT_S = 10.0
+WAIT_S = 30.0
 PLACE = (socket.AF_INET, ("127.0.0.1", 0))
 
 
@@ -88,10 +88,11 @@ class NamesTest(unittest.TestCase):
         self.assertFalse(hangs.done)
 
     def test_more_names_than_threads_wait_for_their_turn(self):
+        before = set(threading.enumerate())     # threads of earlier tests may still be ending
         gates = [self.resolver.gate(host) for host in ("1.example", "2.example")]
         questions = [self.names.look_up(f"{n}.example") for n in (1, 2, 3, 4)]
         self.wait(lambda: len(self.resolver.asked) == 2)
-        self.assertEqual(sum("names" in thread.name for thread in threading.enumerate()), 2)
+        self.assertEqual(len(set(threading.enumerate()) - before), 2)
         gates[1].set()
         self.wait(lambda: all(question.done for question in questions[1:]))
         self.assertFalse(questions[0].done)

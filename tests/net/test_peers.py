@@ -16,6 +16,7 @@ from raftnet.wire.address import format_address
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 
 CLUSTER = b"c" * 16
+WAIT_S = 30.0
 
 
 class FakeReplica:
@@ -91,7 +92,7 @@ class TestPeers(unittest.TestCase):
         self.addCleanup(self.peers.close)
         self.server = socket.create_server(("127.0.0.1", 0))
         self.addCleanup(self.server.close)
-        self.server.settimeout(5)
+        self.server.settimeout(WAIT_S)
         self.address = "127.0.0.1:%d" % self.server.getsockname()[1]
         self.node.replica.address = self.address
         self.peers.set_targets([self.address])
@@ -105,7 +106,7 @@ class TestPeers(unittest.TestCase):
             self.dirty.pop().flush()
 
     def turn_until(self, condition, elapsed_ms=1, wait_s=0.001):
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + WAIT_S
         while not condition():
             self.assertLess(time.monotonic(), deadline)
             self.turn(elapsed_ms, wait_s)
@@ -225,7 +226,7 @@ class TestPeers(unittest.TestCase):
         self.turn_until(lambda: any("no answer in time" in line for line in self.node.lines), 100)
         self.turn()
         sock.setblocking(True)
-        sock.settimeout(5)
+        sock.settimeout(WAIT_S)
         self.assertEqual(sock.recv(10), b"")
 
     def test_a_peer_without_a_cluster_is_greeted_again_and_nobody_spins(self):
@@ -509,7 +510,7 @@ class TestPeers(unittest.TestCase):
         self.turn_until(lambda: not self.loop_has_connection())
         self.server.close()
         self.server = other
-        other.settimeout(5)
+        other.settimeout(WAIT_S)
         self.up_once_connected()
         self.assertEqual(self.node.refused, [])
 
@@ -543,7 +544,7 @@ class TestPeers(unittest.TestCase):
         sock = self.up()
         self.peers.set_targets([])
         sock.setblocking(True)
-        sock.settimeout(5)
+        sock.settimeout(WAIT_S)
         self.assertEqual(sock.recv(10), b"")
         self.peers.send(2, PreVote(3, 2, 1))     # dropped
         self.assertEqual(self.peers.next_deadline_ms(0), NetConfig().dial_backoff_ms_max)

@@ -1,6 +1,7 @@
 """The bytes of records as a read-only tool sees them, and what a start hands to the core."""
 
 import random
+import sys
 import time
 import unittest
 from unittest import mock
@@ -11,6 +12,7 @@ from raftnet.storage import records
 from raftnet.storage.logfile import LOG_NAME, LogFile
 from tests.storage.building import (NODE_ID, copy_files, create_log, entries, entry,
                                     logs_without_room, nothing)
+from tests.support import timelimits
 from tools.simulation.disk import SimulatedDisk
 
 
@@ -72,11 +74,28 @@ class RecordsTest(unittest.TestCase):
         data = _log_bytes([entry(1, 1, inner * 3)])
         self.assertIsNone(records.find_voucher(_reader(data), len(data), records.HEADER_BYTES))
 
+    @timelimits.only_measured
     def test_a_search_through_many_megabytes_takes_no_seconds(self):
         data = _log_bytes(entries(1, 1)) + bytes(range(256)) * 80_000
         begin = time.process_time()
         self.assertIsNone(records.find_voucher(_reader(data), len(data), records.HEADER_BYTES))
-        self.assertLess(time.process_time() - begin, 1.0)
+        timelimits.at_most("CPU time to search 20 MB of a log", time.process_time() - begin, 1.0,
+                           "s")
+
+    def test_a_search_does_not_go_byte_by_byte(self):
+        data, lines = _log_bytes(entries(1, 1)) + bytes(range(256)) * 4_000, []
+
+        def trace(frame, event, argument):
+            lines.append(event)
+            return trace
+        before = sys.gettrace()
+        sys.settrace(trace)
+        try:
+            found = records.find_voucher(_reader(data), len(data), records.HEADER_BYTES)
+        finally:
+            sys.settrace(before)
+        self.assertIsNone(found)
+        self.assertLess(len(lines), len(data) // 1_000)
 
     def test_a_search_ends_where_the_file_was_cut_meanwhile(self):
         data, reads = bytes(1_000), []

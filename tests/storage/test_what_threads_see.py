@@ -124,6 +124,7 @@ class ProgressTest(unittest.TestCase):
         disk = SimulatedDisk()
         store = founded(disk)
         woken, seen = threading.Event(), []
+        self.enterContext(mock.patch("raftnet.storage.worker.FULL_RETRY_S", 0.01))
         with after_each_write(DiskWorker, lambda worker: seen.append(
                 tuple(getattr(worker, name, None) for name in ("done", "voted", "full")))):
             worker = DiskWorker(store, woken.set)

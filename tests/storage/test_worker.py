@@ -247,6 +247,7 @@ class TestSharedWork(WorkerCase):
         ended = threading.Event()
         before = signal.signal(signal.SIGTERM, lambda number, frame: ended.set())
         self.addCleanup(signal.signal, signal.SIGTERM, before)
+        self.enterContext(mock.patch.object(worker_module, "_SIGNALS_S", 0.05))
         heard = []
 
         def loop():
