@@ -19,6 +19,7 @@ must be inside one of its hosts too.
 
 import contextlib
 import ctypes
+import errno
 import os
 import random
 import shlex
@@ -61,6 +62,7 @@ _POLL_S_MAX = 0.1
 # a node that is down just then.
 _FREE_PORTS = range(15_000, 30_000)
 _PORT_TRIES_MAX = 1_000
+_RESERVING_HOST = "127.0.0.254"     # on loopback, and no node listens there
 _PR_SET_PDEATHSIG = 1
 _LIBC = ctypes.CDLL(None) if sys.platform == "linux" else None
 
@@ -95,7 +97,7 @@ def wait_until(condition: Callable[[], object], timeout_s: float, what: str) -> 
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports that nobody uses just now, none twice."""
+    """Ports that nobody uses just now, none twice. Each is reserved, see `reserve_port`."""
     with contextlib.ExitStack() as stack:
         found: list[int] = []
         for _ in range(_PORT_TRIES_MAX):
@@ -107,8 +109,29 @@ def free_ports(count: int) -> list[int]:
                 sock.bind((HOST, port))
             except OSError:
                 continue        # taken: another one
-            found.append(port)
+            if reserve_port(port):
+                found.append(port)
     raise RaftnetError("no free ports were found")
+
+
+def reserve_port(port: int) -> bool:
+    """Keep `free_ports` in every process from returning this port for a minute, so that a node has
+    time to start or restart there. Returns False if the port is reserved already.
+
+    The reservation is a closed connection in TIME_WAIT at another loopback address. Nothing is
+    reserved on systems without that address."""
+    try:
+        with socket.socket() as listener:
+            listener.bind((_RESERVING_HOST, port))
+            # Set after the bind: it lets a server listen at 0.0.0.0 despite the reservation.
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            listener.listen()
+            with socket.socket() as other:
+                other.connect((_RESERVING_HOST, port))
+                listener.accept()[0].close()
+    except OSError as error:
+        return error.errno != errno.EADDRINUSE
+    return True
 
 
 def port_is_taken(address: str) -> bool:

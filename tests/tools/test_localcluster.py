@@ -15,7 +15,9 @@ from unittest import mock
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
 from tests import forks
+from tests.support import timelimits
 from raftnet.localcluster import command as localcluster, webprocess
+from raftnet.localcluster.processes import reserve_port
 from tools.processes import HOST, ROOT, free_ports, wait_until
 
 setUpModule = forks.instead_of_starts
@@ -76,7 +78,8 @@ class LocalClusterTool(unittest.TestCase):
         """The first of three ports next to each other that are free."""
         for _ in range(100):
             port = free_ports(1)[0]
-            if not any(localcluster.port_is_taken(f"{HOST}:{port + place}") for place in (1, 2)):
+            if all(reserve_port(each) and not localcluster.port_is_taken(f"{HOST}:{each}")
+                   for each in (port + 1, port + 2)):
                 return port
         raise AssertionError("no free ports")
 
@@ -138,7 +141,11 @@ class LocalClusterTool(unittest.TestCase):
         load = Load([f"{HOST}:{port + place}" for place in range(3)])
         load.start()
         self.addCleanup(load.stop)
+        before = load.wait_for_more(1)
         done = self.restart(data)
+        timelimits.at_least("messages enqueued during a rolling restart", len(load.ids) - before,
+                            11)
+        load.wait_for_more(10)
         load.stop()
         self.assertEqual(done.returncode, 0, done.stderr + self.text())
         lines = done.stdout.splitlines()
@@ -237,12 +244,18 @@ class Load(threading.Thread):
 
     def run(self) -> None:
         try:
-            with Client(self.servers) as client:
+            with Client(self.servers, timeout_s=WAIT_S) as client:
                 queue = client.queue()
                 while not self._stop_asked.wait(0.002):
                     self.ids.append(queue.enqueue("x"))
         except RaftnetError as error:
             self.error = error
+
+    def wait_for_more(self, count: int) -> int:
+        """Wait until that many more are enqueued, or an error occurs; returns the total."""
+        wanted = len(self.ids) + count
+        wait_until(lambda: self.error or len(self.ids) >= wanted, WAIT_S, "more are enqueued")
+        return len(self.ids)
 
     def stop(self) -> None:
         """Wait for its end."""

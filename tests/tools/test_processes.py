@@ -16,6 +16,7 @@ from raftnet.localcluster import processes
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import encode_frame
 from tests import forks
+from tests.support.steadyleader import STEADY_LEADER
 from tools import encode
 from tools.filetext import log_lines, meta_lines
 from tools.frametext import StreamDecoder
@@ -50,12 +51,13 @@ class Cluster(unittest.TestCase):
     """One cluster, through its life."""
 
     def setUp(self):
-        self.cluster = LocalCluster(3)
+        self.cluster = LocalCluster(3, arguments=STEADY_LEADER)
         self.addCleanup(self.cluster.close)
 
     def test_life(self):
         cluster = self.cluster.start()
         leader = cluster.leader()
+        cluster.wait_settled()      # the followers know the leader, and have its first entries
         self.see_netcat(leader)
         self.see_refused_start(leader)
         leader.kill()
@@ -143,7 +145,7 @@ class Waits(unittest.TestCase):
 
     def test_wait_until(self):
         values = iter([None, 0, "", 7])
-        self.assertEqual(wait_until(lambda: next(values), 5, "seven"), 7)
+        self.assertEqual(wait_until(lambda: next(values), ENDS_S, "seven"), 7)
         with self.assertRaisesRegex(RaftnetError, "not within 0.02 s: pigs fly"):
             wait_until(lambda: False, 0.02, "pigs fly")
 
@@ -155,6 +157,15 @@ class Waits(unittest.TestCase):
             sock.listen()
             self.assertTrue(port_is_taken(f"{HOST}:{ports[0]}"))
         self.assertFalse(port_is_taken(f"{HOST}:{ports[0]}"))
+
+    @unittest.skipUnless(sys.platform == "linux", "other systems have one loopback address")
+    def test_a_free_port_is_not_given_out_again_before_its_node_listens(self):
+        (port,) = free_ports(1)
+        with mock.patch.object(processes, "_FREE_PORTS", [port]), self.assertRaisesRegex(
+                RaftnetError, "no free ports"):
+            free_ports(1)
+        with socket.socket() as sock:       # even without SO_REUSEADDR
+            sock.bind((HOST, port))
 
     @unittest.skipUnless(sys.platform == "linux", "the tie to the parent is Linux's")
     def test_nodes_die_with_who_started_them(self):
@@ -190,7 +201,7 @@ def is_alive(pid: int) -> bool:
     try:
         with open(f"/proc/{pid}/stat", encoding="utf-8") as file:
             return file.read().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return False
 
 
