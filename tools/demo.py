@@ -54,7 +54,8 @@ class Demo:
     """One demonstration; `run` raises RaftnetError at the first thing that does not hold."""
 
     def __init__(self, cluster: LocalCluster, ctrl_c: bool, is_bad: bool = False,
-                 counts: Callable[[], str] = lambda: ""):
+                 counts: Callable[[], str] = lambda: "", seed: int = 0):
+        self._chance = random.Random(seed)
         self._cluster = cluster
         self._ctrl_c = ctrl_c
         self._ready_s = PATIENCE_S if is_bad else READY_S
@@ -210,7 +211,7 @@ class Demo:
     def enqueue_through_redirect(self) -> None:
         """To a follower; the first one shown step by step."""
         leader = self._leader()
-        follower = random.choice([n for n in self._cluster.nodes if n is not leader])
+        follower = self._chance.choice([n for n in self._cluster.nodes if n is not leader])
         self.step(f'queue("1") ("2") ("3") ("s") ("s") to {follower.address}, which does not lead')
         words = ("enqueue", "-q", QUEUE, FIRST[0])
         _, refusal = self.mqclient("--no-redirect", "-s", follower.address, *words, expect=1)
@@ -231,9 +232,9 @@ class Demo:
     def stop_leader_and_another(self) -> None:
         """kill -9, or Ctrl-C."""
         cluster = self._cluster
-        leader = self._leader()
-        other = random.choice([node for node in cluster.nodes if node is not leader])
         self._before = cluster.wait_settled(self._ready_s)
+        leader = self._leader()
+        other = self._chance.choice([node for node in cluster.nodes if node is not leader])
         self._stopped = [leader, other]
         how = "Ctrl-C" if self._ctrl_c else "kill -9"
         self.step(f"{how} to the leader {leader.address} (pid {leader.pid}) and to "
@@ -365,16 +366,18 @@ def find_line(node: NodeProcess, words: str) -> str | None:
 def main(argv: list[str]) -> int:
     """Run it; gives the exit status."""
     arguments = _parser().parse_args(argv)
+    seed = random.getrandbits(32) if arguments.seed is None else arguments.seed
     cluster = None
     with contextlib.ExitStack() as stack:
         try:
-            hosts, counts = _prepare_network(arguments.netem, stack)
+            hosts, counts = _prepare_network(arguments.netem, seed, stack)
             cluster = stack.enter_context(LocalCluster(
                 NODES, arguments.port, arguments.data, founders=False, hosts=hosts[:NODES],
                 ask_inside=bool(hosts)))
             _refuse_used(cluster)
-            print(f"{NODES} servers, 1 client; files and logs: {cluster.directory}", flush=True)
-            Demo(cluster, arguments.ctrl_c, arguments.netem is not None, counts).run()
+            print(f"{NODES} servers, 1 client, seed {seed}; files and logs: {cluster.directory}",
+                  flush=True)
+            Demo(cluster, arguments.ctrl_c, arguments.netem is not None, counts, seed).run()
         except (RaftnetError, OSError) as error:
             kept = f"\nthe logs are kept: {cluster.keep()}/*.log" if cluster else ""
             print(f"\nFAILED: {error}{kept}", flush=True)
@@ -386,11 +389,11 @@ def main(argv: list[str]) -> int:
     return 0
 
 
-def _prepare_network(profile: str | None, stack: contextlib.ExitStack):
+def _prepare_network(profile: str | None, seed: int, stack: contextlib.ExitStack):
     """([hosts] and the packets counted so far in words), set up until the stack's end."""
     if profile is None:
         return [], lambda: ""
-    network = stack.enter_context(Network(NODES + 1, profile))
+    network = stack.enter_context(Network(NODES + 1, profile, seed))
     stack.enter_context(network.hosts[NODES].inside())      # the client's host is the last
     print(f"{NODES + 1} hosts, joined by an emulated network: {profile}")
     return network.hosts, lambda: count_text(network.counts())
@@ -418,6 +421,9 @@ def _parser() -> argparse.ArgumentParser:
                         help="of the first server, the others follow (default: free ones)")
     parser.add_argument("--data", metavar="DIR", type=path,
                         help="keep directories and logs there (default: a temporary directory)")
+    parser.add_argument("--seed", metavar="N", type=int,
+                        help="seed for the choice of nodes and for the faults of --netem "
+                        "(default: random)")
     return parser
 
 

@@ -31,10 +31,10 @@ class Demonstration(unittest.TestCase):
 
     @only_thorough
     def test_every_step_holds(self):
-        done = self.run_demo()
+        done = self.run_demo("--seed", "1")
         self.assertEqual((done.returncode, done.stderr), (0, ""), done.stdout)
         for words in ("10. Ctrl-C to all servers", "all steps held", "NOT_LEADER",
-                      "heartbeat received from leader", "all 6 have digest"):
+                      "heartbeat received from leader", "all 6 have digest", "seed 1;"):
             self.assertIn(words, done.stdout)
 
     def test_a_network_that_is_none(self):
