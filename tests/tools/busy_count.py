@@ -1,6 +1,6 @@
 """tools/count.py gives the same counts beside a busy process, and says where bytecodes go.
 
-The suite leaves this out, .ci/run calls it: `python3 -m unittest tests.tools.busy_count`.
+The suite leaves this out, .ci/measure calls it: `python3 -m unittest tests.tools.busy_count`.
 """
 
 import subprocess
@@ -8,6 +8,7 @@ import sys
 import unittest
 from unittest import mock
 
+from tests.support import timelimits
 from tests.tools.test_count import SERIES
 from tools import count, countruns
 from tools.countsteps import MeasuredCluster
@@ -39,11 +40,12 @@ class BusyCountTest(unittest.TestCase):
             cluster.free()
             cluster.check_leader()
         self.assertEqual([each[0] for each in alone], [5, 5 * 64, 5 * 250])
-        for (operations, turns, calls), other in zip(alone, beside):
+        for name, (operations, turns, calls), other in zip(names, alone, beside):
             self.assertGreater(turns, 0)
             self.assertGreater(calls, operations)
             self.assertEqual(other[:2], (operations, turns))
-            self.assertAlmostEqual(other[2], calls, delta=0.03 * calls)
+            timelimits.at_most(f"change in the calls of {name} beside a busy process",
+                               100 * abs(other[2] - calls) / calls, 3, "%")
 
     def test_bytecodes_and_where_they_are(self):
         series = [SERIES["enqueue"]]

@@ -1,4 +1,4 @@
-"""bench.py --delay as a whole, on real processes; `.ci/run` calls it, because it takes seconds.
+"""bench.py --delay as a whole, on real processes; `.ci/measure` calls it.
 
     python3 -m unittest tests.tools.delayed_bench
 """
@@ -9,6 +9,7 @@ import json
 import unittest
 from unittest import mock
 
+from tests.support import timelimits
 from tools import bench, benchdelay
 from tools.emulatednetwork import unavailable
 
@@ -33,9 +34,10 @@ class DelayTest(unittest.TestCase):
             self.assertEqual(line["send_buffer_bytes"], MIB)
             self.assertEqual(line["all_outstanding"], line["clients"] * line["outstanding"])
         self.assertEqual((plain["delay_ms"], delayed["delay_ms"]), (0, 5))
-        self.assertGreaterEqual(delayed["alone_p50_delays"], 4)     # to the follower and back
-        self.assertGreaterEqual(delayed["p50_ms"], 20)
-        self.assertGreater(delayed["ops_per_s"], 0)
+        timelimits.at_least("one enqueue, to the follower and back", delayed["alone_p50_delays"], 4,
+                            "delays")
+        timelimits.at_least("median enqueue with a delay of 5 ms", delayed["p50_ms"], 20, "ms")
+        timelimits.at_least("enqueues with a delay of 5 ms", delayed["ops_per_s"], 1, "per s")
         self.assertAlmostEqual(delayed["share"],
                                delayed["ops_per_s"] / delayed["ops_per_s_without"], 2)
 

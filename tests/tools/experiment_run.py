@@ -1,4 +1,4 @@
-"""tools/experiment.py as a whole, on real processes; `.ci/run` calls it, because it takes long.
+"""tools/experiment.py as a whole, on real processes; `.ci/measure` calls it.
 
     python3 -m unittest tests.tools.experiment_run
 """

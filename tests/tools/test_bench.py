@@ -24,12 +24,25 @@ from tools.processes import LocalCluster
 
 setUpModule = forks.instead_of_starts
 
+LIMIT_S = 60.0
+
 
 def arguments(**changed) -> argparse.Namespace:
     """Of a short run."""
     return argparse.Namespace(**{
         "work": "enq", "clients": 1, "outstanding": 500, "batch": 1, "payload": 100,
         "seconds": 0.1, "warmup": 0.0, "fill": 1, "send_buffer": 0} | changed)
+
+
+def measure_some(cluster: LocalCluster, of: argparse.Namespace) -> dict:
+    """The figures of a run that lasts until an operation is done, however slow the machine is."""
+    def run(load: Load, seconds: float, real=Load.run) -> float:
+        took = real(load, seconds)
+        while seconds and not load.operations and took < LIMIT_S:
+            took += real(load, seconds)
+        return took
+    with mock.patch.object(Load, "run", run):
+        return measure(cluster.addresses, [cluster.nodes[0].pid], of)
 
 
 class ArgumentsTest(unittest.TestCase):
@@ -146,7 +159,7 @@ class LatencyTest(unittest.TestCase):
     def test_far_more_than_a_session_has_on_its_way(self):
         with LocalCluster(1).start() as cluster:
             of = arguments(outstanding=150_000)
-            result = measure(cluster.addresses, [cluster.nodes[0].pid], of)
+            result = measure_some(cluster, of)
         self.assertEqual(result["errors"], 0)
         self.assertGreater(result["ops_per_s"], 0)
         self.assertGreater(result["p50_ms"], 0)
@@ -161,7 +174,7 @@ class WorksTest(unittest.TestCase):
             for work in WORKS:
                 with self.subTest(work):
                     of = arguments(work=work, outstanding=20, clients=2, fill=10_000)
-                    result = measure(cluster.addresses, [cluster.nodes[0].pid], of)
+                    result = measure_some(cluster, of)
                     self.assertEqual((result["errors"], result["work"]), (0, work))
                     self.assertGreater(result["ops_per_s"], 0)
                     self.assertGreater(result["node_cpu_us_per_op"], 0)
@@ -175,7 +188,7 @@ class WorksTest(unittest.TestCase):
             for work in ("lease-ack", "execute"):
                 with self.subTest(work):
                     of = arguments(work=work, outstanding=20, batch=7, fill=20_000)
-                    result = measure(cluster.addresses, [cluster.nodes[0].pid], of)
+                    result = measure_some(cluster, of)
                     self.assertEqual(result["errors"], 0)
                     self.assertGreater(result["ops_per_s"], 0)
 

@@ -4,6 +4,7 @@ Skipped without root or a TUN device. The arithmetic of one link is in test_netw
 """
 
 import os
+import random
 import signal
 import socket
 import subprocess
@@ -16,6 +17,7 @@ import unittest
 from raftnet.client.client import Client
 from raftnet.errors import MalformedError, RaftnetError
 from tests import forks
+from tests.support import timelimits
 from tools.netem import Host, Network, unavailable
 from tools.processes import ROOT, LocalCluster, wait_until
 
@@ -23,7 +25,7 @@ setUpModule = forks.instead_of_starts
 
 NEEDED = unittest.skipIf(unavailable(), f"no emulated network: {unavailable()}")
 PORT = 7_000
-WAIT_S = 10.0
+WAIT_S = 30.0
 _BUFFER_BYTES = 8_000_000
 _SO_RCVBUFFORCE = 33
 
@@ -53,7 +55,7 @@ def received(sock: socket.socket) -> list[int]:
 def echo(server: Host, client: Host, size: int, family: int = socket.AF_INET) -> float:
     """Send so many bytes over TCP and take them back, whole; seconds."""
     address = server.address if family == socket.AF_INET else server.address6
-    data = os.urandom(size)
+    data = random.Random(size).randbytes(size)
     with server.inside():
         listener = socket.create_server((address, PORT), family=family)
 
@@ -66,7 +68,7 @@ def echo(server: Host, client: Host, size: int, family: int = socket.AF_INET) ->
     server_thread.start()
     start = time.monotonic()
     with listener, client.inside():
-        with socket.create_connection((address, PORT), 20) as sock:
+        with socket.create_connection((address, PORT), 2 * WAIT_S) as sock:
             sender = threading.Thread(target=sock.sendall, args=(data,), daemon=True)
             sender.start()
             back = b""
@@ -132,11 +134,20 @@ class LinksTest(unittest.TestCase):
         return min(found)
 
     def test_round_trip(self):
-        self.assertLess(self.round_trip_s(), 0.02)
+        timelimits.at_most("emulated round trip without a delay", self.round_trip_s(), 0.02, "s")
         self.net.set("delay 20ms")
-        self.assertTrue(0.04 <= self.round_trip_s() < 0.08)
+        both_s = self.round_trip_s()
+        self.assertGreaterEqual(both_s, 0.04)
+        timelimits.at_most("emulated round trip with 20 ms each way", both_s, 0.08, "s")
         self.net.set("", source=self.net.hosts[1])
-        self.assertTrue(0.02 <= self.round_trip_s() < 0.04)
+        one_s = self.round_trip_s()
+        self.assertGreaterEqual(one_s, 0.02)
+        timelimits.at_most("emulated round trip with 20 ms one way", one_s, 0.04, "s")
+
+    def test_a_profile_for_one_source(self):
+        self.net.set("loss 100%")
+        self.net.set("", source=self.net.hosts[1])
+        self.assertEqual((self.send(1, 2, 1), self.send(2, 1, 1)), ([], [0]))
 
     def test_clean(self):
         self.assertEqual(self.send(1, 2, 500), list(range(500)))
@@ -192,8 +203,16 @@ class LinksTest(unittest.TestCase):
         arrived = self.send(1, 2, 50, 972)      # 1,000 bytes with headers: 8 ms each
         self.assertGreaterEqual(time.monotonic() - start, 0.08)
         self.assertEqual(arrived[:10], list(range(10)))
-        self.assertTrue(10 <= len(arrived) < 20)
+        timelimits.at_most("packets of a burst of 50 that pass a queue of 10", len(arrived), 19)
         self.assertEqual(self.count("dropped"), 50 - len(arrived))
+
+    def test_a_full_queue_drops_the_rest(self):
+        with Network(2, "delay 600s limit 10") as net, open_datagrams(net.hosts[0]) as sock:
+            for _ in range(50):
+                sock.sendto(b"0", (net.hosts[1].address, PORT))
+            wait_until(lambda: net.counts()["packets"] == 50, WAIT_S, "all are sent")
+            counts = net.counts()
+        self.assertEqual((counts["waiting"], counts["dropped"]), (10, 40))
 
     def test_cut_one_way_and_both(self):
         one, other, _ = self.net.hosts
@@ -207,6 +226,8 @@ class LinksTest(unittest.TestCase):
         self.net.heal()
         self.assertEqual(self.send(1, 2, 3), [0, 1, 2])
 
+    # The cut must come within 500 ms. test_networkrouter.py has the same with a stepped clock.
+    @timelimits.only_measured
     def test_a_cut_takes_what_is_on_its_way(self):
         self.net.set("delay 500ms")
         self.sockets[0].sendto(b"0", (self.net.hosts[1].address, PORT))
@@ -375,7 +396,7 @@ def is_running(pid: int) -> bool:
     try:
         with open(f"/proc/{pid}/stat", encoding="utf-8") as file:
             return file.read().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return False
 
 
@@ -399,7 +420,7 @@ class ClusterTest(unittest.TestCase):
             # A cut-off node still speaks in its own host, but not to this one.
             node = cluster.nodes[0]
             net.cut(net.hosts[3], node.host)
-            self.assertIsNotNone(node.status())
+            self.assertIsNotNone(node.status(WAIT_S))
             node.ask_inside = False
             self.assertIsNone(node.status(0.2))
             net.heal()

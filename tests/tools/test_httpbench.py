@@ -11,7 +11,7 @@ from unittest import mock
 
 from raftnet.errors import RaftnetError
 from tests import forks
-from tests.thorough import only_thorough
+from tests.support.timelimits import only_measured
 from tools import httpbench, httpbenchrabbitmq
 from tools.httpbenchload import Asking, Load
 
@@ -61,7 +61,7 @@ class HttpBenchTest(unittest.TestCase):
             0, "rabbitmq is left out: no program rabbitmq-server\n"))
         self.check(output, servers=1)
 
-    @only_thorough
+    @only_measured
     @unittest.skipIf(httpbenchrabbitmq.missing(), "RabbitMQ is not installed")
     def test_beside_rabbitmq(self):
         status, output, errors = run("--beside", "rabbitmq", "--clients", "1,3", "--rounds", "1",

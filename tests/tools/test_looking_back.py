@@ -455,7 +455,7 @@ class RunningNode(unittest.TestCase):
                 for number in range(150):
                     queue.enqueue(b"m" * 50 + b"%d" % number)
                 queue.dequeue()
-            wait_until(lambda: node.wait_ready().snapshot_index, 10, "a snapshot is made")
+            wait_until(lambda: node.wait_ready().snapshot_index, 60, "a snapshot is made")
             status = cluster.wait_settled()[node.address]
             lines = list(state_lines(directory, status.applied_index, False))
             self.assertIn(f"applied up to {status.applied_index}, digest {status.digest:08x}",

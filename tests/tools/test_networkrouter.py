@@ -181,6 +181,16 @@ class LinkTest(unittest.TestCase):
         self.assertEqual([self.far.recv(9) for _ in range(4)], [b"1", b"2", b"3", b"4"])
         self.assertEqual((link.delivered, link.waiting), (4, 1))
 
+    def test_a_cut_takes_a_packet_in_flight(self):
+        control, theirs = socket.socketpair()
+        with control, theirs:
+            router, link = Router(theirs), self.link("delay 500ms")
+            link.shape(PACKET, router)
+            link.change(closed=True)
+            with mock.patch.object(time, "monotonic", lambda: NOW + 0.5):
+                router.deliver_due()
+        self.assertEqual((link.cut, link.delivered, link.waiting), (1, 0, 0))
+
     def test_a_device_that_refuses_a_damaged_packet(self):
         link = self.link("loss 0%")
         with mock.patch.object(os, "write", side_effect=OSError(22, "Invalid argument")):
