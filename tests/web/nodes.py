@@ -9,7 +9,8 @@ from raftnet.web.api.api import Api
 from raftnet.web.api.call import Service
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
-from tests.web.api.asking import ApiCase
+from tests.support.steadyleader import STEADY_LEADER
+from tests.web.api.asking import LIMIT_S, ApiCase, lift_time_limits
 from tools.processes import LocalCluster
 
 
@@ -23,11 +24,12 @@ class NodesCase(ApiCase):
 
     async def asyncSetUp(self) -> None:
         asyncio.get_running_loop().set_debug(False)
+        lift_time_limits(self)
         self.client, self.api = self.web()
 
     def web(self) -> tuple[AsyncClient, Api]:
         """One more web process."""
-        client = AsyncClient(self.cluster.addresses, 10.0)
+        client = AsyncClient(self.cluster.addresses, LIMIT_S)
         self.addAsyncCleanup(client.close)
         service = Service(client)
         self.addAsyncCleanup(service.acks.settled)
@@ -36,4 +38,5 @@ class NodesCase(ApiCase):
 
 def start_cluster(count: int) -> None:
     """For setUpModule."""
-    NodesCase.cluster = unittest.enterModuleContext(LocalCluster(count).start())
+    cluster = unittest.enterModuleContext(LocalCluster(count, arguments=STEADY_LEADER))
+    NodesCase.cluster = cluster.start()

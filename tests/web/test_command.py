@@ -80,7 +80,7 @@ class Command(unittest.TestCase):
             for _ in range(50):
                 asyncio.get_running_loop().run_in_executor(None, release.wait)
             try:
-                async with asyncio.timeout(5):
+                async with asyncio.timeout(LIMIT_S):
                     written.append(await asyncio.to_thread(str, "answer"))
             finally:
                 release.set()

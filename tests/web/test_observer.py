@@ -4,13 +4,11 @@ import asyncio
 import contextlib
 import unittest
 from collections import Counter
-from collections.abc import AsyncIterator
 from unittest import mock
 
 from raftnet.client.aio.wire import Wire
-from raftnet.web.observer import asking, observer, past
+from raftnet.web.observer import asking, observer
 from raftnet.web.observer.observer import Observer
-from raftnet.web.observer.sight import Sight
 from raftnet.wire.frames import Kind
 from raftnet.wire.statistics import (
     ALL_QUEUES,
@@ -22,7 +20,7 @@ from raftnet.wire.statistics import (
     encode_statistics_reply,
 )
 from tests.client.fakenode import SILENT_AFTER, FakeNode
-from tests.web.api.asking import ApiCase
+from tests.web.api.asking import LIMIT_S, ApiCase
 
 PAGES = 20
 
@@ -34,6 +32,8 @@ class ObserverTest(ApiCase):
         super().setUp()
         self.asked: Counter[str] = Counter()        # questions for numbers, by node
         self.enqueued = 0
+        self.now = 100.0
+        self.enterContext(mock.patch.object(observer, "clock", lambda: self.now))
         for node in (self.node, self.cluster.node(), self.cluster.node()):
             node.handlers[Kind.STATISTICS] = lambda body, node=node: self._numbers(node, body)
 
@@ -60,17 +60,19 @@ class ObserverTest(ApiCase):
         self.assertEqual(set(self.asked.values()), {2}, "later it is another moment")
 
     async def test_open_pages_share_all_answers(self) -> None:
-        async def read(pages: AsyncIterator[Sight]) -> list[int]:
-            return [id(await anext(pages)) for _ in range(4)]
-        with (mock.patch.object(observer, "PAUSE_S", 0.05),
-              mock.patch.object(observer, "APART_S", 0.02),
-              mock.patch.object(past, "APART_S", 0.02)):
-            found = await asyncio.gather(*(read(self.observer.follow()) for _ in range(PAGES)))
-        self.assertLessEqual(max(self.asked.values()), 5)
-        self.assertEqual(len(set(found[0])), 4)
-        asked = self.asked.copy()
-        await asyncio.sleep(0.1)
-        self.assertEqual(self.asked, asked, "nobody wants to know")
+        await self.observer.look()      # a page needs an earlier look to compare with
+        self.now += observer.PAUSE_S
+        self.asked.clear()
+        before = asyncio.all_tasks()
+        pages = [self.observer.follow() for _ in range(PAGES)]
+        for looks in range(1, 5):
+            async with asyncio.timeout(LIMIT_S):
+                sights = await asyncio.gather(*map(anext, pages[1:]))
+                sights.append(await anext(pages[0]))        # this one comes late
+            self.assertEqual({sight.moment.at for sight in sights}, {self.now})
+            self.assertEqual(set(self.asked.values()), {looks})
+            self.now += observer.PAUSE_S
+        self.assertEqual(asyncio.all_tasks(), before, "nobody wants to know")
 
     async def test_connections_are_used_again(self) -> None:
         for _ in range(4):
@@ -94,14 +96,12 @@ class ObserverTest(ApiCase):
                           queue["rates"]["enqueued"]), ("jobs", 5, None, None))
 
     async def test_rates(self) -> None:
-        now = 100.0
-        with mock.patch.object(observer, "clock", lambda: now):
-            await self.observer.look()
-            for seconds, more, rate in ((0.1, 5, None), (1.9, 5, 5), (2, 30, 15)):
-                now += seconds
-                self.enqueued += more
-                (queue,) = (await self.observer.look()).document["queues"]
-                self.assertEqual(queue["rates"]["enqueued"], rate)
+        await self.observer.look()
+        for seconds, more, rate in ((0.1, 5, None), (1.9, 5, 5), (2, 30, 15)):
+            self.now += seconds
+            self.enqueued += more
+            (queue,) = (await self.observer.look()).document["queues"]
+            self.assertEqual(queue["rates"]["enqueued"], rate)
 
     async def test_a_silent_node_costs_one_short_time(self) -> None:
         silent = self.cluster.nodes[2]
@@ -119,14 +119,14 @@ class ObserverTest(ApiCase):
                          (200, f"{self.node.address} leads in term 3\n".encode()))
         self.cluster.leader = ""
         self.assertEqual((await self.get("/healthz")).status, 200, "known from a moment ago")
-        with mock.patch.object(observer, "_LED_S", 0.0):
+        self.now += observer._LED_S + 0.1
+        answer = await self.get("/healthz")
+        self.assertEqual(answer.status, 503)
+        self.assertEqual(answer.body.count(b"\n"), 1)
+        for node in self.cluster.nodes:
+            node.handlers[Kind.STATUS] = lambda _: SILENT_AFTER
+        with mock.patch.object(observer, "_HEALTH_S", 0.05):
             answer = await self.get("/healthz")
-            self.assertEqual(answer.status, 503)
-            self.assertEqual(answer.body.count(b"\n"), 1)
-            for node in self.cluster.nodes:
-                node.handlers[Kind.STATUS] = lambda _: SILENT_AFTER
-            with mock.patch.object(observer, "_HEALTH_S", 0.05):
-                answer = await self.get("/healthz")
         self.assertEqual((answer.status, answer.body.count(b"\n")), (503, 1))
         self.assertIn(b"no answer yet", answer.body)
 

@@ -88,7 +88,7 @@ class RepeatedTest(OnceCase):
         for method, path, body in (("POST", "/queues/default", b"a"),
                                    ("POST", "/queues/default/lease", b""),
                                    ("POST", "/queues/default/take", b""),
-                                   ("PUT", "/kv/k", b"blue"), ("PUT", "/kv/k?ttl=9", b"red"),
+                                   ("PUT", "/kv/k", b"blue"), ("PUT", "/kv/k?ttl=900", b"red"),
                                    ("POST", "/execute", b'[{"put": "x", "value": "1"}]')):
             with self.subTest(path=path):
                 before = len(self.cluster.entries)
@@ -133,6 +133,7 @@ class RepeatedTest(OnceCase):
         self.assertEqual(len(self.left()), 5)
 
     async def test_an_unknown_outcome_is_told_and_found_out(self) -> None:
+        await self.client.queue("other").size()     # connects, so the next one is sent at once
         self.client.timeout_s = 0.3
         self.leader.script.append(fakenode.DEAF)
         with mock.patch.object(commands_once, "AGAIN_S", 9.0):
@@ -156,8 +157,8 @@ class AtOnceTest(OnceCase):
     """The same key at the same time."""
 
     async def test_the_second_joins_though_the_first_hangs_up(self) -> None:
-        first = await self.waiting(self.web.ask("POST", "/queues/default/take?wait=9", "1"))
-        second = asyncio.ensure_future(self.web.ask("POST", "/queues/default/take?wait=9", "1"))
+        first = await self.waiting(self.web.ask("POST", "/queues/default/take?wait=30", "1"))
+        second = asyncio.ensure_future(self.web.ask("POST", "/queues/default/take?wait=30", "1"))
         await self.cancel(first)
         await self.put("a", "b")
         self.assertEqual((await second).body, b"a")
@@ -165,19 +166,21 @@ class AtOnceTest(OnceCase):
 
     async def test_what_a_client_left_is_there_when_it_comes_back(self) -> None:
         await self.cancel(await self.waiting(
-            self.web.ask("POST", "/queues/default/take?wait=9", "1")))
+            self.web.ask("POST", "/queues/default/take?wait=30", "1")))
         await self.put("a", "b")
         await self.until(lambda: not self.web.service.once._under_way)
         for web in self.other, self.web:
-            self.assertEqual((await web.ask("POST", "/queues/default/take?wait=9", "1")).body, b"a")
+            answer = await web.ask("POST", "/queues/default/take?wait=30", "1")
+            self.assertEqual(answer.body, b"a")
         self.assertEqual(self.left(), ["b"])
         self.assertEqual(self.told, [])
 
     async def test_two_processes_both_get_the_answer(self) -> None:
-        tasks = [await self.waiting(self.web.ask("POST", "/queues/default/take?wait=9", "1"))]
+        tasks = [await self.waiting(self.web.ask("POST", "/queues/default/take?wait=30", "1"))]
         tasks.append(asyncio.ensure_future(
-            self.other.ask("POST", "/queues/default/take?wait=9", "1")))
-        await asyncio.sleep(0.06)
+            self.other.ask("POST", "/queues/default/take?wait=30", "1")))
+        sent = len(self.cluster.bodies)
+        await self.until(lambda: len(self.cluster.bodies) >= sent + 3)      # both send it again
         await self.put("a", "b")
         self.assertEqual([answer.body for answer in await asyncio.gather(*tasks)], [b"a", b"a"])
         self.assertEqual(self.left(), ["b"])
@@ -225,7 +228,7 @@ class RoomTest(OnceCase):
         its = self.web.service.once
         self.assertEqual((len(its._seen), its._under_way, its._under_way_bytes), (5, {}, 0))
         with mock.patch.object(once, "UNDER_WAY_BYTES_MAX", 10):
-            task = await self.waiting(self.web.ask("POST", "/queues/other/take?wait=9", "1"))
+            task = await self.waiting(self.web.ask("POST", "/queues/other/take?wait=30", "1"))
             answer = await self.web.ask("POST", "/queues/default", "x", b"x")
             self.assertEqual(answer.status, 503)
             await self.client.queue("other").enqueue("a")

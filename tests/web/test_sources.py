@@ -116,7 +116,8 @@ class SourcesTest(unittest.IsolatedAsyncioTestCase):
 
     async def test_a_reader_that_reads_nothing_is_left_behind(self) -> None:
         self.enterContext(mock.patch.object(source, "HELD_BYTES", 10_000))
-        self.enterContext(mock.patch.object(source, "STALLS_S", 0.05))
+        now = 0.0
+        self.enterContext(mock.patch.object(source, "clock", lambda: now))
         self.enterContext(mock.patch.object(source, "_LOOK_S", 0.01))
         stuck, busy = await self.read(Place(5, 0)), await self.read(Place(5, 0))
         waiting = asyncio.create_task(anext(stuck))
@@ -126,6 +127,7 @@ class SourcesTest(unittest.IsolatedAsyncioTestCase):
             Watching.begun[0].put(entry, b"v" * 1_000)
         found = await first
         await waiting                               # and then it takes no more
+        now += source.STALLS_S + 1
         while len(found) < 100:
             found += await self.ids(busy)
         self.assertEqual(found, [f"{entry}.1" for entry in range(5, 105)])

@@ -80,7 +80,7 @@ class ChangesTest(NodesCase):
         reading = asyncio.gather(*(self._read(reader, random.Random(rng.random()))
                                    for reader in readers))
         expected = await self._write(rng)
-        await asyncio.wait_for(reading, 20)
+        await asyncio.wait_for(reading, 60)
         for reader in readers:
             found = [(event["version"], event["key"], event.get("value"))
                      for event in reader.events]
@@ -117,6 +117,7 @@ class ClusterTest(NodesCase):
     """How it is, what it has done, and what each node has."""
 
     async def test_status_and_health(self) -> None:
+        self.cluster.wait_settled()
         answer = await self.get("/healthz")
         self.assertEqual(answer.status, 200)
         self.assertRegex(answer.body, rb"^\S+:\d+ leads in term \d+\n$")

@@ -5,6 +5,7 @@ import json
 import unittest
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
+from unittest import mock
 
 from raftnet.client import AsyncClient
 from raftnet.web.api.api import Api
@@ -13,6 +14,15 @@ from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
 from raftnet.web.http.messages import Problem, Request, Response
 from tests.client.fakenode import FakeCluster
+
+LIMIT_S = 30.0
+
+
+def lift_time_limits(test: unittest.TestCase) -> None:
+    """Let the web process wait for slow nodes. A test of one of these limits sets it itself."""
+    for name in ("api.handover._SETTLED_S", "observer.asking.NODE_S",
+                 "observer.observer._HEALTH_S"):
+        test.enterContext(mock.patch(f"raftnet.web.{name}", LIMIT_S))
 
 
 class Answered(NamedTuple):
@@ -44,7 +54,8 @@ class ApiCase(unittest.IsolatedAsyncioTestCase):
 
     async def asyncSetUp(self) -> None:
         asyncio.get_running_loop().set_debug(False)
-        self.client = AsyncClient([self.node.address], 10.0)
+        lift_time_limits(self)
+        self.client = AsyncClient([self.node.address], LIMIT_S)
         self.addAsyncCleanup(self.client.close)
         service = Service(self.client)
         self.addAsyncCleanup(service.acks.settled)

@@ -7,7 +7,7 @@ from unittest import mock
 from raftnet.web.api import handover
 from raftnet.web.api.handover import Acks
 from tests.client import fakenode
-from tests.web.api.asking import ApiCase
+from tests.web.api.asking import LIMIT_S, ApiCase
 
 
 class AcksTest(ApiCase):
@@ -55,7 +55,7 @@ class AcksTest(ApiCase):
             self.client.timeout_s = 0.05
             with self.assertNoLogs("raftnet"):
                 acks.add(taken)
-                await acks.settled(5.0)
+                await acks.settled(LIMIT_S)
             self.client.timeout_s = 30.0
             self.assertEqual((await queue.describe()).leased, 0)
 
@@ -70,7 +70,7 @@ class AcksTest(ApiCase):
         self.node.script.append(fakenode.SILENT_BEFORE)
         with self.assertLogs("raftnet") as logged:
             acks.add(taken)
-            await acks.settled(5.0)
+            await acks.settled(LIMIT_S)
         self.assertIn("may come again", logged.output[0])
 
     async def test_who_looks_at_queues_does_not_wait_for_it_long(self) -> None:
@@ -79,14 +79,14 @@ class AcksTest(ApiCase):
         self.node.script += [None, fakenode.SILENT_BEFORE]
         await self.post("/queues/jobs/take")
         with mock.patch.object(handover, "_SETTLED_S", 0.01):
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(LIMIT_S / 2):
                 self.assertEqual((await self.get("/queues")).body, b"jobs\t1\n")
         self.node.connections[-1].close()       # so it is sent again at once
 
     async def test_nothing_has_to_follow(self) -> None:
         await self.post("/queues/jobs", "x")
         await self.post("/queues/jobs/take")
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(LIMIT_S / 2):
             while (await self.client.queue("jobs").describe()).leased:
                 await asyncio.sleep(0.001)
 

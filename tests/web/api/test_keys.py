@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 import unittest
 
 from tests import forks
@@ -26,12 +27,14 @@ class KeysTest(ApiCase):
         self.assertEqual((await self.ask("DELETE", "/kv/colour")).status, 404)
 
     async def test_json(self) -> None:
+        began = time.monotonic()
         self.assertEqual((await self.put("/kv/a?ttl=1m", b"\xff", accept=JSON)).json,
                          {"version": 1})
         found = (await self.get("/kv/a", accept=JSON)).json
         self.assertEqual((found["key"], found["value"], found["value_base64"], found["version"]),
                          ("a", "\\xff", "/w==", 1))
-        self.assertTrue(50 < found["expires_in_s"] <= 60, found)
+        took_s = time.monotonic() - began
+        self.assertTrue(59 - took_s < found["expires_in_s"] <= 60, found)
 
     async def test_conditions(self) -> None:
         for status, headers in (
@@ -79,25 +82,25 @@ class WaitingTest(ApiCase):
 
     async def test_until_it_changes(self) -> None:
         tag = (await self.put("/kv/k", "a")).headers["ETag"]
-        waiting = await self.waiting("/kv/k?wait=10", if_none_match=tag)
+        waiting = await self.waiting("/kv/k?wait=30", if_none_match=tag)
         await self.put("/kv/other", "b")
         tag = (await self.put("/kv/k", "b")).headers["ETag"]
         answer = await waiting
         self.assertEqual((answer.status, answer.body, answer.headers["ETag"]), (200, b"b", tag))
-        waiting = await self.waiting("/kv/k?wait=10", if_none_match=tag, accept=JSON)
+        waiting = await self.waiting("/kv/k?wait=30", if_none_match=tag, accept=JSON)
         await self.ask("DELETE", "/kv/k")
         self.assertEqual((await waiting).status, 404)
 
     async def test_until_it_is_there(self) -> None:
         for headers in ({}, {"if_none_match": '"0"'}):
-            waiting = await self.waiting("/kv/k?wait=10", **headers)
+            waiting = await self.waiting("/kv/k?wait=30", **headers)
             await self.put("/kv/k", "a")
             self.assertEqual((await waiting).body, b"a")
             await self.ask("DELETE", "/kv/k")
 
     async def test_one_node_tells_as_well(self) -> None:
         address = self.node.address
-        waiting = await self.waiting(f"/kv/k?wait=10&node={address}")
+        waiting = await self.waiting(f"/kv/k?wait=30&node={address}")
         await self.put("/kv/k", "a")
         answer = await waiting
         self.assertEqual(answer.body, b"a")

@@ -9,10 +9,10 @@ from unittest import mock
 
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.errors import ErrorCode, NoAnswerError
-from raftnet.web.api import answers, consuming, handover
+from raftnet.web.api import answers, handover
 from raftnet.web.http.messages import Problem, json_line
 from tests.client.fakenode import SILENT_AFTER, Refuse
-from tests.web.api.asking import ApiCase
+from tests.web.api.asking import LIMIT_S, ApiCase
 
 JSON = "application/json"
 
@@ -23,7 +23,7 @@ class MessagesTest(ApiCase):
     async def test_a_message_goes_in_and_comes_out(self) -> None:
         answer = await self.post("/queues/jobs", "hello")
         self.assertEqual((answer.status, answer.body), (201, b"1\n"))
-        answer = await self.post("/queues/jobs/lease?seconds=10")
+        answer = await self.post("/queues/jobs/lease?seconds=100")
         self.assertEqual((answer.status, answer.body, answer.headers["Receipt"]),
                          (200, b"hello", "1:1"))
         self.assertEqual((await self.post("/queues/jobs/take")).status, 204)
@@ -74,7 +74,7 @@ class MessagesTest(ApiCase):
         self.assertEqual((await self.get("/queues/jobs", accept=JSON)).json["leased"], 0)
 
     async def test_a_wait(self) -> None:
-        waiting = asyncio.create_task(self.post("/queues/jobs/take?wait=10s"))
+        waiting = asyncio.create_task(self.post("/queues/jobs/take?wait=30s"))
         while not self.cluster.waits():
             await asyncio.sleep(0.001)
         await self.post("/queues/jobs", "late")
@@ -102,14 +102,20 @@ class MessagesTest(ApiCase):
     async def test_a_slow_client_keeps_what_it_takes(self) -> None:
         await self.post("/queues/jobs", "a")
         queue = self.client.queue("jobs")
+        loop = asyncio.get_running_loop()
+        real_time, skipped_s = loop.time, 0
 
         async def read_slowly() -> None:
-            age_ms = 0
-            while age_ms < 500:
+            """The clocks of the web process and of the cluster jump by a second at a time."""
+            nonlocal skipped_s
+            while skipped_s < 2.5 * handover.LEASE_S:
+                skipped_s += 1
+                with self.cluster.lock:
+                    self.cluster._started -= 1
                 now_ms, (lease,) = await queue.leases()
-                age_ms = now_ms - lease.taken_ms
-        with mock.patch.object(consuming, "LEASE_S", 0.2), mock.patch.object(
-                handover, "LEASE_S", 0.2), self.assertNoLogs("raftnet"):
+                self.assertGreater(lease.deadline_ms, now_ms)
+        self.enterContext(mock.patch.object(loop, "time", lambda: real_time() + skipped_s))
+        with self.assertNoLogs("raftnet"):
             answer = await self.post("/queues/jobs/take", read=read_slowly)
         self.assertEqual(answer.body, b"a")
         self.assertEqual((await self.get("/queues")).body, b"")
@@ -169,8 +175,10 @@ class ErrorsTest(ApiCase):
                          (503, "SESSION_LIMIT", "1"))
 
     async def test_a_message_that_did_not_come_can_be_asked_for_again(self) -> None:
-        self.client.timeout_s = 0.3
         for how in ("take", "lease"):
+            self.client.timeout_s = LIMIT_S
+            await self.post("/queues/other", "x")       # connects, so the next one is sent at once
+            self.client.timeout_s = 0.3
             self.node.script.append(SILENT_AFTER)
             answer = await self.post(f"/queues/jobs/{how}")
             self.assertEqual((answer.status, answer.headers["Retry-After"]), (503, "1"))

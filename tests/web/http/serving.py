@@ -13,7 +13,7 @@ from raftnet.web.http.messages import Request, Response, Work
 from raftnet.web.http.room import Room
 from raftnet.web.http.server import HttpServer
 
-LIMIT_S = 10.0
+LIMIT_S = 30.0
 HOST = "127.0.0.1"
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import unittest
+from unittest import mock
 
 from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Request, Response, Work
@@ -90,8 +91,9 @@ class Times(unittest.IsolatedAsyncioTestCase):
 
     async def test_idle(self):
         async with serving(limits=Limits(idle_s=SOON_S, look_s=SOON_S / 4)) as served:
-            peer = await served.connect()
-            self.assertEqual((await peer.ask(GET % b"/"))[0], 200)
+            with mock.patch.object(served.server._room, "look"):     # its clock stands still
+                peer = await served.connect()
+                self.assertEqual((await peer.ask(GET % b"/"))[0], 200)
             self.assertEqual(await peer.rest(), b"")
 
     async def test_a_client_that_reads_nothing(self):

@@ -161,7 +161,7 @@ class StreamTest(unittest.IsolatedAsyncioTestCase):
             self.assertLess({"time", "findings", "nodes", "index"}, set(whole))
             self.assertEqual(set(await self.read(first)), {"time"})
             self.case.play.kill(3, 2_000)
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(30):
                 while "nodes" not in (found := await self.read(first)):
                     pass
             self.assertTrue(found["nodes"][2]["dead"])
@@ -173,7 +173,7 @@ class StreamTest(unittest.IsolatedAsyncioTestCase):
                     contextlib.aclosing(self.stream.follow()) as quick):
             await self.read(slow)
             self.case.play.kill(3, 2_000)
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(30):
                 while not (await self.read(quick)).get("nodes", [{}] * 3)[2].get("dead"):
                     pass
                 await self.read(quick)

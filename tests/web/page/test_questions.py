@@ -2,6 +2,7 @@
 
 import os
 import re
+import time
 import unittest
 from html.parser import HTMLParser
 from urllib.parse import quote
@@ -60,10 +61,11 @@ class QuestionsTest(unittest.TestCase):
 
     def test_the_list_and_a_queue(self):
         client = self.whole.client
+        began = time.monotonic()
         client.queue(ODD).configure(delivery_limit=1)
         client.queue(ODD).enqueue_many(["<b>no</b>", "x" * 5_000, "third"])
-        client.queue(ODD).lease(60)[0].nack(reason="<script>")
-        client.queue(ODD).lease(60, consumer="me")
+        client.queue(ODD).lease(3_600)[0].nack(reason="<script>")
+        client.queue(ODD).lease(3_600, consumer="me")
         before = self.last_index()
         pages, more = [], ""
         while more is not None:
@@ -77,10 +79,11 @@ class QuestionsTest(unittest.TestCase):
         self.assertEqual((found["ready"], found["leased"], found["configured"]), (1, 1, True))
         self.assertEqual([each["text"] for each in found["messages"]], ["third"])
         self.assertEqual([each["consumer"] for each in found["leases"]], ["me"])
-        self.assertAlmostEqual(found["leases"][0]["until"] - found["now"], 60, delta=20)
+        took_s = time.monotonic() - began
+        self.assertAlmostEqual(found["leases"][0]["until"] - found["now"], 3_600, delta=took_s + 2)
         (dead,) = found["dead"]["messages"]
         self.assertEqual((dead["text"], dead["reason"]), ("<b>no</b>", "<script>"))
-        self.assertAlmostEqual(dead["sent"], found["now"], delta=20)
+        self.assertAlmostEqual(dead["sent"], found["now"], delta=took_s + 2)
         self.assertEqual(self.last_index(), before, "looking has written something")
 
         path = f"queues/{found['dead']['path']}/redrive?ids={dead['id']}"
