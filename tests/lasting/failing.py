@@ -103,16 +103,14 @@ class FailingRun:
 
         def give_up(_: str) -> None:
             raise _Unreachable
-        with Client([node.address], _LIMIT_S, nobody=give_up) as client:
-            queue = client.queue()
-            for number in range(_MESSAGES):
-                message = b"%0*d" % (_MESSAGE_BYTES, number)
-                try:
-                    queue.enqueue(message)
-                except _Unreachable:
-                    node.wait(_LIMIT_S)
-                    break
-                acknowledged.append(message)
+        try:
+            with Client([node.address], _LIMIT_S, nobody=give_up) as client:
+                for number in range(_MESSAGES):
+                    message = b"%0*d" % (_MESSAGE_BYTES, number)
+                    client.queue().enqueue(message)
+                    acknowledged.append(message)
+        except _Unreachable:
+            node.wait(_LIMIT_S)
         return acknowledged
 
     def _judge_end(self, node: NodeProcess, what: str, error: str, call: str) -> None:
