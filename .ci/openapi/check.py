@@ -1,9 +1,10 @@
-"""Whether /openapi.json is true: schemathesis asks a web process of three nodes for all that it says,
-and for what it excludes.
+"""Whether /openapi.json is true: schemathesis asks a web process of three nodes for all that it
+says, and for what it excludes.
 
     python3 .ci/openapi/check.py VENV/bin/schemathesis [MORE ARGUMENTS]
 
-Exit status 0: no answer is another one than the document says.
+Exit status 0: no answer is another one than the document says. The seed is fixed, and nothing
+depends on speed. More arguments override the defaults: `--seed N` generates other requests.
 """
 
 import os
@@ -23,6 +24,7 @@ from raftnet.localcluster.processes import (  # from this checkout
 from raftnet.localcluster.webprocess import WebProcess
 
 SEED, EXAMPLES = 1, 60          # of each operation: the same ones on any machine
+REQUEST_S = 120                 # only a guard against hanging
 # A watch has no end. What changes the members would have nodes connect to addresses that are made
 # up, and end the cluster that is asked.
 LEFT_OUT = "^/(watch|cluster/.*)$"
@@ -39,10 +41,12 @@ def main(program: str, more: list[str]) -> int:
                 [program, "--config-file", f"{HERE}/schemathesis.toml", "run",
                  f"http://{web.address}/openapi.json", "--seed", str(SEED), "--max-examples",
                  str(EXAMPLES), "--phases", "coverage,fuzzing,stateful", "--exclude-path-regex",
-                 LEFT_OUT, "--continue-on-failure", "--no-shrink", "--warnings", "off", *more],
+                 LEFT_OUT, "--continue-on-failure", "--no-shrink", "--warnings", "off",
+                 "--suppress-health-check", "too_slow", "--request-timeout", str(REQUEST_S),
+                 "--generation-database", "none", *more],
                 cwd=cluster.directory, check=False,
                 env=os.environ | {"SCHEMATHESIS_HOOKS": "hooks", "PYTHONPATH": HERE,
-                                  "PYTHONDONTWRITEBYTECODE": "1"}).returncode
+                                  "PYTHONDONTWRITEBYTECODE": "1", "PYTHONHASHSEED": "0"}).returncode
 
 
 if __name__ == "__main__":

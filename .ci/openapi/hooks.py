@@ -2,6 +2,7 @@
 each request has a new key."""
 
 import contextlib
+import itertools
 import re
 import uuid
 from typing import Any
@@ -10,6 +11,7 @@ import schemathesis  # type: ignore[import-not-found]  # only where it runs
 
 _LONGEST_S = 3600
 _KEY = "Idempotency-Key"
+_KEY_NUMBERS = itertools.count(1)
 
 
 @schemathesis.hook  # type: ignore[untyped-decorator]
@@ -26,4 +28,4 @@ def before_call(_: Any, case: Any, __: Any) -> None:
             case.query["wait"] = "0.001"
     with contextlib.suppress(AttributeError, KeyError, TypeError):
         if re.fullmatch(r'"?[0-9A-Za-z]+"?', case.headers[_KEY]):
-            case.headers[_KEY] = f'"{uuid.uuid4()}"'
+            case.headers[_KEY] = f'"{uuid.UUID(int=next(_KEY_NUMBERS))}"'
