@@ -200,6 +200,11 @@ class Replica:
         if state.raft is not None:
             state.raft.now_ms += elapsed
 
+    def resumed(self) -> None:
+        """The process was paused until the last `elapse`. Call this before passing on any frame."""
+        if self.state.raft is not None:
+            self.state.raft.resumed()
+
     def advance_clock(self, now_ms: int) -> None:
         """The same, and deadlines that are reached take effect at once."""
         self.elapse(now_ms)

@@ -58,6 +58,7 @@ class Raft:
         self.votes: set[int] = set()                # who granted in current_term
         self.campaign_term = 0                      # asked for votes in it, in this life; 0: none
         self.campaign_ms = 0                        # when
+        self.vote_took_ms = 0                       # slowest answer to it, disks included
         self.election_deadline_ms = 0
         self.patience_ms = 0                        # the timeout that was drawn last
         self.gone_attempts = 0                      # > 0: the leader's death was seen
@@ -69,6 +70,7 @@ class Raft:
         self.progress: dict[int, Progress] = {}
         self.term_start_index = 0                   # index of this leader's empty entry
         self.heartbeat_deadline_ms = 0
+        self.first_answers_ms = 0                   # a voter's silence counts from then on
         self.uncommitted_bytes = 0
         self.steps_needed = False                   # the membership asks for steps of changes.py
         self.step_retry_ms = 0                      # a refused step is tried again then
@@ -189,6 +191,10 @@ class Raft:
         assert elapsed_ms >= 0
         self.now_ms += elapsed_ms
 
+    def resumed(self) -> None:
+        """This process was paused until now: that time must not count as network delay."""
+        self.timing.resumed_ms = self.now_ms
+
     def tick(self, elapsed_ms: int) -> None:
         """Time has passed; deadlines that are reached take effect."""
         self.elapse(elapsed_ms)
@@ -251,7 +257,7 @@ class Raft:
 
     def peer_connected(self, node_id: int) -> None:
         """A new connection to or from that node: what was on its way on the old one is lost."""
-        self.timing.connected(node_id)
+        self.timing.forget_beats(node_id)
         progress = self.progress.get(node_id)
         if progress is not None:
             progress.probe()
@@ -371,10 +377,10 @@ class Raft:
         log = self.log
         kept: list[Outgoing] = []
         while self._jobs and self._jobs[0][0].number <= number:
-            job, _, epoch, last_index, term, own_vote_term = self._jobs.popleft()
+            job, began_ms, epoch, last_index, term, own_vote_term = self._jobs.popleft()
             kept += job.promises
             if term > self.stable_term:
-                self.stable_term = term
+                self._term_durable(term, began_ms)
             # A job of an older epoch may vouch for entries that were replaced since.
             if epoch == log.epoch and last_index > log.stable_index:
                 log.stable_index = last_index
@@ -393,13 +399,19 @@ class Raft:
         """Of the jobs up to this one the hard state is durable, the entries may not be (a full
         disk): promises that say no more may leave."""
         kept: list[Outgoing] = []
-        for job, _, _, _, term, own_vote_term in list(self._jobs):
+        for job, began_ms, _, _, term, own_vote_term in list(self._jobs):
             if job.number <= number:
-                self.stable_term = max(self.stable_term, term)
+                if term > self.stable_term:
+                    self._term_durable(term, began_ms)
                 self._own_vote_durable(own_vote_term)
                 kept += [m for m in job.promises if promises_hard_state_only(m.message)]
                 job.promises = [m for m in job.promises if not promises_hard_state_only(m.message)]
         self.messages[:0] = kept
+
+    def _term_durable(self, term: int, began_ms: int) -> None:
+        self.stable_term = term
+        if self.now_ms - began_ms >= self.config.heartbeat_ms:
+            election.reset_timer(self)      # after a slow sync, the votes of this term leave now
 
     def _own_vote_durable(self, term: int) -> None:
         if term == self.current_term and self.role is Role.CANDIDATE:
@@ -429,7 +441,7 @@ class Raft:
         self.leader_id = leader_id
         if leader_id:
             self.leader_contact_ms = self.now_ms
-            self.gone_attempts = self.failed_rounds = 0
+            self.gone_attempts = self.failed_rounds = self.vote_took_ms = 0
             election.reset_timer(self)
         elif had_leader:
             election.reset_timer(self)
@@ -457,6 +469,7 @@ class Raft:
         self.leader_id = self.node_id
         self.gone_attempts = self.failed_rounds = 0
         leader.begin(self)
+        self.vote_took_ms = 0
 
     # --- sending
 

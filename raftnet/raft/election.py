@@ -5,6 +5,7 @@ Rules: pre-vote before every election (thesis 9.6), a vote is withheld while a l
 full, does not campaign. State is in core.py.
 """
 
+from raftnet.raft.timing import BACKLOG_MS
 from raftnet.raft.types import (
     Append, AppendReply, Heartbeat, HeartbeatReply, PreVote, PreVoteReply, Role, TimeoutNow,
     Vote, VoteReply)
@@ -18,7 +19,8 @@ _BACK_OFF_MS_MAX = 12_000
 def reset_timer(raft) -> None:
     """A new election timeout, drawn at random (Raft 5.2)."""
     low = raft.election_timeout_ms
-    high = min(low * (2 + raft.failed_rounds), max(2 * low, _BACK_OFF_MS_MAX))
+    high = min(max(low * (2 + raft.failed_rounds), 4 * raft.vote_took_ms),
+               max(2 * low, _BACK_OFF_MS_MAX))
     raft.patience_ms = raft.randint(low, high - 1)
     raft.election_deadline_ms = raft.now_ms + raft.patience_ms
 
@@ -60,6 +62,9 @@ def timeout(raft) -> None:
     """The election timeout is reached: ask whether an election would be won."""
     raft.leader_id = 0
     raft.news = True
+    if raft.stable_term < raft.current_term and may_campaign(raft):
+        _retry_timer(raft)          # its vote has not left yet, so that election has not failed
+        return
     if raft.role is Role.CANDIDATE and not raft.pre_voting:
         raft.failed_rounds += 1     # votes split, or slower than the timeout: wait longer
     _retry_timer(raft)
@@ -136,11 +141,10 @@ def on_vote(raft, sender: int, message: Vote) -> None:
 
 
 def on_vote_reply(raft, sender: int, message: VoteReply) -> None:
-    """Count it by its sender, in its own term only. It tells a round trip too, which may be longer
-    than anybody knew before."""
+    """Count it by its sender, in its own term only. The answer waited for two disks, so its time is
+    no round trip: it only shows how long this node must allow for an election."""
     if raft.campaign_term == raft.current_term == message.term:
-        if raft.timing.voted(sender, raft.now_ms - raft.campaign_ms, raft.now_ms):
-            raft.judge_times()
+        raft.vote_took_ms = min(raft.now_ms - raft.campaign_ms, _BACK_OFF_MS_MAX // 4)
     if message.granted and message.term == raft.current_term and raft.role is Role.CANDIDATE:
         raft.votes.add(sender)
         count_votes(raft)
@@ -198,7 +202,14 @@ def on_heartbeat(raft, sender: int, message: Heartbeat) -> None:
         raft.log.commit_to(min(message.leader_commit, raft.log.last_index))
     # A round of an older term may be the number of one that this term's leader has yet to begin.
     heard_round = message.round if message.term == raft.current_term else 0
-    raft.reply(sender, HeartbeatReply(raft.current_term, heard_round, message.sent_ms))
+    raft.reply(sender, HeartbeatReply(raft.current_term, heard_round,
+                                      message.sent_ms if _answers_at_once(raft) else 0))
+
+
+def _answers_at_once(raft) -> bool:
+    """Return False if an answer waits for the disk, or its question may have waited in a pause."""
+    return (raft.stable_term == raft.current_term
+            and raft.now_ms - raft.timing.resumed_ms >= BACKLOG_MS)
 
 
 def on_timeout_now(raft, sender: int, message: TimeoutNow) -> None:

@@ -25,6 +25,8 @@ def begin(raft) -> None:
     raft.uncommitted_bytes = log.bytes_in_memory(log.commit_index + 1, log.last_index)
     raft.reads_new, raft.reads_waiting = [], type(raft.reads_waiting)()
     raft.heartbeat_deadline_ms = raft.step_retry_ms = raft.now_ms
+    # If the network has become slow, the first heartbeats take as long as the votes did.
+    raft.first_answers_ms = raft.now_ms + 2 * raft.vote_took_ms
     raft.transfer_to, raft.step_refused = 0, ""
     raft.timing.lead()
     follow_membership(raft)
@@ -76,7 +78,9 @@ def _lost_after_ms(raft, node_id: int) -> int:
 def quorum_deadline_ms(raft) -> int:
     """When this leader must have stepped down unless it hears from more voters (check-quorum)."""
     membership = raft.membership
-    heard = sorted((progress.heard_ms for node_id, progress in raft.progress.items()
+    heard = sorted((progress.heard_ms if progress.was_heard
+                    else max(progress.heard_ms, raft.first_answers_ms)
+                    for node_id, progress in raft.progress.items()
                     if membership.is_voter(node_id)), reverse=True)
     needed = membership.quorum - membership.is_voter(raft.node_id)
     if needed <= 0:
@@ -230,13 +234,14 @@ def on_heartbeat_reply(raft, sender: int, message: HeartbeatReply) -> None:
     progress = _heard(raft, sender, message.term)
     if progress is None:
         return
-    if message.sent_ms:     # else it answers nothing: a sign of life
+    if message.sent_ms:     # else a sign of life, or it was held up by a disk or a pause
         if raft.timing.beat_answered(sender, message.sent_ms, raft.now_ms):
             raft.judge_times()
     else:
         # Part of a large message has just come there: what waits behind it is late, not lost. What
         # is lost is found when no such part comes any more, or the next append is refused.
         progress.acknowledged_ms = raft.now_ms
+        raft.timing.forget_beats(sender)
     if message.round > progress.round:
         progress.round = message.round
         _release_reads(raft)

@@ -1,7 +1,8 @@
 """Timing: heartbeat interval and election timeout, as the measured network asks for them.
 
-What is measured: round trips to each peer, by greetings on every node and by heartbeats on the
-leader, and the share of heartbeats that nobody answered. A link needs
+What is measured: round trips to each peer, by new connections on every node and by heartbeats on
+the leader, and the share of heartbeats that nobody answered. Only the network is measured: an
+answer that waited for a disk, or in a paused process at either end, is no sample. A link needs
 - twice the usual round trip (the median of the newest samples) and twice a slow one (one in ten is
   slower), so that an election ends before the next one begins: `4 * rtt` on a steady network;
 - enough heartbeats within a timeout that all of them are lost once in a thousand times at most.
@@ -22,7 +23,8 @@ from raftnet.config import RaftConfig
 SAMPLES_MAX = 32            # the newest of a peer
 BEATS_MAX = 64              # heartbeats without an answer that are remembered, of a peer
 SPACING_MS = 50             # closer samples tell the same: a backlog that was held up counts once
-SINGLE_MS_MAX = 1_000       # one sample alone, which may have waited for a lost packet or a disk
+SINGLE_MS_MAX = 1_000       # one sample alone, which may have waited for a lost packet
+BACKLOG_MS = 250            # after a pause, messages read for this long may have waited through it
 # The need must have been small for so long, and for so many timeouts.
 SHRINK_AFTER_MS, SHRINK_AFTER_TIMEOUTS = 10_000, 4
 _SHRINK_HEARTBEATS = 3      # of the interval until now, a smaller timeout holds at least
@@ -92,6 +94,7 @@ class Timing:
         self.announced_ms = 0                   # by the leader that is followed; 0: not
         self.rtt_ms = 0                         # usual round trip of the bottleneck
         self.bottleneck = 0                     # whose link decides; 0: nobody's, or not known
+        self.resumed_ms = -BACKLOG_MS           # when this process's last pause ended
         self._low_since_ms: int | None = None   # the need is small since then
         self._low_ms = 0                        # the largest of the small ones
         self._shrink_after_ms = 0               # since then
@@ -101,13 +104,8 @@ class Timing:
         self.links = {node_id: link for node_id, link in self.links.items() if node_id in members}
 
     def greeted(self, node_id: int, rtt_ms: int, now_ms: int) -> bool:
-        """A greeting was answered; as `sample`."""
+        """A new connection was greeted; as `sample`."""
         return self.sample(node_id, min(rtt_ms, SINGLE_MS_MAX), now_ms)
-
-    def voted(self, node_id: int, rtt_ms: int, now_ms: int) -> bool:
-        """A vote was answered; as `sample`. Where the path is that slow, more elections tell."""
-        return self.sample(node_id, min(rtt_ms, max(SINGLE_MS_MAX, 2 * self.election_timeout_ms)),
-                           now_ms)
 
     def sample(self, node_id: int, rtt_ms: int, now_ms: int) -> bool:
         """A round trip was measured; whether it counts: `judge` says what follows."""
@@ -118,8 +116,9 @@ class Timing:
         link.add(min(rtt_ms, self._config.election_timeout_ms_max // 4), now_ms)
         return True
 
-    def connected(self, node_id: int) -> None:
-        """A new connection: what was sent on the old one and not answered tells nothing."""
+    def forget_beats(self, node_id: int) -> None:
+        """Count none of the unanswered heartbeats as lost: the connection is new, or the peer has
+        answered without returning their time."""
         if node_id in self.links:
             self.links[node_id].beats.clear()
 
@@ -135,6 +134,8 @@ class Timing:
             return False
         link = self.links[node_id]
         link.answered(sent_ms)
+        if sent_ms < self.resumed_ms:
+            return False    # this process was paused meanwhile
         if link.samples and sent_ms < link.sampled_ms:
             return False    # one of each round trip: what was held up together counts once
         return self.sample(node_id, max(0, now_ms - sent_ms), now_ms)

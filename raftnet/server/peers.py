@@ -54,7 +54,7 @@ class Peer:
     __slots__ = ("address", "dial", "good", "connection", "greeted_ms", "greeted_with",
                  "unanswered", "ready", "backoff_ms", "retry_ms", "limit_ms", "asked_ms",
                  "measured", "early", "early_bytes", "was_up", "told_down",
-                 "up_ms", "brief")
+                 "up_ms", "brief", "connect_ms")
 
     def __init__(self, address: str, limit_ms: int):
         self.address = address
@@ -75,6 +75,7 @@ class Peer:
         self.was_up = False             # the last connection had been ready
         self.told_down = False          # its failing was logged
         self.up_ms = 0                  # when the greeting of this connection was answered
+        self.connect_ms = 0             # how long the TCP handshake of this connection took
         self.brief = 0                  # so many connections in a row ended soon
 
 
@@ -233,6 +234,7 @@ class Peers:
             sock, peer.address, self._loop, self._config, self._dirty,
             lambda connection, frames: self._frames(peer, connection, frames),
             lambda connection, reason: self._closed(peer, connection, reason))
+        peer.connect_ms = self._node.now_ms() - peer.dial.began_ms
         peer.unanswered.clear()
         peer.measured = None
         peer.asked_ms = 0
@@ -300,7 +302,9 @@ class Peers:
                 if node_id == hello.node_id:
                     _send(connection, kind, frame)
             peer.early, peer.early_bytes = [], 0
-            replica.peer_connected(peer.address, hello, max(0, node.now_ms() - sent_ms))
+            # The peer's kernel answers the handshake even while its process is paused or starting.
+            rtt_ms = min(peer.connect_ms, max(0, node.now_ms() - sent_ms))
+            replica.peer_connected(peer.address, hello, rtt_ms)
 
     def _find_ready(self) -> None:
         """Through whom each node is reached: where there are two, at the address that it names."""

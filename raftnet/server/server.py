@@ -36,6 +36,7 @@ from raftnet.storage.worker import DiskWorker, Progress
 
 SWITCH_INTERVAL_S = 0.0002      # the disk thread must get the interpreter back at once
 _LATE_MS = 100                  # a turn that comes later than this drains its sockets first
+_WAIT_MS_MAX = 150              # a pause that ends within one wait cannot be noticed
 _DRAIN_MS_MAX = 100
 _STOP_WAIT_S = 10.0
 _LOOK_MS = 1_000                # between two looks whether the files are still there
@@ -79,6 +80,7 @@ class Server:
             lambda: [*map(reachable_here, self.listening()), start.address])
         self._listener = Listener(self, self._loop, listeners, self._dirty, self._handover)
         self._look_ms = 0           # when the next look is due
+        self._late_ms = 0           # a wait that ends after this shows that the process was paused
         self._election_timeout_ms = 0       # that the connections' patience follows
         self.damaged_frames = 0             # since the start, on any connection
 
@@ -113,10 +115,13 @@ class Server:
         """The loop; False: the disk kept this thread, and the other one has it now."""
         state, loop = self.replica.state, self._loop
         while not (self._stopping and self._has_handed_over()):
-            due_ms = max(state.due_ms, state.now_ms)
+            wait_ms = state.due_ms - state.now_ms
+            if not 0 <= wait_ms <= _WAIT_MS_MAX:
+                wait_ms = 0 if wait_ms < 0 else _WAIT_MS_MAX
+            self._late_ms = late_ms = state.now_ms + wait_ms + _LATE_MS
             # One more millisecond: the clock is cut to whole ones.
-            loop.wait((due_ms - state.now_ms + 1) / 1000 if due_ms > state.now_ms else 0.0)
-            if state.now_ms > due_ms + _LATE_MS:
+            loop.wait((wait_ms + 1) / 1000 if wait_ms else 0.0)
+            if state.now_ms > late_ms:
                 self._drain()
             if not self._turn():
                 return False
@@ -127,6 +132,9 @@ class Server:
         now_ms = int((time.monotonic() - self._began) * 1000)
         if now_ms != self.replica.state.now_ms:
             self.replica.elapse(now_ms)
+            if now_ms > self._late_ms:
+                self._late_ms = now_ms + _LATE_MS
+                self.replica.resumed()
 
     def run_until_signal(self) -> None:
         """`run`, ended by SIGINT or SIGTERM; a second one ends the process at once."""

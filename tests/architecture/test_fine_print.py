@@ -160,6 +160,10 @@ steps
     test_a_quorum_decides test_a_backlog_counts_once test_grows_at_once_and_shrinks_late
     test_invariant
 
+time spent waiting for a disk, or in a paused process, is no network delay
+    slow_disk_voter.txt paused_node.txt test_a_pause_is_noticed_before_any_frame_is_read
+    test_a_peer_that_greets_late_is_not_far_away
+
 followers take over the leader's timeout, or what their own link needs
     test_follower_takes_over_what_the_leader_announces
     test_follower_behind_a_slower_link_is_told_its_own

@@ -364,11 +364,23 @@ class TestPeers(unittest.TestCase):
         self.turn_until(lambda: self.hear(sock), 500)       # no answer: a dead path shows so
         self.assertEqual(len(self.received), 1)
 
+    def test_a_peer_that_greets_late_is_not_far_away(self):
+        """Its kernel accepted the connection while the process was paused."""
+        trips = []
+        self.node.replica.peer_connected = lambda address, hello, rtt_ms: trips.append(rtt_ms)
+        sock = self.accept()
+        connected_ms = self.node.clock_ms
+        self.node.clock_ms += 900
+        self.greet(sock)
+        self.turn_until(lambda: trips, 0)
+        self.assertLessEqual(trips[0], connected_ms)
+
     def test_the_round_trip_is_that_of_its_own_greeting(self):
         trips = []
         self.node.replica.peer_connected = lambda address, hello, rtt_ms: trips.append(rtt_ms)
         self.node.replica.state.cluster_id = bytes(16)
         sock = self.accept()
+        self.peers._peers[self.address].connect_ms = 3_000      # its first packets were lost
         sent_ms = self.node.clock_ms
         self.node.clock_ms += 1_000
         self.node.replica.state.cluster_id = CLUSTER

@@ -231,7 +231,8 @@ class LeaderRemovalTest(ChangesTestCase):
         cluster.elect(2)
         cluster.restart(1)
         self.assert_voters(cluster, [2, 3], 1)
-        for _ in range(10):
+        self.beats(cluster)         # it stores the new term
+        for _ in range(10):         # then the append that it missed counts as lost
             self.beats(cluster)
         self.assert_voters(cluster, [1, 2, 3])
         cluster.elect(1)

@@ -261,12 +261,12 @@ class FullDiskTest(RaftTestCase):
         core.hard_state_durable(jobs[-1].job)
         held = [m for ready in jobs for _, m in ready.messages_after_sync]
         self.assertEqual([m for m in held if promises_hard_state_only(m)],
-                         [VoteReply(2, True), HeartbeatReply(2, 7, 8)])
+                         [VoteReply(2, True), HeartbeatReply(2, 7, 0)])
         self.assertEqual([m for m in held if not promises_hard_state_only(m)],
                          [AppendReply(1, True, 2)])
         self.assertEqual((core.stable_term, core.log.stable_index), (2, 1))
         self.assertEqual([m for _, m in core.take_messages()],
-                         [VoteReply(2, True), HeartbeatReply(2, 7, 8)])
+                         [VoteReply(2, True), HeartbeatReply(2, 7, 0)])
         cluster.step(3, 1, Heartbeat(2, 0, 9, 10))
         self.assert_sent(cluster.take(), "1->3 HeartbeatReply term 2 round 9 sent 10")
         core.durable(jobs[0].job)

@@ -208,18 +208,6 @@ class LivenessTest(RaftTestCase):
         self.assertEqual((message.timeout_ms, message.rtt_ms), (4000, 1000))
         self.assertEqual(cluster.core(3).election_timeout_ms, 4000)
 
-    def test_an_answered_vote_tells_the_round_trip(self):
-        """The network became slow after the last leader measured it: the next round knows."""
-        cluster = Cluster([1, 2, 3, 4, 5])
-        core = cluster.core(1)
-        cluster.campaign(1)
-        for voter in (2, 3):
-            cluster.step(voter, 1, PreVoteReply(1, core.current_term + 1, True))
-        cluster.sync(1)
-        core.tick(450)
-        cluster.step(2, 1, VoteReply(core.current_term, False))
-        self.assertEqual(core.election_timeout_ms, 1800)
-
     def test_signs_of_life_of_the_leader(self):
         """Part of a large append that crawls over a slow link: nobody else has spoken meanwhile."""
         cluster = Cluster([1, 2, 3])

@@ -133,7 +133,7 @@ class TimingTest(unittest.TestCase):
         clocked.beats(20, lambda number: False)
         clocked.beats(50, lambda number: True)      # it died
         self.assertEqual(clocked.timing.links[2].loss_permille, 0)
-        clocked.timing.connected(2)                 # and came back
+        clocked.timing.forget_beats(2)              # and came back
         clocked.beats(20, lambda number: False)
         self.assertEqual(clocked.timing.links[2].loss_permille, 0)
 
@@ -174,17 +174,6 @@ class TimingTest(unittest.TestCase):
             clocked.timing.beat_answered(2, at, sent[-1] + 1000 + number * 2 * SPACING_MS)
             clocked.judge()
         self.assertEqual(clocked.times, (500, 100))
-
-    def test_one_late_vote(self):
-        """It may have waited for a disk; elections that go on tell better."""
-        clocked = Clocked()
-        clocked.timing.voted(2, 6000, 0)
-        clocked.judge()
-        self.assertEqual(clocked.times[0], 4000)
-        for at in (10_000, 20_000, 30_000):
-            clocked.timing.voted(2, 6000, at)
-            clocked.judge()
-        self.assertEqual(clocked.times[0], 20_000)
 
     def test_a_short_relief_does_not_shrink(self):
         clocked = Clocked()

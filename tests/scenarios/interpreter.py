@@ -135,6 +135,12 @@ class Script:
         """`tick NODES 500`: so many milliseconds pass there."""
         self.cluster.tick(int(words[-1]), *self._nodes(words[:-1]))
 
+    def do_pause(self, node: str, duration_ms: str) -> None:
+        """`pause 2 5000`: its process was stopped for so long, and now reads what has arrived."""
+        core = self.cluster.core(int(node))
+        core.elapse(int(duration_ms))
+        core.resumed()
+
     def do_campaign(self, node: str) -> None:
         """`campaign 1`: its election timeout is reached now."""
         self.cluster.campaign(int(node))

@@ -14,6 +14,7 @@ from raftnet.raft import changes, election, install, leader, transfer
 from raftnet.raft.core import Raft
 from raftnet.raft.log import RaftLog
 from raftnet.raft.progress import Progress
+from raftnet.raft.timing import Timing
 from tests.scenarios import __main__ as command
 from tests.scenarios.interpreter import FOLDER, INDENT, paths, run
 
@@ -37,6 +38,14 @@ BREAKS = (
      "raft.leader_id != 0", "False", ["withheld_vote", "pre_vote_returning_node"]),
     ("a vote request leaves before its sync", election, "_campaign",
      "send_after_sync", "send", ["vote_waits_for_sync"]),
+    ("the time of a vote counts as a round trip", election, "count_votes",
+     "campaigns =", "raft.observe_rtt(2, raft.vote_took_ms); campaigns =", ["slow_disk_voter"]),
+    ("a heartbeat that waited for the disk counts as a round trip", election, "_answers_at_once",
+     "raft.stable_term == raft.current_term", "True", ["slow_disk_voter"]),
+    ("a follower's pause counts as a round trip", election, "_answers_at_once",
+     ">= BACKLOG_MS", ">= 0", ["paused_node"]),
+    ("the leader's pause counts as a round trip", Timing, "beat_answered",
+     "sent_ms < self.resumed_ms", "False", ["paused_node"]),
     ("a read needs no quorum", leader, "_release_reads",
      "rounds[membership.quorum - 1]", "raft.read_round", ["read_index"]),
     ("no check-quorum", leader, "tick",

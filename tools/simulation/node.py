@@ -207,6 +207,7 @@ class SimulatedNode:
         self._waiting_events = []
         queues = list(sources.values())
         self._elapse()
+        self.replica.resumed()
         while queues and self.running:
             place = self.scheduler.randint(0, len(queues) - 1)
             self._let_happen(queues[place].popleft())
