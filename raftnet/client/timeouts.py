@@ -23,14 +23,17 @@ TIMEOUT_S_MAX = 15.0       # no wait for a single step is longer
 QUIET_S_MAX = 3.0           # a node that answers, but has nothing to say yet, is asked less often
 ROUND_TRIPS = 4             # a wait holds so many: packets are lost, and sent again late
 SAMPLES_TRUSTED = 4         # of an address, against what the others are like
+PAUSE_FACTOR = 10           # one sample so many times as long as the next one was a pause
 _ADDRESSES_MAX = 64
+_UNKNOWN = (0.0, 0, 0.0)
 
 
 class Timeouts:
     """The waits of one client. Times in seconds."""
 
     def __init__(self):
-        self._round_trips: dict[str, tuple[float, int]] = {}    # address -> smoothed, samples
+        # By address: smoothed, samples, and the smoothed one before the last sample raised it.
+        self._round_trips: dict[str, tuple[float, int, float]] = {}
         self._factor = 1.0
         self._waits: dict[tuple[str, float], float] = {}        # worked out since the last change
         self.follows = True         # nobody set a time limit for calls
@@ -44,11 +47,14 @@ class Timeouts:
             self.extra_s = extra_s if extra_s > old else old + (extra_s - old) / 4
 
     def measured(self, address: str, seconds: float) -> None:
-        """A round trip to that node. It rises at once with a longer one and falls slowly."""
+        """A round trip to that node. It rises at once with a longer one and falls slowly. A rise
+        that the next sample shows to be a pause, of the node or of this process, is undone."""
         seconds = max(0.0, seconds)
-        old, samples = self._round_trips.pop(address, (seconds, 0))
-        self._round_trips[address] = (
-            seconds if seconds > old else old + (seconds - old) / 4, samples + 1)
+        old, samples, before_rise = self._round_trips.pop(address, _UNKNOWN)
+        if seconds * PAUSE_FACTOR < old:
+            old = before_rise
+        new = seconds if seconds > old else old + (seconds - old) / 4
+        self._round_trips[address] = new, samples + 1, min(old, new)
         if len(self._round_trips) > _ADDRESSES_MAX:
             for oldest in list(self._round_trips)[:-_ADDRESSES_MAX]:    # measured longest ago
                 self._round_trips.pop(oldest, None)
@@ -59,16 +65,16 @@ class Timeouts:
         """A wait for that node was over before anything came."""
         found = self._round_trips.get(address)
         if found is not None:
-            self._round_trips[address] = found[0], 0
+            self._round_trips[address] = found[0], 0, found[2]
         self._factor = min(2 * self._factor, TIMEOUT_S_MAX / QUIET_S_MIN)
         self._waits = {}
 
     def round_trip_s(self, address: str) -> float:
         """The smoothed one to that node; the longest of all, until that one is trusted."""
-        seconds, samples = self._round_trips.get(address, (0.0, 0))
+        seconds, samples, _ = self._round_trips.get(address, _UNKNOWN)
         if samples >= SAMPLES_TRUSTED:
             return seconds
-        return max(list(self._round_trips.values()), default=(0.0, 0))[0]
+        return max(list(self._round_trips.values()), default=_UNKNOWN)[0]
 
     def dial_s(self, address: str, alone: bool = False) -> float:
         """For connecting to that node; `alone`: there is no other to try meanwhile."""

@@ -69,6 +69,15 @@ class TestPatience(unittest.TestCase):
         self.timeouts.measured("a", 0.1)
         self.assertAlmostEqual(self.timeouts.round_trip_s("a"), 0.4)
 
+    def test_one_pause_is_not_taken_for_a_long_path(self):
+        for samples, round_trip_s in (((3.0, 0.01), 0.01), ((0.01, 60.0, 0.01), 0.01),
+                                      ((2.0, 2.0, 0.0), 1.5)):
+            with self.subTest(samples):
+                timeouts = Timeouts()
+                for seconds in samples:
+                    timeouts.measured("a", seconds)
+                self.assertAlmostEqual(timeouts.round_trip_s("a"), round_trip_s)
+
     def test_a_call_has_longer_where_greetings_take_long(self):
         timeouts = self.timeouts
         timeouts.greeted(0.5)
