@@ -173,10 +173,12 @@ class CancelledTest(AsyncCase):
     async def test_the_connection_is_lost_with_the_answer(self) -> None:
         for how in (fakenode.DROP_AFTER, fakenode.DEAF):
             await self.put("a", "b")
-            self.leader.script.append(how)
+            # the retry gets no reply before the call is cancelled
+            self.leader.script += [how, *[Refuse(ErrorCode.NOT_READY)] * 1_000]
             task = asyncio.ensure_future(self.queue.dequeue())
             await self.until(lambda: len(self.left()) == 1)
             await self.cancel(task)
+            self.leader.script.clear()
             await self.until(lambda: len(self.left()) == 2)
             self.assertEqual(self.left(), ["a", "b"])
             await self.queue.purge()
