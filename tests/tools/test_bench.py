@@ -14,7 +14,7 @@ from raftnet.client.session import ClientSession
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader
 from tests import forks
-from tests.thorough import only_thorough
+from tests.support.timelimits import only_measured
 from tools import bench
 from tools.benchdelay import (
     CLIENTS, OUTSTANDING, choose_outstanding, parse_delays, send_buffer_rate, session_limit)
@@ -165,7 +165,7 @@ class LatencyTest(unittest.TestCase):
         self.assertGreater(result["p50_ms"], 0)
 
 
-@only_thorough
+@only_measured
 class WorksTest(unittest.TestCase):
     """Each kind of load does what it says, without an error."""
 
