@@ -1,5 +1,5 @@
-"""The suite on two cores: tests that look at no real clock run in a fork, on the time that the
-others leave. Their outcomes are told at the end, as if they had run there."""
+"""The suite on two cores: about half of the tests run in a fork. Their outcomes are reported at the
+end, as if they had run in the first process."""
 
 import contextlib
 import itertools
@@ -13,7 +13,7 @@ from typing import BinaryIO, NoReturn
 
 from tests import forks
 
-FOLDERS = ("architecture", "machine", "raft", "simulation")     # of tests/
+FOLDERS = ("architecture", "client", "machine", "raft", "simulation")     # of tests/
 
 
 class OnTwoCores(unittest.TestSuite):
@@ -59,7 +59,6 @@ def _record(tests: list[unittest.TestCase], reading: int, writing: int) -> NoRet
         if os.fork():                   # some tests look at all children of the suite's process
             os._exit(0)
         os.close(reading)
-        os.nice(19)
         with contextlib.suppress(BrokenPipeError), open(writing, "wb") as pipe:
             for _, together in itertools.groupby(tests, type):
                 cases, result = list(together), unittest.TestResult()

@@ -34,7 +34,7 @@ class OutcomesTest(unittest.TestCase):
     def test_each_kind_of_outcome(self) -> None:
         pid = os.getpid()
         ran, failed, skipped = self.told(
-            _case("client", test_here=lambda test: test.assertEqual(os.getpid(), pid)),
+            _case("tools", test_here=lambda test: test.assertEqual(os.getpid(), pid)),
             _case("raft", test_beside=lambda test: test.assertNotEqual(os.getpid(), pid),
                   test_failure=lambda test: test.fail("as it is"), test_error=lambda _: 1 / 0,
                   test_part=_fails_in_part, test_skip=lambda test: test.skipTest("no tool")),

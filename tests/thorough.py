@@ -1,6 +1,7 @@
 """How long random and exhaustive tests go on: briefly in the suite, and long where this is run.
 
-`python3 -m tests.thorough` runs the modules that ask here; its arguments are those of unittest.
+`python3 -m tests.thorough` runs the modules that call `runs`, and the tests marked `only_thorough`.
+Its arguments are those of unittest.
 `--only FOLDER...` and `--without FOLDER...` choose among the folders of tests/.
 """
 
@@ -19,8 +20,21 @@ def runs(in_suite: int, thorough: int) -> int:
     return thorough if _VARIABLE in os.environ else in_suite
 
 
-# Of a test or a class that takes seconds: the suite skips it, and must end within four minutes.
-only_thorough = unittest.skipUnless(_VARIABLE in os.environ, "python3 -m tests.thorough runs it")
+def only_thorough(test):
+    """Mark a test or a class that takes seconds. The suite skips it, to stay short."""
+    test.is_thorough = True
+    return unittest.skipUnless(_VARIABLE in os.environ, "python3 -m tests.thorough runs it")(test)
+
+
+class _Loader(unittest.TestLoader):
+    """A loader that leaves out the tests that the suite already runs in full."""
+
+    def getTestCaseNames(self, case):
+        names = super().getTestCaseNames(case)
+        if hasattr(case, "is_thorough") or any(
+                hasattr(sys.modules[each.__module__], "runs") for each in case.__mro__):
+            return names
+        return [name for name in names if hasattr(getattr(case, name), "is_thorough")]
 
 
 def _modules() -> list[str]:
@@ -38,6 +52,6 @@ if __name__ == "__main__":
         parser.add_argument(option, nargs="+", default=[],
                             choices=sorted({name.split(".")[1] for name in _modules()}))
     chosen, others = parser.parse_known_args()
-    unittest.main(module=None, argv=[sys.argv[0], *others, *(
+    unittest.main(module=None, testLoader=_Loader(), argv=[sys.argv[0], *others, *(
         name for name in _modules() if (folder := name.split(".")[1]) not in chosen.without
         and (folder in chosen.only or not chosen.only))])
