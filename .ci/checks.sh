@@ -1,0 +1,96 @@
+# Functions that .ci/run and .ci/measure share. Source this file at the top of the checkout.
+#
+# `check NAME COMMAND...` runs the command in the background, at most $slots at once. It passes with
+# exit status 0. `require NAME COMMAND...` runs it alone, and ends the script if it fails. `finish`
+# waits for all checks, and prints their times, the end of each failure, and `N passed, N failed`.
+
+LIMIT_S=1200            # a guard against a check that hangs
+SCHEMATHESIS=schemathesis==4.32.5
+slots=1
+started=0
+work=$(mktemp -d)       # logs, and installed checkers
+venv=$work/venv
+trap 'jobs -pr | xargs -r kill 2>/dev/null; wait; rm -rf "$work"' EXIT
+
+check() {
+    while [ "$(jobs -pr | wc -l)" -ge "$slots" ]; do wait -n; done
+    started=$((started + 1))
+    run_check "$work/$started" "$@" &
+}
+
+require() {
+    wait
+    check "$@"
+    wait "$!" || finish
+}
+
+# Run a check. Write its output to PREFIX.log, and "passed failed seconds name" to PREFIX.result.
+run_check() {
+    local prefix=$1 name=$2 began=$SECONDS status verdict=took
+    shift 2
+    echo "== $name: $*" >"$prefix.log"
+    # bash runs exported functions too.
+    timeout --kill-after=10 "$LIMIT_S" bash -c '"$@"' check "$@" >>"$prefix.log" 2>&1 </dev/null &
+    trap 'kill $!; wait; exit 1' TERM
+    wait "$!"
+    status=$?
+    [ "$status" -eq 0 ] || verdict="FAILED with status $status after"
+    echo "== $name $verdict $((SECONDS - began)) s" >>"$prefix.log"
+    echo "$(count_tests "$prefix.log" "$status") $((SECONDS - began)) $name" >"$prefix.result"
+    [ "$status" -eq 0 ] || { head -n 1 "$prefix.log"; tail -n 60 "$prefix.log"; } >>"$work/failures"
+    cat "$prefix.log"
+    return "$status"
+}
+
+# Print "passed failed" for a LOG and exit STATUS: unittest's counts, or one for any other command.
+count_tests() {
+    awk -v status="$2" '
+        function figure(name) {
+            return match(last, "(\\(|, )" name "=[0-9]+") ? after_equals(substr(last, RSTART)) : 0
+        }
+        function after_equals(text) { return substr(text, index(text, "=") + 1) + 0 }
+        /^Ran [0-9]+ tests? in / { ran = $2 }
+        /^(OK|FAILED)/ { last = $0 }
+        END {
+            if (ran == "") ran = 1
+            failed = figure("failures") + figure("errors") + figure("unexpected successes")
+            if (status != 0 && !failed) failed = 1
+            passed = ran - failed - figure("skipped")       # each failing subtest counts
+            print (passed > 0 ? passed : 0), failed
+        }' "$1"
+}
+
+finish() {
+    wait
+    echo "== seconds of each check; all together took $SECONDS s"
+    cat "$work"/*.result | cut -d ' ' -f 3- | sort -rn | sed 's/ /\t/'
+    [ ! -f "$work/failures" ] || cat "$work/failures"
+    # A check that was killed left no result, and has failed.
+    cat "$work"/*.result | awk -v started="$started" '
+        { passed += $1; failed += $2 }
+        END {
+            failed += started - NR
+            printf "%d passed, %d failed\n", passed, failed
+            exit failed > 0
+        }'
+    exit
+}
+
+# Install a Debian PACKAGE, unless a command of that name exists.
+install_debian() {
+    command -v "$1" >/dev/null && return
+    apt-get update && apt-get install --yes --no-install-recommends "$1"
+}
+
+# Install Python PACKAGES into a temporary environment, DIRECTORY.
+install_python() {
+    local directory=$1
+    shift
+    if [ ! -d "$directory" ] && ! python3 -m venv "$directory"; then
+        apt-get update && apt-get install --yes python3-venv &&     # Debian packages it separately
+            python3 -m venv "$directory" || return
+    fi
+    "$directory/bin/pip" install --quiet "$@"
+}
+
+export -f install_debian install_python
