@@ -7,7 +7,6 @@ from tests import forks
 from tests.failover import load, run
 from tests.failover.run import FailoverRun
 from tests.membership.nodes import patient_nodes
-from tests.support import timelimits  # so that .ci/measure runs this module
 from tests.thorough import only_thorough
 
 

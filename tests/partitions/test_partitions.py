@@ -4,7 +4,6 @@ import unittest
 
 from tests import forks
 from tests.partitions.run import NEAR_PROFILE, PartitionRun
-from tests.support import timelimits  # so that .ci/measure runs this module
 from tests.thorough import only_thorough
 from tools.netem import unavailable
 
