@@ -11,6 +11,7 @@ started=0
 work=$(mktemp -d)       # logs, and installed checkers
 venv=$work/venv
 trap 'jobs -pr | xargs -r kill 2>/dev/null; wait; rm -rf "$work"' EXIT
+trap 'exit 130' INT
 
 check() {
     while [ "$(jobs -pr | wc -l)" -ge "$slots" ]; do wait -n; done
@@ -31,7 +32,7 @@ run_check() {
     echo "== $name: $*" >"$prefix.log"
     # bash runs exported functions too.
     timeout --kill-after=10 "$LIMIT_S" bash -c '"$@"' check "$@" >>"$prefix.log" 2>&1 </dev/null &
-    trap 'kill $!; wait; exit 1' TERM
+    trap 'kill $!; wait; exit 1' INT TERM
     wait "$!"
     status=$?
     [ "$status" -eq 0 ] || verdict="FAILED with status $status after"
