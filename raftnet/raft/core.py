@@ -380,7 +380,7 @@ class Raft:
             job, began_ms, epoch, last_index, term, own_vote_term = self._jobs.popleft()
             kept += job.promises
             if term > self.stable_term:
-                self._term_durable(term, began_ms)
+                election.term_durable(self, term, began_ms)
             # A job of an older epoch may vouch for entries that were replaced since.
             if epoch == log.epoch and last_index > log.stable_index:
                 log.stable_index = last_index
@@ -402,16 +402,11 @@ class Raft:
         for job, began_ms, _, _, term, own_vote_term in list(self._jobs):
             if job.number <= number:
                 if term > self.stable_term:
-                    self._term_durable(term, began_ms)
+                    election.term_durable(self, term, began_ms)
                 self._own_vote_durable(own_vote_term)
                 kept += [m for m in job.promises if promises_hard_state_only(m.message)]
                 job.promises = [m for m in job.promises if not promises_hard_state_only(m.message)]
         self.messages[:0] = kept
-
-    def _term_durable(self, term: int, began_ms: int) -> None:
-        self.stable_term = term
-        if self.now_ms - began_ms >= self.config.heartbeat_ms:
-            election.reset_timer(self)      # after a slow sync, the votes of this term leave now
 
     def _own_vote_durable(self, term: int) -> None:
         if term == self.current_term and self.role is Role.CANDIDATE:

@@ -82,6 +82,14 @@ def timeout(raft) -> None:
     _count_pre_votes(raft)
 
 
+def term_durable(raft, term: int, began_ms: int) -> None:
+    """Note that a new term is on the disk. Votes leave only now, so a slow sync restarts the
+    election timeout."""
+    raft.stable_term = term
+    if raft.now_ms - began_ms >= raft.config.heartbeat_ms:
+        reset_timer(raft)
+
+
 def _quorum_of(raft, granted: set[int]) -> bool:
     membership = raft.membership
     return len(granted.intersection(membership.voters)) >= membership.quorum
