@@ -38,7 +38,7 @@ run_check() {
     [ "$status" -eq 0 ] || verdict="FAILED with status $status after"
     echo "== $name $verdict $((SECONDS - began)) s" >>"$prefix.log"
     echo "$(count_tests "$prefix.log" "$status") $((SECONDS - began)) $name" >"$prefix.result"
-    [ "$status" -eq 0 ] || { head -n 1 "$prefix.log"; tail -n 60 "$prefix.log"; } >>"$work/failures"
+    [ "$status" -eq 0 ] || tail -n 60 "$prefix.log" >>"$work/failures"
     cat "$prefix.log"
     return "$status"
 }
