@@ -116,8 +116,8 @@ def dequeue(client: Client, arguments: argparse.Namespace, output: Output) -> in
     if arguments.consumer is not None:
         raise MalformedError("--consumer needs --lease")
     pieces = client.queue(arguments.queue).dequeue_pieces(arguments.count, arguments.wait)
-    return queueactions.tell_taken(pieces, arguments, output, lambda message: message.data,
-                                   message_object)
+    return queueactions.tell_taken(client, pieces, arguments, output,
+                                   lambda message: message.data, message_object)
 
 
 def peek(client: Client, arguments: argparse.Namespace, output: Output) -> int:

@@ -63,6 +63,7 @@ class _Following:
         self._queue = arguments.queue
         self._left: int | None = None if isinstance(arguments.count, Unsaid) else arguments.count
         self._taken = 0
+        self._has_asked = False         # until then, the token of --resume is still needed
         self._interrupts = Interrupts()
 
     def run(self) -> int:
@@ -93,6 +94,9 @@ class _Following:
     def _take(self, count: int) -> list[Message] | None:
         """What comes next; None where Ctrl-C ended that, and nobody answers."""
         wait_s = self._arguments.wait or _WAIT_S
+        # Ctrl-C must not ask again for the previous request, whose messages are printed.
+        self._has_asked |= self._client.resume_token is not None
+        self._client.forget_token()
         try:
             try:
                 self._interrupts.allowed = True
@@ -101,6 +105,8 @@ class _Following:
                 return self._client.queue(self._queue).dequeue_many(count, wait_s)
             except KeyboardInterrupt:
                 self._interrupts.count += 1         # where it was not noted: another thread's
+                if self._client.resume_token is None:
+                    return []                       # nothing was sent
                 return ask_again(self._client, lambda own: own.queue(self._queue).dequeue_many(
                     count, MOMENT_S))
             finally:
@@ -130,7 +136,8 @@ class _Following:
         options: dict[str, str | None] = {}
         if self._left is not None:
             options["-n"] = str(self._left)
-        # an earlier token is of no use any more
-        options["--resume"] = self._client.resume_token if is_open else None
+        if self._has_asked or self._client.resume_token is not None:
+            # an earlier token is of no use any more
+            options["--resume"] = self._client.resume_token if is_open else None
         self._output.last = (f"to go on{' within 5 minutes' if is_open else ''}: "
                              f"{command_again(self._arguments, options)}")

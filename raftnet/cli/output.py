@@ -28,6 +28,7 @@ class Output:
         self.as_json = as_json
         self.failed: OSError | None = None
         self.resumed_with = ""      # further arguments where the command is resumed
+        self.printed_token: str | None = None   # of the last request whose messages are printed
         self.last = ""              # a line behind all others: how to go on
         # Of the line that says how far a command is (waitingline.py):
         self.hide: Callable[[], None] = lambda: None    # called before anything is written
@@ -38,7 +39,7 @@ class Output:
 
     def begin(self) -> None:
         """A command begins."""
-        self.failed = None
+        self.failed = self.printed_token = None
         self.resumed_with = self.last = ""
         self._said_once.clear()
 

@@ -31,13 +31,14 @@ def lease(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """dequeue --lease: take messages for a time."""
     pieces = client.queue(arguments.queue).lease_pieces(
         arguments.lease, arguments.count, arguments.wait, arguments.consumer)
-    return tell_taken(pieces, arguments, output,
+    return tell_taken(client, pieces, arguments, output,
                       lambda message: f"{message.receipt}\t".encode() + message.data,
                       leased_object)
 
 
-def tell_taken(pieces: Iterator[list], arguments: argparse.Namespace, output: Output,
-               as_line: Callable[[Message], bytes], as_object: Callable[[Message], dict]) -> int:
+def tell_taken(client: Client, pieces: Iterator[list], arguments: argparse.Namespace,
+               output: Output, as_line: Callable[[Message], bytes],
+               as_object: Callable[[Message], dict]) -> int:
     """Print the messages of each request before the next one tells the cluster that they have
     arrived."""
     listed = output.json_list()
@@ -48,6 +49,7 @@ def tell_taken(pieces: Iterator[list], arguments: argparse.Namespace, output: Ou
                 listed.add([as_object(message) for message in messages])
             else:
                 output.lines([as_line(message) for message in messages])
+            output.printed_token = client.resume_token
             told += len(messages)
             asked_with = output.resumed_with
             if arguments.count is not None:

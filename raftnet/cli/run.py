@@ -97,8 +97,8 @@ def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> i
                        "the outcome)")
         return actions.NO_ANSWER
     except KeyboardInterrupt:
-        if client.resume_token is None or not hasattr(arguments, "resume"):
-            raise                   # nothing was to be changed
+        if client.resume_token in (None, output.printed_token) or not hasattr(arguments, "resume"):
+            raise                   # no request has an outcome that is still to be printed
         return _interrupted(client, arguments, output)
     except OSError:
         if output.failed is None:

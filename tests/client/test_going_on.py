@@ -2,6 +2,7 @@
 no message is lost, and none comes twice."""
 
 import contextlib
+import itertools
 import os
 import re
 import shlex
@@ -15,7 +16,7 @@ from zlib import crc32
 
 from raftnet.cli import following, linestream
 from raftnet.cli.lineplace import LinePlace, parse_line_place
-from raftnet.client import Client
+from raftnet.client import Client, Queue
 from raftnet.client.session import ClientSession, enqueue_encoder
 from raftnet.wire import requests
 from tests.client import fakenode
@@ -196,6 +197,46 @@ class Following(GoingOn):
                 status, rest, _ = self.go_on(err)
                 wanted = self.all[:110 if more else None]
                 self.assertEqual((status, (out + rest).split()), (0, wanted))
+
+    def ctrl_c_before_request(self, number: int) -> contextlib.AbstractContextManager:
+        """Interrupt that dequeue request, counted from 1, before anything of it is sent."""
+        real, calls = Queue.dequeue_many, itertools.count(1)
+
+        def dequeue_many(*arguments):
+            if next(calls) == number:
+                raise KeyboardInterrupt
+            return real(*arguments)
+        return mock.patch.object(Queue, "dequeue_many", dequeue_many)
+
+    def test_ctrl_c_between_two_requests_repeats_no_message(self):
+        with self.ctrl_c_before_request(2):
+            status, out, err = self.run_words("dequeue", "--follow", "--wait", "0.1")
+        self.assertEqual((status, out.split()), (130, self.all[:100]))
+        self.assertEqual(self.go_on(err)[1].split(), self.all[100:])
+
+    def test_ctrl_c_after_a_plain_dequeue_has_printed_repeats_no_message(self):
+        real, calls = Queue.dequeue_pieces, itertools.count(1)
+
+        def dequeue_pieces(*arguments):
+            yield from real(*arguments)
+            if next(calls) == 1:
+                raise KeyboardInterrupt
+        with mock.patch.object(Queue, "dequeue_pieces", dequeue_pieces):
+            status, out, err = self.run_words("dequeue", "-n", "3")
+        self.assertEqual((status, out.split()), (130, self.all[:3]))
+        self.assertNotIn("--resume", err)
+
+    def test_ctrl_c_before_a_resumed_request_keeps_its_token(self):
+        self.leader.script += [fakenode.DEAF] + [fakenode.SILENT_BEFORE] * 99
+        with mock.patch("raftnet.client.session.RESEND_S", 0.1):
+            status, out, err = self.run_words("--timeout", "0.1", "dequeue", "--follow",
+                                              "--wait", "0.1")
+        self.assertEqual((status, out), (4, ""))
+        self.leader.script.clear()
+        with self.ctrl_c_before_request(1):
+            status, out, err = self.go_on(err)
+        self.assertEqual((status, out), (130, ""))
+        self.assertEqual(self.go_on(err)[1].split(), self.all)
 
     @only_thorough
     def test_ctrl_c(self):
