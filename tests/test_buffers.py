@@ -2,6 +2,7 @@
 
 import socket
 import unittest
+from unittest import mock
 
 from raftnet.config import MIB, Config, NetConfig
 from raftnet.errors import ErrorCode
@@ -138,7 +139,9 @@ class SmallBuffersTest(LoneLeaderCase):
     def test_who_takes_nothing_for_a_minute(self):
         self.enqueue_a_megabyte()
         _, connection = self.ask_and_not_read(3)
-        self.pass_time(20)            # the systems hold what they can by now
+        # The kernels still move a few bytes at moments of their own; here none arrives.
+        self.enterContext(mock.patch("raftnet.server.upkeep.bytes_under_way",
+                                     lambda _: connection.sent_bytes))
         self.pass_time(50)
         self.assertFalse(connection.closed)
         self.pass_time(20)

@@ -260,6 +260,8 @@ class TestSilence(LinkTest):
         self.leader.handlers[Kind.READ] = answer
         self.patch(timeouts, "CALL_S", 0.2)
         self.patch(timeouts, "CALL_ROUND_TRIPS", 1_000_000)
+        real_greet = Connection._greet      # it takes no time where the tests' clock stands still
+        self.patch(Connection, "_greet", lambda *given: time.sleep(0.001) or real_greet(*given))
         with self.assertRaises(NoAnswerError):
             self.client(self.leader, timeout_s=0.2).queue().size()
         ready_at = clock() + 0.3
