@@ -22,14 +22,17 @@ except ImportError:             # Windows
 SUFFIX = ".partial"
 SYNC_BYTES = 16 * 1024 * 1024       # written between two syncs: a slow disk is felt at once
 _FULL = (errno.ENOSPC, errno.EDQUOT)
-_FLAGS = os.O_WRONLY | os.O_CREAT | getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_BINARY", 0)
+_FLAGS = (os.O_WRONLY | os.O_CREAT | getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_BINARY", 0)
+          | getattr(os, "O_NONBLOCK", 0))      # opening a named pipe must not wait for a reader
+_MAGIC = b"RNSNAP"                  # the first bytes of a backup (storage/snapshot.py)
 
 
 class PartialFile:
     """`path` with SUFFIX, until finish() gives it its name. A context manager.
 
     Opening raises StorageError where `path` exists (unless `force`), cannot be written, or is being
-    written by another process; write() and finish() raise DiskFullError or StorageError.
+    written by another process, and if the name with SUFFIX belongs to a file that is not a backup;
+    write() and finish() raise DiskFullError or StorageError.
     """
 
     def __init__(self, path: str, force: bool = False):
@@ -49,6 +52,7 @@ class PartialFile:
             raise _storage_error(self._partial, error) from error
         try:
             self._lock()
+            self._check_leftover()
             self.restart()
         except BaseException:
             os.close(self._handle)      # somebody else's, so it stays
@@ -72,6 +76,7 @@ class PartialFile:
             return os.open(self._partial, _FLAGS, 0o600)
         try:
             with contextlib.suppress(FileNotFoundError):
+                self._check_leftover()
                 os.unlink(self._partial)        # what a process left that was killed
             return os.open(self._partial, _FLAGS | os.O_EXCL, 0o600)
         except (PermissionError, FileExistsError) as error:
@@ -97,6 +102,18 @@ class PartialFile:
             raise StorageError(f"{self.path} exists and is not a file: name another one")
         if not self._force:
             raise StorageError(f"{self.path} exists: name another file, or replace it with --force")
+
+    def _check_leftover(self) -> None:
+        """Raise StorageError unless the partial file is absent, empty or an interrupted backup."""
+        try:
+            if _is_leftover(self._partial):
+                return
+        except FileNotFoundError:
+            return
+        except OSError as error:
+            raise _storage_error(self._partial, error) from error
+        raise StorageError(f"{self._partial} exists and is not an interrupted backup: move it "
+                           f"away, or choose a name other than {self.path}")
 
     def _lock(self) -> None:
         if fcntl is None:
@@ -147,6 +164,17 @@ class PartialFile:
             syncing.sync_directory(os.path.dirname(self.path) or ".")
         except OSError as error:
             raise _storage_error(self.path, error) from error
+
+
+def _is_leftover(path: str) -> bool:
+    found = os.lstat(path)
+    if not stat.S_ISREG(found.st_mode):
+        return False
+    with open(path, "rb") as file:
+        head = file.read(len(_MAGIC))
+        # After a power loss, data that was not yet synced can read as zeros.
+        return _MAGIC.startswith(head) or (found.st_size <= 2 * SYNC_BYTES
+                                           and not (head + file.read()).strip(b"\0"))
 
 
 def _storage_error(path: str, error: OSError) -> StorageError:

@@ -21,6 +21,7 @@ from raftnet.client.partialfile import PartialFile
 from raftnet.errors import (DiskFullError, ErrorCode, MalformedError, NoAnswerError, RefusedError,
                             StorageError)
 from raftnet.wire import requests
+from raftnet.storage.snapshot import MAGIC as SNAPSHOT_MAGIC
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.snapshots import (Part, Taken, decode_read_snapshot, encode_snapshot_part,
                                     encode_snapshot_taken)
@@ -427,6 +428,32 @@ class PartialFileTest(unittest.TestCase):
             file.write(bytes(1000))
         self.put(b"abc")
         self.assertEqual((self.read(), os.listdir(self.folder)), (b"abc", ["file"]))
+
+    def test_an_interrupted_backup_is_written_over(self):
+        for data in (b"", SNAPSHOT_MAGIC[:3], SNAPSHOT_MAGIC + b"and more"):
+            with open(self.path + ".partial", "wb") as file:
+                file.write(data)
+            self.put(b"abc", force=True)
+            self.assertEqual((self.read(), os.listdir(self.folder)), (b"abc", ["file"]))
+
+    def test_other_data_under_the_partial_name_is_left_unchanged(self):
+        for data, force, locks in ((b"my notes", False, partialfile.fcntl),
+                                   (bytes(40_000) + b"a disk image", True, partialfile.fcntl),
+                                   (b"on Windows", True, None)):
+            with self.subTest(data[-12:]), mock.patch.object(partialfile, "fcntl", locks):
+                with open(self.path + ".partial", "wb") as file:
+                    file.write(data)
+                with self.assertRaisesRegex(StorageError, "file.partial exists and is not an"):
+                    self.put(b"abc", force)
+                with open(self.path + ".partial", "rb") as file:
+                    self.assertEqual(file.read(), data)
+                self.assertEqual(os.listdir(self.folder), ["file.partial"])
+
+    def test_a_pipe_under_the_partial_name_is_refused(self):
+        os.mkfifo(self.path + ".partial")
+        with self.assertRaisesRegex(StorageError, "file.partial"):
+            self.put(b"abc")
+        self.assertEqual(os.listdir(self.folder), ["file.partial"])
 
     def test_size_and_checksum_since_the_restart(self):
         with mock.patch.object(partialfile, "SYNC_BYTES", 4), PartialFile(self.path) as file:

@@ -8,14 +8,16 @@ memory; where it cannot be had, memory alone does.
 """
 
 import contextlib
+import errno
 import json
 import math
 import mmap
 import os
+import stat
 import struct
 import time
 from collections.abc import Iterable
-from typing import NamedTuple, Self
+from typing import BinaryIO, NamedTuple, Self
 
 import raftnet
 from raftnet import IS_CHECKOUT
@@ -67,9 +69,31 @@ def default_path(servers: Iterable[str], port: int) -> str | None:
     return os.path.join(parent, f"web-{port}.plots")
 
 
+def _claim(file: BinaryIO) -> None:
+    """Mark an empty file as a plots file; raise FileExistsError if the file holds other data."""
+    found = os.fstat(file.fileno())
+    if stat.S_ISREG(found.st_mode):
+        file.seek(0)
+        head = file.read(len(_MAGIC))
+        if not head:
+            file.write(_MAGIC)      # first, so that the file is recognized after a failed start
+            file.flush()
+            return
+        # A crash can leave a plots file whose first block never reached the disk.
+        if head == _MAGIC or found.st_size == SIZE and not any(head):
+            return
+    raise FileExistsError(errno.EEXIST, "not a plots file, so it was left unchanged: remove it, "
+                          "or name another file with --plots")
+
+
+def _is_event(event: object) -> bool:
+    return (isinstance(event, dict) and isinstance(event.get("text"), str)
+            and isinstance(event.get("time"), int | float) and math.isfinite(event["time"]))
+
+
 class Rings:
     """`path`: of the file, made where there is none; None: in memory alone. Raises OSError, also
-    where another process has it."""
+    if another process has the file or if it is not a plots file."""
 
     def __init__(self, path: str | None = None) -> None:
         self._file = None
@@ -80,6 +104,7 @@ class Rings:
                 self._file = stack.enter_context(open(path, "a+b"))
                 if fcntl is not None:
                     fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                _claim(self._file)
                 # All of it now: a map of a file that finds no room on the disk ends the process.
                 self._file.write(bytes(max(0, SIZE - os.path.getsize(path))))
                 self._file.flush()
@@ -174,7 +199,7 @@ class Rings:
     # --- events
 
     def read_events(self) -> list[dict]:
-        """As they were written last; [] where they are damaged."""
+        """Return the events that were written last, without the damaged ones."""
         start = _EVENTS_AT
         (length,) = _EVENTS.unpack_from(self._map, start)
         text = self._map[start + _EVENTS.size:start + _EVENTS.size + min(length, _EVENTS_BYTES)]
@@ -182,7 +207,7 @@ class Rings:
             events = json.loads(text)
         except ValueError:
             return []
-        return events if isinstance(events, list) else []
+        return list(filter(_is_event, events)) if isinstance(events, list) else []
 
     def write_events(self, events: list[dict]) -> None:
         """The newest come first, and the oldest are left out if there are too many."""

@@ -3,6 +3,7 @@
 import os
 import tempfile
 import unittest
+from pathlib import Path
 
 from raftnet.web.page import rings
 from raftnet.web.page.rings import ALL, POINTS, SIZE, SLOTS, STEPS, Point, Rings
@@ -82,9 +83,33 @@ class RingsTest(unittest.TestCase):
         found.add([(b"jobs", ONE)], NOW)
         self.assertEqual(found.line(b"jobs", STEPS[0], NOW)[-1], ONE)
 
+    def test_a_file_with_other_data_is_left_unchanged(self):
+        for data in (b"my notes\n", b"x" * SIZE, bytes(100) + b"x", bytes(SIZE + 1)):
+            with self.subTest(size=len(data)):
+                Path(self.path).write_bytes(data)
+                with self.assertRaisesRegex(FileExistsError, "not a plots file.*--plots"):
+                    Rings(self.path).close()
+                self.assertTrue(Path(self.path).read_bytes() == data)
+
+    def test_an_empty_truncated_or_zeroed_file_is_used(self):
+        for data in (b"", rings._MAGIC, rings._MAGIC + b"x" * 99, bytes(512).ljust(SIZE, b"x")):
+            with self.subTest(size=len(data)):
+                Path(self.path).write_bytes(data)
+                with Rings(self.path) as before:
+                    before.add([(b"jobs", ONE)], NOW)
+                with Rings(self.path) as after:
+                    self.assertEqual(after.line(b"jobs", STEPS[0], NOW)[-1], ONE)
+
+    def test_damaged_events_are_dropped(self):
+        found, whole = self.open(), {"time": NOW, "text": "a"}
+        found.write_events([{"tine": NOW, "text": "a"}, whole, 5, {"time": 1e999, "text": "a"},
+                            {"time": NOW, "texu": "a"}])
+        self.assertEqual(found.read_events(), [whole])
+
     def test_events_that_are_too_many(self):
         found = self.open()
-        found.write_events([{"text": "x" * 1_000, "number": number} for number in range(200)])
+        found.write_events([{"time": NOW, "text": "x" * 1_000, "number": number}
+                            for number in range(200)])
         kept = found.read_events()
         self.assertGreater(len(kept), 20)
         self.assertEqual([event["number"] for event in kept], list(range(len(kept))))
