@@ -5,15 +5,16 @@ exit status is that of run.py, and 130 after Ctrl-C.
 """
 
 import argparse
+import contextlib
 import os
 import sys
 
 from raftnet import CLIENT_NAME
-from raftnet.cli import actions, arguments as kinds, slips
+from raftnet.cli import actions, arguments as kinds, helptopics, slips
 from raftnet.cli.interrupts import INTERRUPTED
 from raftnet.cli.notation import split_arguments, without_execute
 from raftnet.cli.output import Output
-from raftnet.cli.parsers import build_parser, commands_of
+from raftnet.cli.parsers import CommandParser, build_parser, commands_of
 from raftnet.cli.run import open_client, run, run_steps
 from raftnet.client.servers import default_servers
 from raftnet.errors import MalformedError
@@ -26,6 +27,8 @@ def main(argv: list[str]) -> int:
     parser, steps, parsed = _parse(argv)
     arguments = parsed[0]           # what is general is the same in all
     arguments.typed = argv
+    if hasattr(arguments, "topic"):
+        return _help(parser, arguments.topic)
     try:
         if arguments.servers is None:
             arguments.servers = default_servers()
@@ -35,6 +38,8 @@ def main(argv: list[str]) -> int:
         sys.stderr.write(f"{CLIENT_NAME}: stdout is closed: nothing was sent to any node\n")
         return actions.REFUSED
     output = Output(sys.stdout.buffer, sys.stderr, arguments.json)
+    for warning in parser.take_warnings():
+        output.say(warning)
     try:
         if len(steps) > 1:
             with open_client(arguments, output) as client:
@@ -52,8 +57,17 @@ def main(argv: list[str]) -> int:
         return INTERRUPTED
 
 
-def _parse(argv: list[str]) -> tuple[argparse.ArgumentParser, list[list[str]],
-                                     list[argparse.Namespace]]:
+def _help(parser: CommandParser, topic: list[str]) -> int:
+    try:
+        text = helptopics.explain(parser, topic)
+    except ValueError as error:
+        parser.error(str(error))
+    with contextlib.suppress(OSError):      # as --help does if the reader has gone
+        print(text, end="", flush=True)
+    return actions.DONE
+
+
+def _parse(argv: list[str]) -> tuple[CommandParser, list[list[str]], list[argparse.Namespace]]:
     """(parser, words of each command, what they are parsed to)."""
     words = argv
     try:

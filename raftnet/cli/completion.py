@@ -104,7 +104,11 @@ def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place |
         elif word == "--":
             only_texts = True
         else:
-            option = _option_that_waits(parser, word)
+            name, equals, value = word.partition("=")
+            option = _option_that_waits(parser, name)
+            if option is not None and equals:
+                servers = value if option.dest == _SERVERS else servers
+                option = None
     return Place(parser, given, option, only_texts, servers)
 
 

@@ -19,8 +19,9 @@ _BASH = """\
 # Tab for raftnet in bash. In ~/.bashrc: source <(PROGRAM completion bash)
 
 _raftnet_ask() {        # COUNT: so many words call the program
-    local word program=()
-    for word in "${COMP_WORDS[@]:0:$1}"; do program+=("${word/#\\~\\//$HOME/}"); done
+    local word words program=()
+    IFS=$' \\t' read -a words <<< "$COMP_LINE"      # COMP_WORDS splits a path at @ : and =
+    for word in "${words[@]:0:$1}"; do program+=("${word/#\\~\\//$HOME/}"); done
     COMPREPLY=()
     while IFS= read -r word; do COMPREPLY+=("$word"); done < <(
         "${program[@]}" completion bash --complete "$1" "$COMP_WORDBREAKS" \\
@@ -33,7 +34,9 @@ complete -o nospace -F _raftnet NAMES
 # In a checkout the program is called through python3, whose own completion stays for all else.
 _BASH_PYTHON = """
 _raftnet_python() {
-    if [[ ${COMP_WORDS[1]} == *mqclient.py && $COMP_CWORD -gt 1 ]]; then _raftnet_ask 2
+    local words
+    IFS=$' \\t' read -a words <<< "${COMP_LINE:0:COMP_POINT}x"
+    if [[ ${words[1]} == *mqclient.py && ${#words[@]} -gt 2 ]]; then _raftnet_ask 2
     elif [[ $_raftnet_python_before ]]; then "$_raftnet_python_before" "$@"
     fi
 }
@@ -48,8 +51,9 @@ if type compopt &>/dev/null; then
 fi
 """
 _ZSH = """\
-#compdef raftnet
+#compdef AUTOLOADED
 # Tab for raftnet in zsh. In ~/.zshrc: source <(PROGRAM completion zsh)
+# Or save this script as _raftnet in a folder of $fpath.
 
 _raftnet_ask() {        # COUNT: so many words call the program
     local -a found program
@@ -73,7 +77,11 @@ _raftnet_python() {
 }
 compdef _raftnet_python python3
 """
-_SCRIPTS = {"bash": (_BASH, _BASH_PYTHON), "zsh": (_ZSH, _ZSH_PYTHON)}
+_ZSH_END = """
+# From $fpath, the first Tab runs this script, which must then complete the word too.
+if [[ $zsh_eval_context[-1] == loadautofunc ]]; then "${_comps[$service]:-_raftnet}" "$@"; fi
+"""
+_SCRIPTS = {"bash": (_BASH, _BASH_PYTHON, ""), "zsh": (_ZSH, _ZSH_PYTHON, _ZSH_END)}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -90,12 +98,13 @@ def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         count, breaks, line = arguments.complete
         output.lines(list(answer(int(count), breaks, line, client.servers)))
         return _DONE
-    script, for_python = _SCRIPTS[arguments.shell]
-    program, names = "raftnet", "raftnet"
+    script, for_python, end = _SCRIPTS[arguments.shell]
+    program = names = autoloaded = "raftnet"
     if IS_CHECKOUT:
         program, names = f"python3 {CLIENT_COMMAND}", f"raftnet {CLIENT_COMMAND}"
-        script += for_python
-    output.write(script.replace("PROGRAM", program).replace("NAMES", names).encode())
+        script, autoloaded = script + for_python, f"{names} python3"
+    script = script.replace("PROGRAM", program).replace("NAMES", names)
+    output.write((script.replace("AUTOLOADED", autoloaded) + end).encode())
     return _DONE
 
 
@@ -103,6 +112,8 @@ def answer(count: int, breaks: str, line: str, servers: list[str]) -> list[str]:
     """What Tab offers there. A shell that ends words at more than spaces gets the rest of each."""
     typed = typedline.read(line)
     typed = typed._replace(words=typed.words[count:])
+    if typed.words[:1] == ["help"]:
+        typed = typed._replace(words=typed.words[1:])
     parser = build_parser(typed.words)
     place = completion.find_place(parser, typed.words)
     if place is not None and place.servers:
@@ -111,5 +122,9 @@ def answer(count: int, breaks: str, line: str, servers: list[str]) -> list[str]:
     found = completion.complete(parser, typed, names, UNLISTED)
     if not typed.words:
         found += [f"{name} " for name in PROGRAMS if name.startswith(typed.written)]
-    broken = max(typed.written.rfind(c) for c in breaks if c in ":=") + 1 if breaks else 0
-    return [text[broken:] for text in found]
+    if not breaks:
+        return found
+    if typed.quote:         # bash adds a closing quote unless the text ends with one
+        found = [text.removesuffix(" ") if text.endswith(f"{typed.quote} ") else text
+                 for text in found]
+    return [text[typed.kept_by_bash(breaks):] for text in found]

@@ -45,7 +45,8 @@ GROUPS = {
         "log": "the log, for programs",
         "request_log": "the log, for people"},
     "your shell": {
-        "completion": "Tab in bash and zsh"},
+        "completion": "Tab in bash and zsh",
+        "help": "explain a command"},
 }
 _NAME_COLUMNS = max(len(name) for group in GROUPS.values() for name in group)
 _HALF_COLUMNS = 2 + _NAME_COLUMNS + 2 + TEXT_COLUMNS

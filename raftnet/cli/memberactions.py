@@ -7,6 +7,7 @@ Progress of what is waited for goes to stderr, a line about once a second.
 import argparse
 import time
 
+from raftnet.cli import membertable
 from raftnet.cli.output import Output
 from raftnet.client import statusview, why as reasons
 from raftnet.client.backup import HeldSnapshot
@@ -55,8 +56,11 @@ def members(client: Client, arguments: argparse.Namespace, output: Output) -> in
         for line in under_way:
             output.say(line)
     else:
-        output.lines([*statusview.members_lines(found, leader.address), *under_way,
-                      statusview.quorum_line(leader)])
+        found.sort(key=lambda member: membertable.address_order(member["address"]))
+        table = statusview.members_lines(found, leader.address)
+        notes = [*under_way, statusview.quorum_line(leader)]
+        limit = output.terminal_width
+        output.lines(membertable.fit(table, notes, limit) if limit else table + notes)
     return DONE
 
 

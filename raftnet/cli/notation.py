@@ -54,7 +54,8 @@ def _command_place(argv: list[str]) -> int:
     place = 0
     while place < len(argv) and argv[place].startswith("-") and argv[place] != "--":
         word = argv[place]
-        has_value = word == "-s" or len(word) > 2 and "--timeout".startswith(word)
+        has_value = word == "-s" or len(word) > 2 and any(
+            option.startswith(word) for option in ("--servers", "--timeout"))
         place += 2 if has_value else 1
     return place
 

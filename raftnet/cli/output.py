@@ -7,6 +7,7 @@ later. Status tables are in statusview.py.
 
 import contextlib
 import json
+import os
 import select
 from collections.abc import Callable
 from typing import BinaryIO, TextIO
@@ -116,6 +117,14 @@ class Output:
     def for_people(self) -> bool:
         """Whether somebody reads along: what no program expects may be said."""
         return not self.as_json and self.stderr.isatty() and self.stdout.isatty()
+
+    @property
+    def terminal_width(self) -> int:
+        """The number of columns of stdout; 0 if it is not a terminal or its size is unknown."""
+        try:
+            return os.get_terminal_size(self.stdout.fileno()).columns
+        except OSError:
+            return 0
 
     def nothing_in(self, queue: str) -> None:
         """No message came out of that queue."""

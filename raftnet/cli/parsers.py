@@ -11,6 +11,7 @@ from raftnet.cli.again import PROGRAM
 from raftnet.cli.queueparsers import QUEUE, QUEUE_NEEDED, add_kv_commands, add_queue_commands
 from raftnet.cli.text import one_line
 from raftnet.client.servers import SERVERS_DEFAULT, SERVERS_VARIABLE
+from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
 
 QUEUE_DEFAULT = "default"
@@ -44,11 +45,21 @@ there; 4 no answer in time (the line says whether the outcome is known, and
 how to resume)"""
 
 
-class CommandParser(argparse.ArgumentParser):
+class CommandParser(RepeatWarningParser):
     """Says what a wrong word is like; and how a text that begins with - is given, where one was
     taken for an option."""
 
     _words: list[str] = []
+    _warnings: tuple[str, ...] = ()
+
+    def warn(self, text: str) -> None:
+        """Keep a warning for `take_warnings`."""
+        self._warnings += (text,)
+
+    def take_warnings(self) -> list[str]:
+        """Return each new warning once, even if several commands of one line caused it."""
+        found, self._warnings = self._warnings, ()
+        return list(dict.fromkeys(found))
 
     def parse_known_args(self, args=None, namespace=None):
         """As argparse does it."""
@@ -117,7 +128,7 @@ class _UnnamedParser:
         return lambda *_, **__: self
 
 
-def build_parser(words: list[str] | None = None) -> argparse.ArgumentParser:
+def build_parser(words: list[str] | None = None) -> CommandParser:
     """The whole command line. With `words`, only these can be parsed: the arguments of the commands
     that they do not name are left out, which would take longer than all else."""
     parser = CommandParser(
@@ -154,7 +165,7 @@ def _add_general(parser: argparse.ArgumentParser) -> None:
         help="ask the first server only, and show its refusal and the leader")
 
 
-def build_prompt_parser() -> argparse.ArgumentParser:
+def build_prompt_parser() -> CommandParser:
     """The commands alone, for a line of the prompt."""
     parser = CommandParser(prog="", add_help=False, usage=argparse.SUPPRESS)
     add_commands(parser, required=True)
@@ -211,6 +222,8 @@ def add_commands(parser: argparse.ArgumentParser, required: bool = False, genera
     if general:
         workaction.add_command(command, QUEUE)
         zattactions.add_command(command)
+        command("help", None, "list the commands, or explain one").add_argument(
+            "topic", metavar="COMMAND", nargs="*", help="for example enqueue, kv put or node")
         from raftnet.cli import completionscripts   # which asks this module
         completionscripts.add_arguments(command(
             "completion", completionscripts.tell, "print a script that makes Tab know the "
@@ -225,7 +238,8 @@ def _add_cluster_commands(command) -> None:
                         help="these nodes alone (default: the servers and all members)")
     statsactions.add_command(command)
     members = command("members", memberactions.members, "print who belongs to the cluster, as the "
-                      "leader sees it; with --set: change it, one step after the other")
+                      "leader sees it; with --set: change it, one step after the other. Columns "
+                      "that do not fit the terminal are left out; a pipe and --json get all")
     members.add_argument("--set", metavar="ADDRESS,...", type=kinds.member_list,
                          help="make exactly these nodes the members, all of them voters, and wait "
                          "until it is done; the leader goes on by itself, also after a fail-over. "

@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Iterator
 
 from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND
-from raftnet.cli import actions, memberactions, slips, workaction
+from raftnet.cli import actions, deadletterhint, memberactions, slips, workaction
 from raftnet.cli.following import MOMENT_S, ask_again
 from raftnet.cli.interrupts import INTERRUPTED
 from raftnet.cli.lineplace import LinePlace
@@ -88,7 +88,7 @@ def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> i
     client.forget_token()
     try:
         with _waiting_line(client, arguments, output):
-            return arguments.action(client, arguments, output)
+            status = arguments.action(client, arguments, output)
     except NoAnswerError as error:
         output.say(f"{error}; `{CLIENT_COMMAND} why` tells what is wrong")
         if error.resume is not None:
@@ -104,6 +104,8 @@ def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> i
         if output.failed is None:
             raise
         return _unwritten(client, output)
+    deadletterhint.say_hint(client, arguments, output, status)
+    return status
 
 
 def _interrupted(client: Client, arguments: argparse.Namespace, output: Output) -> int:

@@ -12,7 +12,7 @@ import textwrap
 import threading
 
 from raftnet.cli import (
-    arguments as kinds, completion, helptexts, parsers, run, slips, typedline)
+    arguments as kinds, completion, helptexts, helptopics, parsers, run, slips, typedline)
 from raftnet.cli.notation import split_line, without_execute
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
@@ -31,9 +31,8 @@ HELLO_S = 0.3               # the prompt comes after that, whether or not a node
 _ADDRESS_COLUMNS = 40       # of the prompt
 _ENDS = ("exit", "quit", "EOF")
 _HELP = "help"
-_OTHER_WORDS = "words"      # help words
 _HELP_END = f"""
-help COMMAND explains one; help {_OTHER_WORDS}: other ways to write them; Tab completes.
+help COMMAND explains one; help {helptopics.OTHER_WORDS}: other ways to write them; Tab completes.
 Ctrl-C ends a command, Ctrl-D or exit the prompt."""
 
 
@@ -114,6 +113,8 @@ class Prompt(cmd.Cmd):
             self._help(steps[0][1:])
             return False
         parsed = [self._parse(words) for words in steps]
+        for warning in self._parser.take_warnings():
+            self._output.say(warning)
         if all(parsed):
             for arguments, words in zip(parsed, steps):
                 arguments.typed, arguments.at_prompt = words, True
@@ -138,17 +139,13 @@ class Prompt(cmd.Cmd):
         return arguments
 
     def _help(self, names: list[str]) -> None:
-        if not names:
+        if not names or names[0] in (_HELP, *_ENDS):
             self.stdout.write("\n".join([*helptexts.side_by_side(self._commands), _HELP_END, ""]))
-        elif names == [_OTHER_WORDS]:
-            self.stdout.write(f"{parsers.OTHER_WORDS}\n")
-        elif names[0] not in self._commands:
-            like = did_you_mean(names[0], self._commands)
-            self._output.say(f"{names[0]!r} is not a command{like or '; help lists them'}")
-        else:
-            place = completion.find_place(self._parser, names)      # help kv get
-            parser = self._commands[names[0]] if place is None else place.parser
-            self.stdout.write(parser.format_help().replace("usage:  ", "usage: ", 1))
+            return
+        try:
+            self.stdout.write(helptopics.explain(self._parser, names))
+        except ValueError as error:
+            self._output.say(str(error))
 
     def complete(self, text: str, state: int) -> str | None:
         """What readline asks for: the next thing that the word at the cursor may become."""

@@ -14,6 +14,19 @@ class TypedLine(NamedTuple):
     word: str
     written: str
     quote: str              # that is open at its end, or ""
+    bare: tuple[int, ...]   # offsets in `written` of characters that are not quoted or escaped
+    quote_at: int           # offset in `written` of the open quote
+
+    def kept_by_bash(self, breaks: str) -> int:
+        """Return how many characters of `written` bash keeps when it inserts a completion.
+
+        `breaks` is $COMP_WORDBREAKS. Bash replaces the text after an open quote, or else after the
+        last unquoted break character; it also replaces that character if it is @ or $.
+        """
+        if self.quote:
+            return self.quote_at + 1
+        return max((place + (self.written[place] not in "@$") for place in self.bare
+                    if self.written[place] in breaks), default=0)
 
     def with_rest(self, name: str, ends: bool) -> str:
         """The last word where it becomes `name`, which begins with it; `ends`: and a space."""
@@ -31,7 +44,8 @@ def read(line: str) -> TypedLine:
     words: list[str] = []
     word = quote = ""
     begin: int | None = None        # of the word; None: between two
-    place = 0
+    bare: list[int] = []
+    place = quote_at = 0
     while place < len(line):
         character = line[place]
         if begin is None and not character.isspace():
@@ -43,11 +57,15 @@ def read(line: str) -> TypedLine:
             place += 1
             word += line[place]
         elif not quote and character in "'\"":
-            quote = character
+            quote, quote_at = character, place
         elif quote or not character.isspace():
             word += character
+            if not quote:
+                bare.append(place)
         elif begin is not None:
             words.append(word)
-            word, begin = "", None
+            word, begin, bare = "", None, []
         place += 1
-    return TypedLine(words, word, "" if begin is None else line[begin:], quote)
+    start = len(line) if begin is None else begin
+    return TypedLine(words, word, line[start:], quote, tuple(at - start for at in bare),
+                     quote_at - start)

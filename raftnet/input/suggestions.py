@@ -9,13 +9,16 @@ _ELSEWHERE = {
     "pop": "dequeue", "receive": "dequeue", "consume": "dequeue", "subscribe": "dequeue",
     "get": "kv get", "put": "kv put", "set": "kv put", "del": "kv delete", "cas": "kv cas",
     "count": "size", "ls": "queues", "list": "queues", "info": "stats", "health": "why"}
+# The same after `kv`.
+_ELSEWHERE_IN_KV = {"set": "put", "del": "delete", "rm": "delete", "remove": "delete",
+                    "unset": "delete", "ls": "list", "keys": "list", "scan": "list"}
 
 
 def did_you_mean(word: str, names: Iterable[str]) -> str:
     """"; did you mean X?", or nothing where none of the names is like that word."""
     plain = {name.lstrip("-").lower(): name for name in names}
     typed = word.lstrip("-").lower()
-    elsewhere = _ELSEWHERE.get(typed, "")
+    elsewhere = (_ELSEWHERE_IN_KV if "cas" in plain else _ELSEWHERE).get(typed, "")
     if typed not in plain and elsewhere.partition(" ")[0] in plain:
         return f"; did you mean {elsewhere}?"
     import difflib  # slow to load, seldom needed

@@ -23,6 +23,7 @@ from raftnet.client.servers import SERVERS_DEFAULT, SERVERS_VARIABLE, default_se
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import is_loopback, read_address, read_addresses
 from raftnet.input.paths import read_path
+from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
 from raftnet.input.words import meant_words, names_of
 from raftnet.web.api.api import Api
@@ -127,7 +128,7 @@ def _openable(host: str, port: int) -> tuple[str, int]:
     return {"0.0.0.0": _HOST, "::": _HOST_6}.get(host, host), port
 
 
-class _Parser(argparse.ArgumentParser):
+class _Parser(RepeatWarningParser):
     def error(self, message: str) -> NoReturn:
         """Ends the process with status 2."""
         kind, _, words = message.partition(": ")

@@ -4,14 +4,17 @@ import argparse
 import contextlib
 import io
 import os
+import re
 import tempfile
 import unittest
 import unittest.mock
 from collections.abc import Iterator
+from dataclasses import replace
 
 from raftnet.cli import completion, helptexts, parsers, typedline
 from raftnet.cli.completion import Names
 from raftnet.cli.text import columns, width
+from raftnet.client import Client
 from raftnet.input.suggestions import did_you_mean
 from tests.client import fakenode
 from tests.client.commandlines import CommandLineCase
@@ -44,6 +47,10 @@ class OutOfTheParsers(unittest.TestCase):
         self.assertEqual(len(offered("")), len(parsers.commands_of(PARSER))
                          - len(parsers.UNLISTED))
 
+    def test_the_servers_on_the_line_are_asked(self):
+        for words in (["-s", "h:1", "size"], ["size", "--servers=h:1"], ["--se=h:1", "size"]):
+            self.assertEqual(completion.find_place(PARSER, words).servers, "h:1")
+
     def test_files(self):
         with tempfile.TemporaryDirectory() as folder:
             os.mkdir(os.path.join(folder, "a b"))
@@ -59,7 +66,7 @@ class OutOfTheParsers(unittest.TestCase):
     def test_what_each_argument_takes_is_known(self):
         """A new one with a name in the cluster has one of these words in its help."""
         plain = {"MESSAGE", "TIME", "SIZE", "COUNT", "N", "TOKEN", "ID", "0..7", "NAME", "RECEIPT",
-                 "TEXT", "INDEX", "VALUE", "OLD", "NEW", "V", "MODULE:FUNCTION"}
+                 "TEXT", "INDEX", "VALUE", "OLD", "NEW", "V", "MODULE:FUNCTION", "COMMAND"}
         for parser in all_parsers():
             for action in parser._actions:
                 if action.nargs != 0 and action.choices is None and action.help != "==SUPPRESS==":
@@ -129,6 +136,10 @@ class Helping(CommandLineCase):
                 (["push", "x"], "did you mean enqueue?"), (["get", "a"], "did you mean kv get?"),
                 (["nonsense"], "'nonsense' is not a command; --help lists them"),
                 (["kv", "gte", "x"], "'gte' is not a word of kv; did you mean get?"),
+                (["kv", "set", "a", "b"], "'set' is not a word of kv; did you mean put?"),
+                (["kv", "rm", "a"], "did you mean delete?"), (["set", "a"], "mean kv put?"),
+                (["help", "kv", "set"], "'set' is not a word of kv; did you mean put?"),
+                (["help", "enqeue"], "'enqeue' is not a command; did you mean enqueue?"),
                 (["kv", "xyz"], "there are get, put, delete, list, cas"),
                 (["size", "--lcoal", "h:1"], "did you mean --local?"),
                 (["dequeue", "wait", "5"], "did you mean --wait?"),
@@ -141,6 +152,21 @@ class Helping(CommandLineCase):
                     told = self.run_in_process(" ".join(words))[1]
                 self.assertIn(text.replace("--help lists", "help lists"), told + err.getvalue())
         self.assertEqual(did_you_mean("zzz", ["size", "kv"]), "")
+
+    def test_help_is_a_command(self):
+        for topic in ([], ["enqueue"], ["kv"], ["kv", "put"], ["work"], ["help"]):
+            with self.subTest(topic):
+                wanted = completion.find_place(PARSER, topic).parser.format_help()
+                self.assertEqual(self.run_words("help", *topic), (0, wanted, ""))
+        self.assertIn("other words for", self.run_words("--json", "help", "words")[1])
+        self.assertIn("list the queues", self.run_in_process("help help")[1])
+
+    def test_help_of_the_other_programs(self):
+        for name, option in (("node", "--join"), ("cluster", "--no-web")):
+            status, out, err = self.run_words("help", name)
+            self.assertEqual((status, err), (0, ""))
+            self.assertIn(option, out)
+        self.assertIn("--listen", self.run_in_process("help web")[1])
 
     def test_help_of_a_word(self):
         self.assertIn("print a key's value", self.run_in_process("help kv get")[1])
@@ -155,6 +181,28 @@ class Tables(CommandLineCase):
             self.assertEqual(width(text), wide, text)
         self.assertEqual(columns([("队列", "1 "), ("e\u0301a", "2"), ("abcdef", "")]),
                          ["队列    1 ", "e\u0301a      2", "abcdef"])
+
+    def test_members_are_sorted_and_fit_the_terminal(self):
+        addresses = ["192.168.56.9:5001", "192.168.56.10:900", "192.168.56.10:5001"]
+        with Client([self.leader.address]) as client:
+            status = client.leader_status()
+        members = [replace(status.members[0], address=address, rtt_ms=1, rtt_slow_ms=2)
+                   for address in reversed(addresses)]
+        status = replace(status, members=members, address=addresses[0], target=addresses)
+        self.enterContext(unittest.mock.patch.object(Client, "leader_status", return_value=status))
+        piped = self.run_words("members")[1].splitlines()
+        self.assertEqual(re.split("  +", piped[0]), ["ADDRESS", "NODE", "KIND", "MATCH", "SILENT",
+                                                     "ROUND TRIP", "REACHABLE"])
+        for limit in (50, 80, 200):
+            with self.subTest(limit), unittest.mock.patch(
+                    "os.get_terminal_size", return_value=os.terminal_size((limit, 24))):
+                shown = self.run_on_terminal("members")[1].splitlines()
+                lines = shown[next(at for at, line in enumerate(shown) if "KIND" in line):]
+                self.assertLessEqual(max(map(len, lines)), limit)
+                self.assertEqual([line.split()[0] for line in lines[1:4]], addresses)
+                self.assertRegex(lines[1], "voter, leader .* yes$" if limit > 50 else "leader")
+                self.assertEqual("NODE" in lines[0], limit > 50)
+                self.assertEqual(lines == piped, limit == 200)
 
     def test_on_a_terminal_only(self):
         for queue in ("队列", "q"):

@@ -1,0 +1,47 @@
+"""An argument parser that warns if a repeated option discards a value, as in `-q a -q b`.
+
+The last value wins, as always in argparse. Values are compared after parsing, so `--wait 60s --wait
+1m` gets no warning.
+"""
+
+import argparse
+import sys
+from typing import Any
+
+
+class RepeatWarningParser(argparse.ArgumentParser):
+    """A parser that calls `warn` once for each option that lost a value."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._given: dict[str, list[tuple[object, str]]] = {}   # by option: (value, typed text)
+        self._is_subcommand = False
+
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+        """Parse the words, then warn about discarded values."""
+        if self._is_subcommand:
+            return super().parse_known_args(args, namespace)
+        self._given = {}
+        parsed = super().parse_known_args(args, namespace)
+        for option, (*earlier, (used, used_text)) in self._given.items():
+            ignored = dict.fromkeys(repr(text) for value, text in earlier if value != used)
+            if ignored:
+                self.warn(f"{option} was given more than once: using {used_text!r}, ignoring "
+                          f"{', '.join(ignored)}")
+        return parsed
+
+    def warn(self, text: str) -> None:
+        """Print a warning on stderr."""
+        self._print_message(f"{self.prog}: {text}\n", sys.stderr)
+
+    def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
+        # argparse has no public hook that sees every occurrence of an option
+        value = super()._get_values(action, arg_strings)
+        if isinstance(action, argparse._SubParsersAction):
+            command = action.choices[value[0]]      # an option may be both before and after it
+            command._given, command._is_subcommand = self._given, True
+        elif (action.option_strings and action.nargs != 0
+              and not isinstance(action, argparse._AppendAction)):
+            self._given.setdefault("/".join(action.option_strings), []).append(
+                (value, " ".join(arg_strings)))
+        return value
