@@ -93,9 +93,10 @@ class Store:
     @classmethod
     def restore(cls, disk, make_node_id: Callable[[], int],
                 make_cluster_id: Callable[[list[int]], bytes], image: Image, address: str,
-                report: Report) -> None:
+                report: Report) -> int:
         """Make the directory that of a new cluster of one new node with that state; durable on
-        return, and closed. A crash leaves it whole or without history.
+        return, and closed. A crash leaves it whole or without history. Returns the size of the
+        snapshot.
 
         Raises StorageError where the directory has a history, else as `open`.
         """
@@ -105,8 +106,7 @@ class Store:
                 raise StorageError(f"{disk.directory}: belongs to a cluster: restore into an empty "
                                    "directory")
             store._restore(make_node_id(), make_cluster_id, image, address)
-            report(f"{disk.path(SNAPSHOT_NAME)}: restored up to entry {image.index}, "
-                   f"{store.snapshot.meta.size} bytes")
+            return store.snapshot.meta.size
         finally:
             store.close()
 

@@ -135,6 +135,32 @@ class SnapshotsTest(MixedCase):
         self.join(TODAYS, OLD)
 
 
+class RestoredTest(MixedCase):
+    """A restored node has today's state version, so only the last release can join it."""
+
+    release = programs.RELEASES[-1]
+
+    def test_an_old_node_joins_and_leads(self):
+        with LocalCluster(1, status_s=WAIT_S) as cluster:
+            backup = os.path.join(cluster.directory, "backup")
+            with Client(cluster.start().addresses) as client:
+                kept = client.queue("jobs").enqueue("kept")
+                client.backup(backup)
+                lost = client.queue("jobs").enqueue("lost")
+            cluster.kill()
+            first, second = (f"{HOST}:{port}" for port in free_ports(2))
+            cluster.add(first, [first, "--restore", backup]).start().wait_ready(WAIT_S)
+            with programs.nodes_of(self.folder(OLD)):
+                cluster.add(second, [second, "--join", first]).start()
+            with Client(first, WAIT_S) as client:
+                wait_until(lambda: [m.voter for m in client.members()] == [True] * 2, WAIT_S,
+                           "the old node is a voter")
+                client.transfer(second)
+                new = client.queue("jobs").enqueue("new")
+                self.assertGreater(new, lost)
+                self.assertEqual([m.id for m in client.queue("jobs").dequeue_many(3)], [kept, new])
+
+
 @programs.for_each_release
 class LoadTest(MixedCase):
     """Old nodes whose folder gets today's program."""

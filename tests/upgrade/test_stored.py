@@ -133,6 +133,9 @@ class NodesTest(StoredCase):
         self.cluster.start()
         self.assert_reply_is_kept([address], "alone")
         self.assert_listing([address], "alone")
+        with Client(address) as client:
+            self.assertGreater(client.queue("new").enqueue("pay"), 10**12)
+            self.assertGreater(client.kv_put("new", "1"), 10**12)
 
     def test_three_nodes_of_which_one_heals(self):
         addresses = self.start("three/1", "three/2", "three/3")
@@ -158,6 +161,14 @@ class Version1Test(StoredCase):
                        "the state gets today's version")
             client.queue("old").enqueue("more", priority=1)
             self.assertEqual(client.queue("old").dequeue().text, "more")
+
+    def test_a_restore_raises_the_counters_that_version_1_lacks(self):
+        (address, *_) = self.cluster.addresses
+        self.cluster.add(address, [address, "--restore", self.path("version-1")])
+        self.cluster.start()
+        with Client(address) as client:
+            self.assertEqual(messages(client), self.said["version-1"]["messages"])
+            self.assertGreater(client.kv_put("new", "1"), 10**12)
 
 
 class Version3Test(StoredCase):

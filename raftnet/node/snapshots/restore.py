@@ -2,7 +2,7 @@
 
 The result is a new cluster of one node, under new ids, so that nothing of the old cluster is ever
 taken for it. From a backup it holds what that held; from a directory all of its log, also what was
-never committed.
+never committed. Its counters and its log index jump ahead, so that no number is given out twice.
 """
 
 import os
@@ -10,21 +10,27 @@ from collections.abc import Callable
 
 from raftnet.config import Config
 from raftnet.errors import StorageError
+from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.snapshots.rebuild import load_machine, rebuild
 from raftnet.raft.membership import cluster_id_of
 from raftnet.storage.disk import Disk
 from raftnet.storage.logfile import LOG_NAME
-from raftnet.storage.snapshot import SnapshotFile
+from raftnet.storage.numbering import Numbering, choose_numbering
+from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 from raftnet.storage.store import Image, Report, Store
+
+_COUNTERS_SINCE = 2     # the first state version whose snapshots hold deliveries and key versions
 
 
 def restore(disk, path: str, address: str, make_node_id: Callable[[], int], config: Config,
-            report: Report) -> None:
+            report: Report, warn: Report | None = None) -> None:
     """Make the empty directory that of a new cluster of the node at `address`, with the state of a
-    backup (a file) or of a stopped node (its data directory).
+    backup (a file) or of a stopped node (its data directory). Warnings go to `warn`, or else to
+    `report`.
 
-    Raises StorageError where the directory is not empty, CorruptFileError where the source is.
+    Raises StorageError if the directory is not empty or the clock cannot be right, CorruptFileError
+    if the source is damaged.
     """
     path = os.path.abspath(path)
     source = Disk(path if os.path.isdir(path) else os.path.dirname(path))
@@ -36,18 +42,38 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
             rebuilt = rebuild(source, config, report=report)
         finally:
             source.close_all()
-        image = Image(rebuilt.index, rebuilt.term, rebuilt.membership, rebuilt.machine.digest,
-                      encode_state(rebuilt.machine))
+        machine, term, membership = rebuilt.machine, rebuilt.term, rebuilt.membership
         if not rebuilt.index:
             raise StorageError(f"{path}: holds no state to restore")
+        path = source.path(LOG_NAME)
     else:
         if not os.path.isfile(path):
             raise StorageError(f"{path}: no such file or directory to restore from")
         file = SnapshotFile.open(source, os.path.basename(path))
         try:
             machine = load_machine(file, config)    # before anything is made of it
-            meta = file.meta
+            term, membership = file.meta.term, file.meta.membership
         finally:
             source.close_all()
-        image = Image(meta.index, meta.term, meta.membership, meta.digest, encode_state(machine))
-    Store.restore(disk, make_node_id, cluster_id_of, image, address, report)
+    source_index = machine.applied_index
+    numbering = _raise_counters(machine, path)
+    membership = membership.with_state_version(machine.state_version)
+    image = Image(numbering.log_index, term, membership, machine.digest, encode_state(machine))
+    size = Store.restore(disk, make_node_id, cluster_id_of, image, address, report)
+    if numbering.warning:
+        (warn or report)(numbering.warning)
+    report(f"{disk.path(SNAPSHOT_NAME)}: restored up to entry {source_index}, {size} bytes; the "
+           f"log continues after entry {numbering.log_index}, ids and versions from "
+           f"{numbering.number}")
+
+
+def _raise_counters(machine: Machine, path: str) -> Numbering:
+    """Move every counter that clients see past the numbers of earlier clusters."""
+    executor = machine.executor
+    highest = max(executor.next_message_id, executor.leases.next_delivery, executor.kv.version)
+    numbering = choose_numbering(path, highest, machine.applied_index)
+    executor.next_message_id = executor.leases.next_delivery = numbering.number
+    executor.kv.version = numbering.number - 1
+    machine.applied_index = numbering.log_index
+    machine.state_version = max(machine.state_version, _COUNTERS_SINCE)
+    return numbering
