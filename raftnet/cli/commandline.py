@@ -55,6 +55,11 @@ def main(argv: list[str]) -> int:
         if sys.stderr.isatty():
             sys.stderr.write("\n")         # behind ^C
         return INTERRUPTED
+    finally:
+        try:
+            sys.stderr.flush()
+        except OSError:             # Python would try again at exit, and end with status 120
+            sys.stderr = None
 
 
 def _help(parser: CommandParser, topic: list[str]) -> int:

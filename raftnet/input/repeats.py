@@ -18,8 +18,11 @@ class RepeatWarningParser(argparse.ArgumentParser):
         self._is_subcommand = False
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        """Parse the words, then warn about discarded values."""
-        if self._is_subcommand:
+        """Parse the words, then warn about discarded values.
+
+        A second pass into an existing namespace does not warn again.
+        """
+        if self._is_subcommand or namespace is not None:
             return super().parse_known_args(args, namespace)
         self._given = {}
         parsed = super().parse_known_args(args, namespace)

@@ -1,9 +1,12 @@
 """An option given twice with different values: the last one wins, with one warning on stderr."""
 
 import json
+import os
+import subprocess
+import sys
 import unittest
 
-from tests.client.commandlines import CommandLineCase
+from tests.client.commandlines import ROOT, CommandLineCase
 
 QUEUE_WARNING = "mqclient: -q/--queue was given more than once: using 'b', ignoring 'a'\n"
 
@@ -44,6 +47,14 @@ class RepeatedOptions(CommandLineCase):
     def test_each_line_of_the_prompt_counts_alone(self):
         self.assertEqual(self.run_in_process("size -q a -q b", "size -q c", "size -q a -q b"),
                          ("0\n" * 3, QUEUE_WARNING * 2))
+
+    @unittest.skipUnless(os.path.exists("/dev/full"), "no /dev/full here")
+    def test_a_warning_that_cannot_be_written_keeps_the_exit_status(self):
+        with open("/dev/full", "wb") as full:
+            done = subprocess.run(      # -E: stderr is buffered even with PYTHONUNBUFFERED
+                [sys.executable, "-EB", ROOT / "mqclient.py", "-s", self.leader.address, "size",
+                 "-qa", "-qb"], stdout=subprocess.PIPE, stderr=full, check=False, timeout=30)
+        self.assertEqual((done.returncode, done.stdout), (0, b"0\n"))
 
     def test_work_warns_too(self):
         self.assertIn(QUEUE_WARNING, self.run_words("work", "no function", "-q", "a", "-q", "b")[2])

@@ -19,6 +19,12 @@ class RepeatedOptions(unittest.TestCase):
                                   "--allowed-host", "c", "--allowed-host", "d"),
                          ["--plots was given more than once: using 'b', ignoring 'a'"])
 
+    def test_a_second_pass_is_silent(self):
+        parser, words = web._parser(), ["--plots", "a", "--plots", "b"]
+        with contextlib.redirect_stderr(io.StringIO()) as errors:
+            parser.parse_args(words, parser.parse_args(words))
+        self.assertEqual(len(errors.getvalue().splitlines()), 1)
+
 
 if __name__ == "__main__":
     unittest.main()
