@@ -134,8 +134,10 @@ _RESULTS = {done: messagepack.pack({"type": "result", "success": done}) for done
 
 
 def _dictionary(members: list[MemberStatus], pairs: list[bytes]) -> bytes:
-    return b"".join((messagepack.map_head(1 + len(pairs)), messagepack.pack(stored.CLUSTER),
-                     messagepack.pack(members_of(members)), *pairs))
+    """Encode the dictionary with the key `cluster` last: `clear()` in zatt's client pops the keys
+    in this order, and stops after that one."""
+    return b"".join((messagepack.map_head(1 + len(pairs)), *pairs,
+                     messagepack.pack(stored.CLUSTER), messagepack.pack(members_of(members))))
 
 
 def _pair(name: bytes, data: bytes) -> bytes:

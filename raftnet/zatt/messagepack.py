@@ -57,6 +57,9 @@ def _pack(value: object, add: Callable[[bytes], None], depth: int) -> None:
     elif isinstance(value, dict):
         add(map_head(len(value)))
         for key, its in value.items():
+            if isinstance(key, (list, tuple, dict)):
+                raise TypeError(f"the dict key {key!r:.80} could not be read back, because zatt "
+                                "stores a tuple as a list: use a string or a number as the key")
             _pack(key, add, depth - 1)
             _pack(its, add, depth - 1)
     else:

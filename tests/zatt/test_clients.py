@@ -117,6 +117,16 @@ class UnmodifiedClient(Case):
         found, answer = self.say(self.cluster.addresses[1], exchanges[-1])
         self.assertEqual(found, answer | {"cluster": self.members})
 
+    def test_clear_removes_every_key(self):
+        """The client pops the first key of each answer, and cannot continue without `cluster`."""
+        self.first.update({"a": 1, "z": 2, 7: 3})
+        address, key = self.cluster.addresses[0], None
+        while key != "cluster":
+            key = next(iter(ask(address, "get")))
+            self.assertEqual(ask(address, "append", data={"action": "delete", "key": key}),
+                             NOT_DONE if key == "cluster" else DONE)
+        self.assertEqual(self.second, {"cluster": self.members})
+
     def test_pieces_and_sizes(self):
         def change(value: str) -> bytes:
             data = {"action": "change", "key": "large", "value": value}

@@ -4,6 +4,7 @@ import pickle
 import unittest
 from collections.abc import Iterator
 from datetime import timedelta
+from http import HTTPStatus
 from unittest import mock
 
 from raftnet.client import KeyItem, StateRefusedError, Status
@@ -100,8 +101,21 @@ class Dictionary(unittest.TestCase):
             self.first[1, 2] = 0
         self.assertNotIn("a", self.first)
 
+    def test_a_tuple_as_a_key_inside_a_value_is_refused(self):
+        d = self.first
+        d["a"] = "before"
+        for value in ({(0, 1): "x"}, {(): 1}, [b"", {"deep": ({1: 1, (0, 1): "x"},)}]):
+            for write in (d.__setitem__, d.setdefault, lambda key, it: d.update({"b": 1, key: it})):
+                with self.subTest(value), self.assertRaisesRegex(TypeError, r"key \(.*a string"):
+                    write("a", value)
+        self.assertEqual(d, {"cluster": self.members, "a": "before"})
+
+    def test_values_that_zatt_converts_are_accepted(self):
+        self.first["a"] = {1: (2, (3,)), None: bytearray(b"x"), b"k": HTTPStatus.OK, 0.5: ()}
+        self.assertEqual(self.second["a"], {1: [2, [3]], None: b"x", b"k": 200, 0.5: []})
+
     def test_refresh_policies(self):
-        lock = RefreshPolicyLock()
+        lock = RefreshPolicyLock(False)
         old = DistributedDict(*self.members[0], refresh_policy=lock)
         counted = DistributedDict(*self.members[0], refresh_policy=refresh_policies
                                   .RefreshPolicyCount(3))
@@ -112,14 +126,20 @@ class Dictionary(unittest.TestCase):
         self.assertEqual((old["b"], old.get("a")), (2, None))
         old.refresh(force=True)
         self.assertEqual(old.data, {"cluster": self.members, "a": 1, "b": 2})
-        lock.lock = False
+        lock.lock = True
         del self.second["a"]
         self.assertNotIn("a", old)
+
+    def test_the_default_lock_policy_reads_current_values(self):
+        reader = DistributedDict(*self.members[0], refresh_policy=RefreshPolicyLock())
+        for value in (1, 2):
+            self.second["a"] = value
+            self.assertEqual(reader.get("a"), value)
 
     def test_a_time_between_reads(self):
         for delta in (timedelta(minutes=1), lambda: timedelta(minutes=1)):      # zatt took this one
             policy = RefreshPolicyTime(delta)
-            self.assertFalse(policy.can_update())
+            self.assertEqual([policy.can_update(), policy.can_update()], [True, False])
             policy.last_update -= 61
             self.assertEqual([policy.can_update(), policy.can_update()], [True, False])
 

@@ -41,7 +41,8 @@ class DistributedDict(UserDict[Any, Any]):
         d["cluster"]                        # [["127.0.0.1", 5254], ...]: the members, read only
 
     Values are texts, numbers, true, false, None, bytes, and lists and dicts of these, up to 1 MiB.
-    Keys are texts up to 250 bytes, or numbers.
+    Keys are texts up to 250 bytes, or numbers. A tuple comes back as a list, so a tuple as a key
+    raises TypeError, also inside a value.
 
     Every read is current, unless `refresh_policy` says when to read (refresh_policies). A write
     that returns is kept, and **a write that fails raises** a RaftnetError (help("raftnet.errors")).

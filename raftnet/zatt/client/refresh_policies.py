@@ -2,6 +2,7 @@
 that is False, the copy of the last time answers. Any class with that method will do.
 """
 
+import math
 import time
 from collections.abc import Callable
 from datetime import timedelta
@@ -16,14 +17,14 @@ class RefreshPolicyAlways:
 
 
 class RefreshPolicyLock:
-    """Reads are current while `lock` is False."""
+    """A policy under which reads are current while `lock` is true, as in zatt."""
 
     def __init__(self, status: bool = True) -> None:
         self.lock = status
 
     def can_update(self) -> bool:
-        """Whether the lock is off."""
-        return not self.lock
+        """Return whether `lock` is set."""
+        return self.lock
 
 
 class RefreshPolicyCount:
@@ -48,7 +49,7 @@ class RefreshPolicyTime:
 
     def __init__(self, delta: timedelta | Callable[[], timedelta] = timedelta(minutes=1)) -> None:
         self.delta = delta
-        self.last_update = time.monotonic()
+        self.last_update = -math.inf        # the first read is current, as in zatt
 
     def can_update(self) -> bool:
         """Whether it has."""
