@@ -286,6 +286,31 @@ class TestHeartbeat(NodeCase):
         self.assert_ends(2, "from 100ms to 10s", self.address, "--config", config)
 
 
+class TestPrecedence(NodeCase):
+    """The command line overrides --config, and --config overrides the defaults."""
+
+    def options(self, *words: str) -> tuple:
+        config = self.path("config.json", json.dumps({
+            "quorum": "half-rounded-up-plus-one", "log_level": "error", "heartbeat": "1s",
+            "snapshot_after": "1M", "keep_log": "2M", "log_all": True}))
+        with mock.patch.object(nodecommand, "_run") as run:
+            nodecommand.main([self.address, "--data", self.data, *words, "--config", config])
+        found = run.call_args.args[1]
+        return (found.quorum, found.log_level, found.heartbeat, found.snapshot_after >> 20,
+                found.keep_log >> 20, found.log_all)
+
+    def test_an_option_typed_with_its_default_value_wins(self):
+        for line in ("--quorum majority --log-level info --heartbeat 100ms --snapshot-after 64M "
+                     "--keep-log 16M", "--q=majority --log-l INFO -heartbeat 0.1 --s 64M --k=16M"):
+            with self.subTest(line):
+                self.assertEqual(self.options(*line.split()),
+                                 ("majority", "info", 100, 64, 16, True))
+
+    def test_the_file_supplies_the_other_options(self):
+        self.assertEqual(self.options("--keep-log", "3M"),
+                         ("half-rounded-up-plus-one", "error", 1_000, 1, 3, True))
+
+
 class TestForms(NodeCase):
     """The ways to found and to join."""
 

@@ -358,8 +358,8 @@ class LocalCluster:
         """None where node.py finds the same directory by itself, in any folder: a command line to
         remember."""
         directory = self.data_of(address)
-        default = data_directory(default_directory([]), address)
-        return [] if directory == default else ["--data", directory]
+        is_default = self.directory == default_directory([]) == default_directory([address])
+        return [] if is_default else ["--data", directory]
 
     def node(self, address: str) -> NodeProcess:
         """The node with that address."""

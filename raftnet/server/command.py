@@ -191,16 +191,16 @@ def option_names() -> Names:
     return names_of(_parser())
 
 
-def _read_config(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
-    """Take what the file says, where the command line says nothing."""
+def _read_config(parser: argparse.ArgumentParser, arguments: argparse.Namespace,
+                 words: list[str]) -> None:
+    """Take from the file every option that is not typed in `words`."""
     def say(text: str) -> None:
         print(f"{_PROGRAM}: {arguments.config}: {text}", file=sys.stderr)
 
     try:
         settings = read_settings(arguments.config, _KINDS, _FLAGS, say)
-        for name, value in settings.items():
-            if getattr(arguments, name) == parser.get_default(name):
-                setattr(arguments, name, value)
+        vars(arguments).update(settings)
+        parser.parse_args(words, arguments)     # sets the typed options again, and no defaults
         if arguments.join and arguments.cluster:
             raise MalformedError("either join or cluster")
     except OSError as error:
@@ -261,7 +261,7 @@ def main(argv: list[str] | None = None, installed: bool = False,
     arguments = parser.parse_args(words)
     address = _positional(parser, arguments)
     if arguments.config:
-        _read_config(parser, arguments)
+        _read_config(parser, arguments, words)
     if arguments.cluster and address not in arguments.cluster:
         parser.error(f"{address} is not among the founders {','.join(arguments.cluster)}")
     if arguments.restore and (arguments.join or arguments.cluster):

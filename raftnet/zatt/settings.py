@@ -32,6 +32,7 @@ HOST, PORT = "127.0.0.1", 5254
 STORAGE = "zatt.persist"
 _CONFIG_NAME = "conf"           # in the storage, read where nobody names a file
 _ON = ("1", "true", "yes", "on")
+_DEBUG = ("--log-level", "debug")
 # A comma before a bracket, which the examples of zatt's documents have; or a whole text.
 _LAST_COMMA = re.compile(rb'("(?:[^"\\]|\\.)*")|,(?=\s*[\]}])')
 
@@ -44,8 +45,8 @@ class Layer:
     host: str | None = None
     port: int | None = None
     storage: str | None = None
-    debug: bool = False
-    insecure: bool = False
+    debug: bool | None = None
+    insecure: bool | None = None
     members: dict[str, str] = field(default_factory=dict)   # addresses by id, or by place from 0
     has_ids: bool = False
     has_own: bool = False                                   # this node is among them
@@ -96,7 +97,7 @@ def read(arguments: argparse.Namespace, others: list[str], environment: Mapping[
     """The node that all three describe. `others`: words that zatt does not know."""
     say = say or _say
     typed = Layer(arguments.id, *_place(arguments.address, arguments.port), arguments.storage,
-                  arguments.debug, arguments.insecure,
+                  arguments.debug or None, arguments.insecure or None,
                   _remotes(arguments.remote_address, arguments.remote_port,
                            "--remote-address", "--remote-port"))
     around = _of_environment(environment)
@@ -104,18 +105,19 @@ def read(arguments: argparse.Namespace, others: list[str], environment: Mapping[
                      around.storage or STORAGE, bool(typed.members or around.members), say)
     layers = (typed, saved, around)
     first = next((each for each in layers if each.says_which), typed)
+    members = next((each for each in layers if each.members), typed)
     if first.node_id is not None:
-        members, address = saved, _of_id(saved.members, first.node_id, first)
+        address = _of_id(saved.members, first.node_id, first)
     else:
-        members = next((each for each in layers if each.members), typed)
         address = _own(members, next((each.host for each in layers if each.host is not None), None),
                        next((each.port for each in layers if each.port is not None), None))
     storage = next((each.storage for each in layers if each.storage), STORAGE)
+    insecure = next((each.insecure for each in layers if each.insecure is not None), False)
+    # The last value of an option counts, so the environment comes first.
+    options = [*(_DEBUG if around.debug and saved.debug is None else ()), *saved.others,
+               *(_DEBUG if saved.debug or typed.debug else ()), *others]
     return Plan(address, sorted({address, *members.members.values()}), read_path(storage),
-                any(each.insecure for each in layers),
-                [*saved.others,
-                 *(["--log-level", "debug"] if any(each.debug for each in layers) else []),
-                 *others])
+                insecure, options)
 
 
 def _say(text: str) -> None:

@@ -137,7 +137,10 @@ class InstalledTest(unittest.TestCase):
             with open(os.path.join(here, "127.0.0.1-5001", "identity"), "wb"):
                 pass
             self.assertIn(f"--data {here}", self.command_line(here))
-            self.assertNotIn("--data", self.command_line(os.path.join(folder, "home", "raftnet")))
+            home = os.path.join(folder, "home", "raftnet")
+            self.assertIn(f"--data {home}", self.command_line(home), "else the node uses `here`")
+            os.remove(os.path.join(here, "127.0.0.1-5001", "identity"))
+            self.assertNotIn("--data", self.command_line(home))
 
 
 class Waits(unittest.TestCase):

@@ -124,6 +124,26 @@ class WhatPeopleType(Case):
                                            "--heartbeat", "1s"]))
 
 
+class Precedence(Case):
+    """The command line overrides the file, and the file overrides the environment."""
+
+    def test_false_in_the_file_overrides_the_environment(self):
+        self.save({"debug": False, "insecure": False})
+        self.assertEqual(self.read("-c zatt.conf", DEBUG="1", INSECURE="1")[3:], (False, []))
+        self.assertEqual(self.read("-c zatt.conf --debug --insec")[3:],
+                         (True, ["--log-level", "debug"]))
+
+    def test_the_log_level_of_the_file_overrides_the_environment(self):
+        self.save({"log_level": "error"})
+        self.assertEqual(self.read("-c zatt.conf", DEBUG="1").options[-1], "--log-level=error")
+        self.assertEqual(self.read("-c zatt.conf --debug").options[-1], "debug")
+
+    def test_typed_members_override_a_file_with_an_id(self):
+        self.save(BY_ID | {"id": 1})
+        plan = self.read("-c zatt.conf --remote-address 127.0.0.1 --remote-port 5254")
+        self.assertEqual(plan[:2], (ADDRESSES[1], ADDRESSES[:2]))
+
+
 class Mistakes(Case):
     def test_a_line_says_what_to_do(self):
         self.save(BY_ID)
