@@ -72,10 +72,10 @@ for left, near in ((30_000, 0), (15_000, 1 << 60), (1, 1 << 60)):
 class LimitTest(unittest.TestCase):
     """The least of all that limits a process."""
 
-    def available(self, groups: str, **files: str) -> int:
+    def available(self, groups: str, meminfo: str = "", **files: str) -> int:
         """With these control groups, and these limits by path below /sys/fs/cgroup."""
         with tempfile.TemporaryDirectory() as root:
-            found = {"proc/self/cgroup": groups}
+            found = {"proc/self/cgroup": groups, "proc/meminfo": meminfo}
             found |= {f"sys/fs/cgroup/{path}": text for path, text in files.items()}
             for path, text in found.items():
                 os.makedirs(os.path.dirname(os.path.join(root, path)), exist_ok=True)
@@ -97,6 +97,13 @@ class LimitTest(unittest.TestCase):
                 (two, {}, machine)):
             with self.subTest(groups, files=files):
                 self.assertEqual(self.available(groups, **files), expected)
+
+    def test_lxc_shows_its_limit_only_in_meminfo(self):
+        meminfo = "MemTotal:         262144 kB\nMemFree:          200000 kB\n"
+        for limit, expected in (("max", 256 * MIB), (str(100 * MIB), 100 * MIB)):
+            self.assertEqual(self.available("0::/", meminfo, **{"memory.max": limit}), expected)
+        for useless in ("MemTotal: 0 kB", "MemTotal:", f"MemTotal: {2**53} kB"):
+            self.assertEqual(self.available("", useless), self.available(""))
 
     def test_ulimit(self):
         def of(kind: int) -> tuple[int, int]:

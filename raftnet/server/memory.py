@@ -13,6 +13,7 @@ In use is what is resident. But much of that may be free, and Python does not re
 """
 
 import os
+import re
 import resource
 import sys
 import time
@@ -97,6 +98,9 @@ def available_bytes(root: str = "/") -> int:
     """The least of what the machine has, and of what its container and `ulimit` leave to this
     process. `root`: where /proc and /sys are."""
     found = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    # In LXC only /proc/meminfo shows the container's limit; sysconf reports the host's memory.
+    found += [int(total[1]) * 1024 for line in _lines(os.path.join(root, "proc/meminfo"))
+              if (total := re.fullmatch(r"MemTotal:\s*([1-9]\d*) kB", line))]
     for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
         limit = resource.getrlimit(kind)[0]
         if limit != resource.RLIM_INFINITY:
