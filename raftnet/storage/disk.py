@@ -10,6 +10,7 @@ what found no space becomes DiskFullError, except a sync: every failed sync must
 import contextlib
 import errno
 import os
+import signal
 import threading
 
 from raftnet.errors import DirectoryLockedError, DiskFullError, StorageError
@@ -225,6 +226,9 @@ def _close_nameless(handle: int) -> None:
     would wait for all of them together. Errors say nothing: nobody will read these bytes again."""
     with contextlib.suppress(OSError):
         if _SET_LEASE is not None:
+            # Linux signals the lease holder when anyone opens the file. The usual SIGIO would kill
+            # this process; SIGURG is ignored by default.
+            fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)
             # Refused where another descriptor of the file is open, in any process.
             fcntl.fcntl(handle, _SET_LEASE, fcntl.F_WRLCK)
             size = os.fstat(handle).st_size

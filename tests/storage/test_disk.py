@@ -13,6 +13,7 @@ from unittest import mock
 from raftnet.errors import DirectoryLockedError, DiskFullError, StorageError
 from raftnet.storage import disk as disk_module
 from raftnet.storage.disk import Disk
+from tools.processes import ROOT
 from tools.simulation.disk import SimulatedDisk
 
 _LOCK_IN_CHILD = """
@@ -24,6 +25,31 @@ try:
 except DirectoryLockedError as error:
     print(error)
     sys.exit(3)
+"""
+_OPEN_WHILE_LEASED = """
+import os, sys, threading
+from raftnet.storage.disk import Disk
+
+def open_file(handle, size):
+    try:
+        os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK)
+    except BlockingIOError:
+        print("lease broken")
+
+def free_file():
+    disk = Disk(sys.argv[1])
+    handle = disk.open("file")
+    disk.write_at(handle, 0, b"x")
+    disk.remove("file")
+    disk.close(handle)
+    for thread in threading.enumerate():
+        if thread.name == "close":
+            thread.join()
+
+os.ftruncate = open_file
+node = threading.Thread(target=free_file)       # only the main thread could set a signal handler
+node.start()
+node.join()
 """
 
 
@@ -165,6 +191,12 @@ class DiskTest(unittest.TestCase):
             self.assertEqual(sizes, [])
             self.assertEqual(os.pread(reader, 30_000, 0), data)
             os.close(reader)
+
+    @unittest.skipUnless(hasattr(fcntl, "F_SETLEASE"), "only Linux has file leases")
+    def test_opening_a_file_that_is_being_freed_does_not_kill_the_process(self):
+        done = subprocess.run([sys.executable, "-c", _OPEN_WHILE_LEASED, self.directory], cwd=ROOT,
+                              capture_output=True, text=True, timeout=30)
+        self.assertEqual((done.returncode, done.stdout, done.stderr), (0, "lease broken\n", ""))
 
     def test_which_file_a_name_leads_to_and_none_is_made(self):
         for disk in (self.disk, SimulatedDisk()):
