@@ -28,6 +28,7 @@ from raftnet.raft.membership import QUORUM_RULE_NAMES
 from raftnet.storage.damage import readable_membership
 from raftnet.storage.disk import Disk
 from raftnet.storage.metafile import IDENTITY_NAME
+from raftnet.storage.places import relative_path_warning
 from raftnet.wire.address import PORT_MAX
 
 _PROGRAM = CLUSTER_COMMAND.removeprefix("python3 tools/")
@@ -257,7 +258,8 @@ def main(argv: list[str]) -> int:
     if arguments.port + arguments.nodes - 1 > PORT_MAX:
         _parser().error(f"there is no port above {PORT_MAX}")
     arguments.data = arguments.data or default_directory(
-        f"{HOST}:{arguments.port + place}" for place in range(arguments.nodes))
+        [f"{HOST}:{arguments.port + place}" for place in range(arguments.nodes)],
+        lambda data: print(f"{_PROGRAM}: {relative_path_warning(data)}", file=sys.stderr))
     try:
         if arguments.command == "restart":
             rollingrestart.ask(arguments.data, lambda line: print(line, flush=True))

@@ -148,9 +148,10 @@ def data_directory(parent: str, address: str) -> str:
     return os.path.join(parent, directory_name(address))
 
 
-def default_directory(addresses: Iterable[str]) -> str:
-    """The folder under which these nodes keep their files, where nobody names one."""
-    return os.path.join(ROOT, PARENT_NAME) if IS_CHECKOUT else installed_parent(addresses)
+def default_directory(addresses: Iterable[str], warn: Callable[[str], None] | None = None) -> str:
+    """The folder under which these nodes keep their files, where nobody names one. `warn`: see
+    `installed_parent`."""
+    return os.path.join(ROOT, PARENT_NAME) if IS_CHECKOUT else installed_parent(addresses, warn)
 
 
 class NodeProcess:

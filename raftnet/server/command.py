@@ -31,7 +31,8 @@ from raftnet.server.server import Server
 from raftnet.storage.disk import Disk
 from raftnet.storage.healing import open_store
 from raftnet.storage.metafile import IDENTITY_NAME
-from raftnet.storage.places import PARENT_NAME, directory_name, installed_parent
+from raftnet.storage.places import (PARENT_NAME, directory_name, installed_parent,
+                                    relative_path_warning)
 from raftnet.storage.store import Store
 from raftnet.wire.address import parse_address
 
@@ -244,7 +245,11 @@ def _is_everywhere(address: str) -> bool:
 
 def _data_directory(address: str, installed: bool) -> str:
     """Where nobody names one."""
-    parent = installed_parent([address]) if installed else os.path.join(
+    def warn(parent: str) -> None:
+        data = os.path.join(parent, directory_name(address))
+        print(f"{_PROGRAM}: {relative_path_warning(data)}", file=sys.stderr)
+
+    parent = installed_parent([address], warn) if installed else os.path.join(
         os.path.dirname(os.path.abspath(sys.argv[0])), PARENT_NAME)
     return os.path.join(parent, directory_name(address))
 

@@ -53,7 +53,7 @@ class Disk:
             path = os.path.dirname(path)
         try:
             for path in reversed(missing):
-                os.mkdir(path, 0o700)
+                os.makedirs(path, 0o700, exist_ok=True)     # another node may just have made it
                 syncing.sync_directory(os.path.dirname(path))
             parent = os.path.dirname(self.directory)
             # A process killed between mkdir and sync leaves a directory that is not durable yet.

@@ -6,12 +6,14 @@ it is.
 """
 
 import os
-from collections.abc import Iterable
+import shlex
+from collections.abc import Callable, Iterable
 
-from raftnet.storage.metafile import IDENTITY_NAME
+from raftnet.storage.metafile import IDENTITY_NAME, META_NAME
 from raftnet.wire.address import parse_address
 
 PARENT_NAME = "raftnet-data"
+_DATA_HOME = os.path.join("~", ".local", "share")
 
 
 def directory_name(address: str) -> str:
@@ -20,11 +22,34 @@ def directory_name(address: str) -> str:
     return f"{host.replace(':', '_')}-{port}"
 
 
-def installed_parent(addresses: Iterable[str]) -> str:
-    """The folder for the data directories of these nodes."""
+def installed_parent(addresses: Iterable[str], warn: Callable[[str], None] | None = None) -> str:
+    """Return the folder for the data directories of these nodes, as an absolute path.
+
+    `warn` is called with that path if it comes from a relative XDG_DATA_HOME or home directory, so
+    that the same command in another folder would not find the data."""
+    names = [directory_name(address) for address in addresses]
     here = os.path.join(os.getcwd(), PARENT_NAME)
-    for address in addresses:
-        if os.path.exists(os.path.join(here, directory_name(address), IDENTITY_NAME)):
-            return here
-    base = os.environ.get("XDG_DATA_HOME") or os.path.join("~", ".local", "share")
-    return os.path.join(os.path.expanduser(base), "raftnet")
+    if _has_file(here, names, IDENTITY_NAME):
+        return here
+    base = os.path.expanduser(os.environ.get("XDG_DATA_HOME") or _DATA_HOME)
+    parent = os.path.join(base, "raftnet")
+    # The XDG specification says to ignore a relative path, but existing data must stay in use.
+    if not os.path.isabs(parent) and not _has_file(parent, names, IDENTITY_NAME, META_NAME):
+        parent = os.path.join(os.path.expanduser(_DATA_HOME), "raftnet")
+    if not os.path.isabs(parent):
+        parent = os.path.abspath(parent)
+        if warn is not None:
+            warn(parent)
+    return parent
+
+
+def relative_path_warning(data: str) -> str:
+    """Return the warning for a default that depends on the current folder; `data`: the value of
+    --data that names the same place."""
+    return ("warning: XDG_DATA_HOME or HOME is not an absolute path, so a start in another folder "
+            f"would not find this data: add --data {shlex.quote(data)}")
+
+
+def _has_file(parent: str, directories: list[str], *files: str) -> bool:
+    return any(os.path.exists(os.path.join(parent, directory, file))
+               for directory in directories for file in files)

@@ -68,6 +68,16 @@ class DiskTest(unittest.TestCase):
         self.assertEqual(os.stat(self.directory).st_mode & 0o777, 0o700)
         self.disk.create_directory()
 
+    def test_another_node_makes_the_same_directories_first(self):
+        mkdir = os.mkdir
+        disk = Disk(self.disk.path("share/raftnet/node"))
+        with (mock.patch("os.mkdir", lambda *how: (mkdir(*how), mkdir(*how))),
+              mock.patch.object(disk_module.syncing, "sync_directory") as sync):
+            disk.create_directory()
+        self.assertTrue(os.path.isdir(disk.directory))
+        self.assertEqual([call.args[0] for call in sync.call_args_list],
+                         [self.directory, self.disk.path("share"), self.disk.path("share/raftnet")])
+
     def test_directory_that_cannot_be_made_is_a_storage_error(self):
         self.disk.close(self.disk.open("file"))
         with self.assertRaisesRegex(StorageError, "file: cannot make the directory: "):
