@@ -7,6 +7,8 @@ import sys
 
 INTERRUPTED = 130
 
+sys.path.insert(0, os.path.dirname(os.path.realpath(__file__)))     # also with PYTHONSAFEPATH
+
 if __name__ == "__main__":
     # Ctrl-C while modules are read, before anything was asked: an end without a traceback. Who
     # ignores it (nohup) goes on to do so.

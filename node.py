@@ -5,6 +5,8 @@ import os
 import signal
 import sys
 
+sys.path.insert(0, os.path.dirname(os.path.realpath(__file__)))     # also with PYTHONSAFEPATH
+
 if __name__ == "__main__":
     # Before all else, as even the imports take a moment; later the server listens to them. Nothing
     # is promised to anybody yet, and an exception could be swallowed by whatever it interrupts.

@@ -39,6 +39,7 @@ from raftnet import IS_CHECKOUT, NODE_COMMAND
 from raftnet.client.connection import clock
 from raftnet.client.link import ask_node
 from raftnet.errors import RaftnetError
+from raftnet.server.childprocess import python_command
 from raftnet.storage.places import PARENT_NAME, directory_name, installed_parent
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import Kind
@@ -184,8 +185,9 @@ class NodeProcess:
     @property
     def command(self) -> list[str]:
         """The whole command."""
-        program = [NODE_PROGRAM] if IS_CHECKOUT else ["-m", "raftnet", "node"]
-        return [sys.executable, *program, *self.arguments]
+        if IS_CHECKOUT:
+            return [sys.executable, NODE_PROGRAM, *self.arguments]
+        return python_command("raftnet", "node", *self.arguments)
 
     @property
     def command_line(self) -> str:

@@ -16,6 +16,7 @@ from raftnet.localcluster.processes import (
     port_is_taken,
     wait_until,
 )
+from raftnet.server.childprocess import python_command
 
 DEFAULT_PORT = 8080
 _OTHERS = 100               # ports behind it that are looked at, where it is taken
@@ -37,8 +38,9 @@ class WebProcess(NodeProcess):
     @property
     def command(self) -> list[str]:
         """The whole command."""
-        program = [_PROGRAM] if IS_CHECKOUT else ["-m", "raftnet", "web"]
-        return [sys.executable, *program, *self.arguments]
+        if IS_CHECKOUT:
+            return [sys.executable, _PROGRAM, *self.arguments]
+        return python_command("raftnet", "web", *self.arguments)
 
     @property
     def command_line(self) -> str:

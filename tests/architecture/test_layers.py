@@ -61,8 +61,9 @@ FLOORS = {
     "raftnet.node.snapshots.restore": {"raftnet.node.snapshots.rebuild"} | _MACHINE | _STORAGE,
     "raftnet.server": _SERVER,
     "raftnet.server.descriptors": set(),
-    "raftnet.localcluster": {"raftnet.localcluster", "raftnet.client", "raftnet.input"}
-                            | _STORAGE,
+    "raftnet.server.childprocess": set(),
+    "raftnet.localcluster": {"raftnet.localcluster", "raftnet.client", "raftnet.input",
+                             "raftnet.server.childprocess"} | _STORAGE,
     "raftnet.__main__": {"raftnet.server.command", "raftnet.localcluster", "raftnet.web",
                          "raftnet.cli"},
     "raftnet.makesnapshot": {"raftnet.server.snapshotchild"},
