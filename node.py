@@ -14,8 +14,8 @@ if __name__ == "__main__":
         signal.signal(number, lambda number, frame: os._exit(0))
     try:
         from raftnet.server.command import main
-    except ModuleNotFoundError as error:
-        if error.name not in ("fcntl", "resource", "termios"):
+    except ImportError as error:
+        if getattr(error, "name", None) not in ("fcntl", "resource", "termios"):
             raise
         sys.exit("node.py: a node needs Linux, macOS or WSL; mqclient.py and the library run here "
                  "too")
