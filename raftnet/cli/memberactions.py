@@ -14,6 +14,7 @@ from raftnet.client.backup import HeldSnapshot
 from raftnet.client.changes import Changed
 from raftnet.client.client import Client
 from raftnet.client.clocks import clock
+from raftnet.client.clusterview import ClusterView, Look
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 from raftnet.wire.requests import NodeStatus
 
@@ -24,14 +25,15 @@ LOOK_PARTS = 4              # of the time limit: two looks, of two rounds of que
 
 
 def status(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Ask each node how it is."""
+    """Ask each node how it is. Fail if the servers belong to several clusters."""
     addresses = arguments.address or client.known_nodes
     found = statusview.ask_all(addresses, min(client.timeout_s, STATUS_TIMEOUT_S),
                                not arguments.address, clock() + client.longest_s)
     answered = [status for status in found.values() if isinstance(status, NodeStatus)]
     if answered:
         client.learn(max(answered, key=lambda status: status.membership_index))
-    view = statusview.status_object(found)
+    split = ClusterView(Look(arguments.address or client.servers, found)).split_text
+    view = statusview.status_object(found, split)
     if output.as_json:
         output.document(view)
     else:
@@ -39,6 +41,9 @@ def status(client: Client, arguments: argparse.Namespace, output: Output) -> int
     for node in view["nodes"]:
         if not node["reachable"]:
             output.say(node["error"])
+    if split:
+        output.say(split)
+        return REFUSED
     return DONE if any(node["reachable"] for node in view["nodes"]) else NO_ANSWER
 
 
@@ -151,14 +156,15 @@ def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     known = client.known_nodes
     first = look = reasons.look_around(client.servers, each_s, halftime, known)
     first_at = clock()
-    findings = reasons.explain(look)
+    has_run = known != client.servers or bool(look.answered)
+    findings = reasons.explain(look, None, has_run)
     again = bool(look.answered) and (any(finding.wrong for finding in findings)
                                      or reasons.may_have_died(look, 0.0))
     while again:
         time.sleep(max(0.0, min(SECOND_LOOK_S, (deadline - clock()) / 2)))
         since_s = clock() - first_at
         look = reasons.look_around(client.servers, each_s, deadline, known)
-        findings = reasons.explain(look, first)
+        findings = reasons.explain(look, first, has_run)
         again = clock() < halftime and reasons.may_have_died(look, since_s)
     if output.as_json:
         output.document([finding.as_object() for finding in findings])

@@ -10,10 +10,11 @@ import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
+from raftnet.client.advice import AS_BEFORE, new_node_command
 from raftnet.client.clocks import clock
 from raftnet.client.link import Read, ask_node
 from raftnet.client.session import Refusal
-from raftnet.client.statusview import held_text, start_command, target_text
+from raftnet.client.statusview import held_text, target_text
 from raftnet.client.timeouts import LAST_TRY_S, Timeouts
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import joining, requests
@@ -295,39 +296,48 @@ def _ask_newcomer(address: str, leader: NodeStatus, stays: bool, deadline: float
         return requests.decode_status(
             ask_node(address, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline))
     except NoAnswerError as error:
-        if stays:       # with --join it would become a voter
-            way = f"start it there with: {start_command(address, '')}; then add it again"
-        else:
-            way = ("start it there with this, and it joins by itself: "
-                   f"{start_command(address, leader.address)}")
+        if any(member.address == address for member in leader.members):
+            way = f"it is a member already, so start it {AS_BEFORE}"
+        else:       # with --join, a permanent learner would become a voter
+            command = new_node_command(address, leader.address, joins=not stays)
+            way = (f"start it there with: {command}; then add it again" if stays else
+                   f"start it there with this, and it joins by itself: {command}")
         raise RefusedError(ErrorCode.NOT_READY, f"no node runs there ({error}): {way}") from error
 
 
 def _check_empty(address: str, node: NodeStatus, leader: NodeStatus, stays: bool) -> None:
     """Raises RefusedError for a node that surely holds something, with what to do."""
-    command = start_command(address, "" if stays else leader.address)
-    again = f"stop it, empty its data directory, and start it with: {command}"
     if node.cluster_id == leader.cluster_id or node.role == "removed":
         if node.role == "removed":
             raise RefusedError(ErrorCode.REMOVED, f"{address} was removed from its cluster, and a "
-                               f"removed node does not come back: {again}")
+                               f"removed node does not come back: "
+                               + _replace_it(address, leader, stays))
         return          # on its way in, or its INVITE is answered with why not
     if node.role in _EMPTY_ROLES or node.cluster_id == NO_CLUSTER or len(node.members) <= 1:
         return          # whether a lone founder has acknowledged anything is its own to say
     others = ", ".join(m.address for m in node.members if m.node_id != node.node_id)
     raise RefusedError(ErrorCode.NOT_EMPTY, f"{address} belongs to another cluster "
-                       f"({node.cluster_id.hex()[:8]}, with {others}): {again}")
+                       f"({node.cluster_id.hex()[:8]}, with {others}), which may need it: add a "
+                       "node at another address, or remove this one from that cluster first")
+
+
+def _replace_it(address: str, leader: NodeStatus, stays: bool) -> str:
+    """Return the advice for a node whose data keeps it from joining. Its files are kept."""
+    if any(member.address == address for member in leader.members):
+        return f"a member has this address, so stop this node and start the member {AS_BEFORE}"
+    command = new_node_command(address, leader.address, joins=not stays, has_data=True)
+    return f"stop it, and start a new node there: {command}" + "; then add it again" * stays
 
 
 def _check_kind(address: str, member: MemberStatus, stays: bool) -> None:
     if stays and member.voter:
         raise RefusedError(ErrorCode.ADDRESS_TAKEN, f"{address} is already a voter; to make it a "
-                           f"learner: `remove {address}`, stop it, empty its data directory, start "
-                           "it, and add it again")
+                           "learner, remove it, start it with a new data directory, and add it "
+                           "again")
     if not stays and member.stays:
         raise RefusedError(ErrorCode.ADDRESS_TAKEN, f"{address} is a permanent learner; to "
-                           f"make it a voter: `remove {address}`, stop it, empty its data "
-                           "directory, start it, and add it again")
+                           "make it a voter, remove it, start it with a new data directory, and "
+                           "add it again")
 
 
 def _invite(address: str, leader: NodeStatus, stays: bool, deadline: float) -> int:
@@ -345,8 +355,7 @@ def _invite(address: str, leader: NodeStatus, stays: bool, deadline: float) -> i
                 continue
             if error.code != ErrorCode.NOT_EMPTY:
                 raise
-            raise RefusedError(error.code, f"{error}: stop it, empty its data directory, and start "
-                               f"it with: {start_command(address, '' if stays else contact)}"
+            raise RefusedError(error.code, f"{error}: {_replace_it(address, leader, stays)}"
                                ) from error
         except NoAnswerError as error:
             if clock() + LOOK_S_MAX >= deadline:

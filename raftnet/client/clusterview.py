@@ -152,6 +152,32 @@ class ClusterView:
         """A node to be named in a command."""
         return (self.leader or self.view).address
 
+    @property
+    def server(self) -> str:
+        """The address at which this client reached `contact`."""
+        return next(asked for asked, status in self.look.answered.items() if status is self.view)
+
+    @property
+    def clusters(self) -> dict[bytes, list[str]]:
+        """The addresses that answer for each cluster id: this cluster, and any other that is in the
+        server list."""
+        found: dict[bytes, list[str]] = {}
+        for asked, status in self.look.answered.items() if self.view else ():
+            if (status.cluster_id == self.cluster_id
+                    or asked in self.strangers and asked in self.look.servers):
+                found.setdefault(status.cluster_id, []).append(asked)
+        return found
+
+    @property
+    def split_text(self) -> str | None:
+        """The failure to report if the server list names several clusters, else None."""
+        clusters = self.clusters
+        if len(clusters) < 2:
+            return None
+        return f"the servers belong to {len(clusters)} different clusters: " + ", ".join(
+            f"{cluster_id.hex()[:8]} ({', '.join(asked)})"
+            for cluster_id, asked in clusters.items())
+
     def contact_for(self, address: str) -> str:
         """A node that the one at that address may join; "": no other answers."""
         found = [self.contact, *(status.address for status in self.nodes.values())]

@@ -8,10 +8,10 @@ to the second look.
 
 from collections.abc import Iterator
 
-from raftnet import CLIENT_COMMAND
+from raftnet.client.advice import AS_BEFORE, NEW_ADDRESS, add_node_command, new_node_command
 from raftnet.client.clusterview import Finding, ClusterView
 from raftnet.client.statusview import (
-    duration, held_text, sending_text, share_text, silence, start_command, target_text)
+    duration, held_text, sending_text, share_text, silence, target_text)
 from raftnet.config import MemoryConfig
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.wire.limits import is_shared, limit_advice, limit_text, near_limits
@@ -81,9 +81,8 @@ def unheard(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
             hangs = ("Check whether its process hangs or is suspended, and whether its machine is "
                      "reachable; if need be, end the process. ") if reason == NO_ANSWER else ""
             yield Finding("not_heard", f"{member.address} ({kind}) is {silent} ({reason}); {cost}",
-                          f"{hangs}Start it again with the data directory it had: "
-                          f"{start_command(member.address)}; if it is gone for good: "
-                          f"{CLIENT_COMMAND} remove {member.address}", address=member.address)
+                          f"{hangs}Start it {AS_BEFORE}. If it is gone for good, see "
+                          "raftnet/docs/operations.md, Change the members", address=member.address)
 
 
 def heal(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -203,7 +202,7 @@ def target_not_reached(now: ClusterView, before: ClusterView | None) -> Iterator
         text += f"; {', '.join(aliases)}"
     advice = "The leader goes on by itself"
     if silent:
-        advice = (f"Start it: {start_command(silent[0], now.contact)}; or ask for other members "
+        advice = (f"Start it: {new_node_command(silent[0], now.contact)}; or ask for other members "
                   "with members --set")
     elif aliases:
         advice = ("It joins only under its own address: give that one to members "
@@ -294,9 +293,12 @@ def outsiders(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
     """Nodes that run and belong to no cluster, or no longer to this one."""
     for address, status in now.outside.items():
         if status.role == "removed":
+            advice = "Stop it"
+            if now.leader is not None and now.member_at(status.address) is None:
+                advice += (". To have it back, start it as a new node: "
+                           + new_node_command(status.address, now.contact, has_data=True))
             yield Finding("removed_runs", f"{address} was removed from the cluster and still runs",
-                          "Stop it; to have it back: empty its data directory, and start it with "
-                          f"{start_command(address, now.contact)}", False, address)
+                          advice, False, address)
         elif now.member_at(address) is not None:
             continue                            # why.py: another node at a member's address
         elif status.heals:
@@ -305,8 +307,8 @@ def outsiders(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
             said = now.look.said.get(address)
             if before is None or address in before.outside:
                 yield Finding("not_taken_in", f"{address} runs and is in no cluster yet"
-                              + (f": {said}" if said else ""), f"Add it: {CLIENT_COMMAND} "
-                              f"add {address}", address=address)
+                              + (f": {said}" if said else ""), "Add it: "
+                              + add_node_command(address, now.server), address=address)
         elif now.leader is not None:
             yield Finding("no_member", f"{address} (node {status.node_id:016x}) belongs to this "
                           "cluster and is not among its members: it was removed, or is being taken "
@@ -316,7 +318,7 @@ def outsiders(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
 def tolerance(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """A quorum that needs every voter."""
     count = len(now.voters)
-    if now.view is None or count - now.needed > 0:
+    if now.view is None or count - now.needed > 0 or now.split_text:
         return
     rule = now.view.quorum_rule
     enough = next(n for n in range(count + 1, count + 5) if n - quorum(n, rule) > 0)
@@ -324,7 +326,8 @@ def tolerance(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
     if rule != QuorumRule.MAJORITY and count > 2:
         name += " (half of them, rounded up, plus one)"
     yield Finding("tolerates_nothing", f"{name}: if one fails, the cluster stops",
-                  f"With {enough} voters one may fail: {CLIENT_COMMAND} add ADDRESS", False)
+                  f"With {enough} voters one may fail. Start each new node on its machine: "
+                  f"{new_node_command(NEW_ADDRESS, now.contact)}", False)
 
 
 def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:

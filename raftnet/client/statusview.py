@@ -7,14 +7,14 @@ for what only it knows.
 import math
 from collections.abc import Callable
 
-from raftnet import NODE_COMMAND
+from raftnet.client.advice import new_node_command
 from raftnet.client.clocks import clock
 from raftnet.client.link import ask_node
 from raftnet.client.units import size_text
 from raftnet.errors import RaftnetError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, quorum
 from raftnet.wire.frames import Kind
-from raftnet.wire.requests import (UNKNOWN_AGE, MemberStatus, NodeStatus, decode_status)
+from raftnet.wire.requests import NO_CLUSTER, UNKNOWN_AGE, MemberStatus, NodeStatus, decode_status
 
 NODES_ASKED_AT_ONCE = 32
 # `role` has four values outside; what a node does before it belongs to a cluster, or when it no
@@ -64,8 +64,8 @@ def _ask(address: str, deadline: float, usual_s: float) -> NodeStatus | str:
         return str(error)
 
 
-def status_object(found: dict[str, NodeStatus | str]) -> dict:
-    """The object of `status --json`."""
+def status_object(found: dict[str, NodeStatus | str], error: str | None = None) -> dict:
+    """The object of `status --json`. `error` is ClusterView.split_text."""
     answered = [status for status in found.values() if isinstance(status, NodeStatus)]
     term = max((status.term for status in answered), default=0)
     newest = [status for status in answered if status.term == term]
@@ -76,15 +76,24 @@ def status_object(found: dict[str, NodeStatus | str]) -> dict:
     views = sorted(answered, key=lambda s: (s.address != leader, -s.term))
     nodes = []
     for address, status in found.items():
-        nodes.append(_node_object(address, status, _find_member(views, address, status)))
-    commit = max((status.commit_index for status in answered), default=0)
-    for node in nodes:
-        node["lag"] = None if node["applied_index"] is None else commit - node["applied_index"]
+        node = _node_object(address, status, _find_member(views, address, status))
+        node["lag"] = _lag(status, answered) if isinstance(status, NodeStatus) else None
+        nodes.append(node)
     view = views[0] if views else None
     return {"leader": leader, "term": term, "nodes": nodes,
             "membership_index": view.membership_index if view else None,
             "change_under_way": view.membership_index > view.commit_index if view else None,
-            "target": view.target if view else None}
+            "target": view.target if view else None, "error": error}
+
+
+def _lag(status: NodeStatus, answered: list[NodeStatus]) -> int:
+    """Return how many committed entries a node is behind its own cluster's leader.
+
+    The leader has 0: a follower that answered a moment later may know of a newer commit."""
+    peers = [other for other in answered if status.cluster_id in (other.cluster_id, NO_CLUSTER)]
+    if status.role == "leader" and status.term == max(other.term for other in peers):
+        return 0
+    return max(other.commit_index for other in peers) - status.applied_index
 
 
 def _find_member(views: list[NodeStatus], address: str,
@@ -281,11 +290,6 @@ def silence(silent_ms: int | None) -> str:
     return f"silent for {duration(silent_ms)}"
 
 
-def start_command(address: str, contact: str = "") -> str:
-    """The command that starts a node, to be taken in by `contact` where one is given."""
-    return f"{NODE_COMMAND} {address}" + (f" --join {contact}" if contact else "")
-
-
 def share_text(part: int, whole: int) -> str:
     """`40.0 of 112.0 MB`."""
     part_text, whole_text = size_text(part), size_text(whole)
@@ -320,7 +324,7 @@ def target_text(leader: NodeStatus) -> str:
         members = [member for member in leader.members if member.address == address]
         if not members:
             parts.append(f"{address} has not joined yet (if it does not run: "
-                         f"{start_command(address, leader.address)})")
+                         f"{new_node_command(address, leader.address)})")
         elif not any(member.voter for member in members):
             parts.append(f"{address}: learner, {held_text(members[0], leader)}")
     leaving = [m.address for m in leader.members if m.address not in leader.target]

@@ -10,11 +10,11 @@ cluster as a whole; those about single nodes: findings.py. What a look shows: cl
 import math
 from collections.abc import Iterable, Iterator
 
-from raftnet import CLIENT_COMMAND, NODE_COMMAND
 from raftnet.client import findings
+from raftnet.client.advice import AS_BEFORE, new_cluster_command
 from raftnet.client.clusterview import Finding, Look, ClusterView
 from raftnet.client.link import ask_node
-from raftnet.client.statusview import ask_all, ask_each, start_command
+from raftnet.client.statusview import ask_all, ask_each
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.wire import commands, requests
@@ -28,8 +28,7 @@ from raftnet.wire.statistics import (Limit, Statistics, decode_statistics_reply,
 PAIRS_SHOWN_MAX = 6
 ANY_READ = requests.encode_read(False, commands.encode_size(b"default"))
 BEGINS_TO_SERVE = "it has just begun to serve"      # where that is not refused
-_RESTORE = (NODE_COMMAND.removeprefix("python3 ")
-            + " --restore, see raftnet/docs/operations.md, When a majority is lost")
+_RESTORE = "see --restore in raftnet/docs/operations.md, When a majority is lost"
 
 
 # --- looking
@@ -98,12 +97,13 @@ def reason_in(error: RaftnetError, address: str) -> str:
 # --- explaining
 
 
-def explain(look: Look, earlier: Look | None = None) -> list[Finding]:
-    """What is wrong, the most important first; or that nothing stands still."""
+def explain(look: Look, earlier: Look | None = None, has_run: bool = False) -> list[Finding]:
+    """What is wrong, the most important first; or that nothing stands still. `has_run`: the caller
+    has seen these nodes running, so no new cluster is advised."""
     now = ClusterView(look)
     before = ClusterView(earlier) if earlier is not None else None
     if not look.answered:
-        return [_nobody(look)]
+        return [_nobody(look, has_run)]
     findings = [finding for rule in _RULES for finding in rule(now, before)]
     findings.sort(key=lambda finding: not finding.wrong)        # stable: the rules' order stays
     if not any(finding.wrong for finding in findings):
@@ -117,12 +117,13 @@ def may_have_died(look: Look, since_s: float) -> bool:
     return any(member.silent_ms >= 1000 * since_s for member in ClusterView(look).missed_from_here)
 
 
-def _nobody(look: Look) -> Finding:
+def _nobody(look: Look, has_run: bool) -> Finding:
     reasons = "; ".join(map(str, look.found.values()))
-    first = next(iter(look.found), "ADDRESS")
-    return Finding("nobody_answers", f"no node answers: {reasons}",
-                   f"Start the nodes, each on its machine: {start_command(first)}, and so on; or "
-                   "name those that run with -s")
+    advice = f"Start each node {AS_BEFORE}. If the nodes run elsewhere, name them with -s"
+    if not has_run:
+        advice += (". Only if they have never run, found a new cluster: "
+                   f"{new_cluster_command(look.servers)}")
+    return Finding("nobody_answers", f"no node answers: {reasons}", advice)
 
 
 def _all_well(now: ClusterView) -> Finding:
@@ -138,6 +139,15 @@ def _all_well(now: ClusterView) -> Finding:
 
 def _names(members: list[MemberStatus]) -> str:
     return ", ".join(member.address for member in members)
+
+
+def _several_clusters(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Report a server list that names more than one cluster."""
+    if now.split_text:
+        yield Finding("several_clusters", now.split_text, "Each client uses the cluster that "
+                      "answers it first, and clusters cannot be merged. Give clients the servers "
+                      "of one cluster only, and keep the data directories of the others until "
+                      "their messages and keys are copied")
 
 
 def _digests(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -159,8 +169,8 @@ def _same_identity(now: ClusterView, before: ClusterView | None) -> Iterator[Fin
         if len(addresses) > 1:
             yield Finding("one_node_twice", f"the processes at {' and '.join(addresses)} claim to "
                           f"be the same node {node_id:016x}: one has a copy of the other's data "
-                          "directory", "Stop the copy, empty its data directory, and add it as a "
-                          f"new node: {CLIENT_COMMAND} add {addresses[-1]}", address=addresses[-1])
+                          "directory", "Stop the copy. To make it a node of its own, start it with "
+                          "a new data directory and --join", address=addresses[-1])
 
 
 def _founding(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -212,8 +222,7 @@ def _no_quorum(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
     who = "; ".join(f"{member.address} ({now.why_missing(member)})" for member in missing)
     yield Finding("no_quorum", f"no quorum: {len(now.running_voters)} of {len(now.voters)} voters "
                   f"run and {now.needed} are needed{rule}, so nothing is committed; missing: {who}",
-                  f"Start {count} more of them, with the data directories that they had: "
-                  f"{start_command(missing[0].address)}", address=missing[0].address)
+                  f"Start {count} more of them, each {AS_BEFORE}", address=missing[0].address)
 
 
 def _only_healing(now: ClusterView, healing: dict[str, NodeStatus]) -> Finding:
@@ -229,9 +238,9 @@ def _only_healing(now: ClusterView, healing: dict[str, NodeStatus]) -> Finding:
                        f"{_RESTORE}", address=next(iter(healing)))
     reasons = ", ".join(f"{contact} ({now.reason(contact)})" for contact in silent)
     return Finding("quorum_lost", f"{text}; no answer from {reasons}", "Start those that still "
-                   f"hold its data: {start_command(silent[0])}. If there are too few of them for a "
-                   f"quorum, the way out is a new cluster, out of a backup or of what one of them "
-                   f"holds: {_RESTORE}", address=silent[0])
+                   f"hold its data, each {AS_BEFORE}. If there are too few of them for a quorum, "
+                   "the way out is a new cluster, out of a backup or of what one of them holds: "
+                   f"{_RESTORE}", address=silent[0])
 
 
 def _no_leader(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -242,9 +251,9 @@ def _no_leader(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
     if hidden is not None:
         yield Finding("leader_unreachable", f"{hidden.address} leads, as the others say, but does "
                       "not answer this client: "
-                      f"{now.reason(hidden.address)}", "Mend the network from "
-                      "here to it, or hand the leadership to a node that can be reached: "
-                      f"{CLIENT_COMMAND} transfer ADDRESS", address=hidden.address)
+                      f"{now.reason(hidden.address)}", "Fix the network from here to it, or "
+                      "transfer the leadership from a machine that reaches it",
+                      address=hidden.address)
         return
     pairs = now.deaf_pairs
     terms = ", ".join(f"{node.address} in term {node.term}" for node in now.nodes.values())
@@ -272,11 +281,13 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
         where = f"at the address of member {address}" if member else f"at {address}"
         cluster = now.view.cluster_id.hex()[:8]
         if len(status.members) <= 1:
+            advice = ("If it has no data, it rejoins by itself. Otherwise stop it, keep its files, "
+                      f"and start the member {AS_BEFORE}" if member else "To move it into cluster "
+                      f"{cluster}, copy the data that you need, stop it, and start it with a new "
+                      f"data directory and --join {now.contact}")
             yield Finding("lone_founder", f"{where} answers a node that founded a cluster of its "
                           f"own ({status.cluster_id.hex()[:8]}), not one of cluster {cluster}",
-                          "It joins by itself if it was this cluster's and holds nothing; "
-                          "otherwise stop it, and start it with its old data directory, or empty: "
-                          f"{start_command(address, now.contact)}", bool(member), address)
+                          advice, bool(member) or address in now.look.servers, address)
         else:
             others = ", ".join(m.address for m in status.members if m.node_id != status.node_id)
             yield Finding("other_cluster", f"{where} answers a node of another cluster: "
@@ -290,15 +301,15 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                           f"{member.node_id:016x}) answers node {status.node_id:016x}, "
                           f"{status.role}: the data directory there was emptied or is another's",
                           "An emptied one joins by itself as a new node. Otherwise stop it, and "
-                          f"start it with the directory it had: {start_command(address)}",
-                          address=address)
+                          f"start the member {AS_BEFORE}", address=address)
     for member, status in now.moved:
         yield Finding("moved", f"member {member.address} runs at {status.address} now (node "
                       f"{member.node_id:016x}), and the members do not say so yet",
-                      "The leader learns it from the node itself: start it with "
-                      f"{start_command(status.address, now.contact_for(status.address))} if it "
-                      "stays so",
+                      "The leader learns it from the node itself. If it stays so, restart it with "
+                      "the same data directory and --join "
+                      + (now.contact_for(status.address) or "MEMBER-ADDRESS"),
                       address=status.address)
 
 
-_RULES = (_digests, _same_identity, _founding, _no_quorum, _no_leader, _strangers, *findings.RULES)
+_RULES = (_several_clusters, _digests, _same_identity, _founding, _no_quorum, _no_leader,
+          _strangers, *findings.RULES)

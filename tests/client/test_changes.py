@@ -269,16 +269,17 @@ class ChangesTest(unittest.TestCase):
 
     def test_add_refuses_what_is_not_empty(self):
         contact, address = self.leader.address, self.newcomer.address
-        command = f"python3 node.py {address} --join {contact}"
+        command = f"python3 node.py {address} --join {contact} --data NEW-DIRECTORY$"
         pair = [MemberStatus(NEW, address, True, True), MemberStatus(5, "h:5", True, True)]
         lone = status(address, NEW, "leader", pair[:1], cluster_id=OTHER)
         for node, invite, words in (
-                (status(address, NEW, "leader", pair, cluster_id=OTHER), None, "another cluster"),
-                (status(address, NEW, "removed", pair), None, "was removed"),
-                (lone, Refuse(ErrorCode.NOT_EMPTY), "NOT_EMPTY")):
+                (status(address, NEW, "leader", pair, cluster_id=OTHER), None,
+                 "another cluster.*add a node at another address"),
+                (status(address, NEW, "removed", pair), None, f"was removed.*{command}"),
+                (lone, Refuse(ErrorCode.NOT_EMPTY), f"NOT_EMPTY.*{command}")):
             with self.subTest(words):
                 self.new, self.invite_outcome = node, invite
-                with self.assertRaisesRegex(RefusedError, f"{words}.*{command}"):
+                with self.assertRaisesRegex(RefusedError, words):
                     self.client().add(address)
         self.invite_outcome = None              # a lone founder that has acknowledged nothing
         self.client().add(address, wait=False)
@@ -291,6 +292,13 @@ class ChangesTest(unittest.TestCase):
             self.client().add(address)
         with self.assertRaisesRegex(RefusedError, f"with: python3 node.py {address}; then add"):
             self.client().add(address, learner=True)
+
+    def test_add_advises_no_empty_node_at_the_address_of_a_member(self):
+        self.newcomer.close()
+        self.members.append(MemberStatus(NEW, self.newcomer.address, True, False))
+        for learner in (False, True):
+            with self.assertRaisesRegex(RefusedError, "started, with its data directory$"):
+                self.client().add(self.newcomer.address, learner=learner)
 
     # --- set
 

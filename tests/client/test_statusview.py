@@ -64,6 +64,18 @@ class StatusViewTest(unittest.TestCase):
         self.assertIn("removed", statusview.status_lines(view)[3])
         self.assertIsNone(statusview.status_object({"h:2": "h:2: gone"})["target"])
 
+    def test_the_leader_has_no_lag(self):
+        leader, follower, foreign = play(), play(), play()
+        follower.node_id, follower.role, follower.address = 2, "follower", "h:2"
+        follower.commit_index, follower.applied_index = 101, 98     # it answered a moment later
+        foreign.cluster_id, foreign.term, foreign.commit_index = b"d" * 16, 9, 5_000
+        found = {"h:1": leader, "h:2": follower}
+        for others, lags in (({}, [0, 3]), ({"h:9": foreign}, [0, 3, 0])):
+            nodes = statusview.status_object(found | others)["nodes"]
+            self.assertEqual([node["lag"] for node in nodes], lags)
+        follower.term += 1                                          # the leader is deposed
+        self.assertEqual(statusview.status_object(found)["nodes"][0]["lag"], 1)
+
     def test_snapshots_on_their_way(self):
         leader = play()
         leader.members[1].snapshot_bytes, leader.members[1].snapshot_size = 40 * 10**6, 112 * 10**6

@@ -12,6 +12,7 @@ from raftnet.wire.requests import MemberStatus, NodeStatus
 
 OURS, OTHER, NONE = b"c" * 16, b"d" * 16, bytes(16)
 REFUSED = "connection refused"
+AS_BEFORE = "the way it was started, with its data directory"
 
 
 def address(number: int) -> str:
@@ -89,7 +90,17 @@ class WhyTest(unittest.TestCase):
         play = Play()
         play.statuses = {a: f"{a}: {REFUSED}" for a in play.servers}
         self.assert_first(self.find(play), "nobody_answers", "h:2: connection refused",
-                          "python3 node.py h:1")
+                          AS_BEFORE, "node.py OWN-ADDRESS --cluster h:1,h:2,h:3 --insecure")
+
+    def test_a_new_cluster_is_advised_as_one_cluster(self):
+        for servers, command in (
+                ("127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003", "tools/localcluster.py"),
+                ("127.0.0.1:7,127.0.0.1:6,127.0.0.1:8", "tools/localcluster.py --port 6 --nodes 3"),
+                ("[::1]:1,[::1]:2,[::1]:3", "OWN-ADDRESS --cluster '[::1]:1,[::1]:2,[::1]:3'"),
+                ("h:1", "OWN-ADDRESS --cluster ADDRESS-1,ADDRESS-2,ADDRESS-3 --insecure")):
+            with self.subTest(servers):
+                look = Look(servers.split(","), dict.fromkeys(servers.split(","), REFUSED))
+                self.assertEqual(explain(look)[0].advice[-len(command):], command)
 
     def test_memory(self):
         play = Play()
@@ -188,7 +199,8 @@ class WhyTest(unittest.TestCase):
         play.kill(2)
         self.assert_first(self.find(play), "not_heard", "h:2 (voter) is silent for 3 min 5 s",
                           "2 of 3 voters are reachable, 2 are needed: no further one may fail",
-                          "python3 node.py h:2", "mqclient.py remove h:2")
+                          AS_BEFORE, "Change the members")
+        self.assertNotIn(".py", self.findings[0].line)
         play.statuses["h:2"] = "h:2: no answer in time"
         self.assert_first(self.find(play), "not_heard", "hangs or is suspended")
         play = Play(5)
@@ -396,7 +408,7 @@ class WhyTest(unittest.TestCase):
         self.depose(play)
         self.assert_found(self.find(play), "no_quorum", "heals")
         self.assert_first(self.findings, "no_quorum", "missing: h:2 (connection refused",
-                          "Start 1 more", "python3 node.py h:2")
+                          "Start 1 more", AS_BEFORE)
         self.assertNotIn("h:3 (", self.findings[0].line)
 
     def test_a_quorum_that_is_lost(self):
@@ -421,11 +433,11 @@ class WhyTest(unittest.TestCase):
         self.heal(play, 1, 2, 3)
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "h:1, h:2, h:3 set damaged files aside",
-                          "out of a backup: node.py --restore, see raftnet/docs/operations.md")
+                          "out of a backup: see --restore in raftnet/docs/operations.md")
         play.kill(2)
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "no answer from h:2 (connection refused)",
-                          "python3 node.py h:2", "--restore")
+                          AS_BEFORE, "--restore")
 
     # --- who answers where another was expected
 
@@ -442,20 +454,31 @@ class WhyTest(unittest.TestCase):
     def test_a_node_of_another_cluster(self):
         play = Play()
         self.answer(play, 3, cluster_id=OTHER)
-        self.assert_found(self.find(play), "other_cluster", "not_heard")
-        self.assert_first(self.findings, "other_cluster", "at the address of member h:3", "x:1",
+        self.assert_found(self.find(play), "several_clusters", "other_cluster", "not_heard")
+        self.assert_first(self.findings, "several_clusters",
+                          "2 different clusters: 63636363 (h:1, h:2), 64646464 (h:3)")
+        self.assert_first(self.findings[1:], "other_cluster", "at the address of member h:3", "x:1",
                           "64646464")
-        self.assertIn("another node answers there", self.findings[1].line)
+        self.assertIn("another node answers there", self.findings[2].line)
         play = Play()
         play.servers.append("h:7")
         self.answer(play, 7, cluster_id=OTHER)
-        self.assert_first(self.find(play), "other_cluster", "at h:7", "list of servers")
+        self.assert_first(self.find(play)[1:], "other_cluster", "at h:7", "list of servers")
 
     def test_a_lone_founder(self):
         play = Play()
         self.answer(play, 3, cluster_id=OTHER, role="leader",
                     members=[MemberStatus(99, "h:3", True, True)])
-        self.assert_first(self.find(play), "lone_founder", "h:3", "python3 node.py h:3 --join h:1")
+        self.assert_first(self.find(play)[1:], "lone_founder", "h:3", AS_BEFORE)
+        self.assertNotIn(".py", self.findings[1].line)
+
+    def test_a_lone_founder_is_a_failure_only_in_the_server_list(self):
+        play = Play()
+        self.answer(play, 7, cluster_id=OTHER, role="leader",
+                    members=[MemberStatus(99, "h:7", True, True)])
+        self.assert_found(self.find(play), "all_well", "lone_founder")
+        play.servers.append("h:7")
+        self.assert_found(self.find(play), "several_clusters", "lone_founder")
 
     def test_another_node_id(self):
         play = Play()
@@ -506,7 +529,8 @@ class WhyTest(unittest.TestCase):
         lines = [finding.line for finding in self.find(play) if finding.kind == "moved"]
         self.assertEqual(len(lines), 3)
         for number, contact, line in zip((7, 8, 9), (8, 7, 7), lines):
-            self.assertIn(f"node.py h:{number} --join h:{contact} if", line)
+            self.assertRegex(line, f"runs at h:{number} .*same data directory and --join "
+                                   f"h:{contact}$")
 
     def test_removed_and_not_yet_taken_in(self):
         play = Play()
@@ -516,7 +540,7 @@ class WhyTest(unittest.TestCase):
         self.answer(play, 7, role="joining", cluster_id=NONE, members=[])
         play.said["h:7"] = "this node asks h:8 to be taken in"
         self.assert_first(self.find(play, play.look()), "not_taken_in", "asks h:8",
-                          "mqclient.py add h:7")
+                          "python3 mqclient.py -s h:1 add h:7")
         self.assert_found(self.find(play, Play().look()), "all_well")
 
     def test_a_server_that_is_no_member(self):

@@ -337,8 +337,7 @@ class Lifecycle:
         if not belongs and not self._go_to(cluster_id, contact, flags):
             raise ChangeRefusedError(
                 f"{state.address} belongs to cluster {state.cluster_id.hex()[:8]} and has data "
-                "of its own: empty its directory, or start it at another address",
-                ErrorCode.NOT_EMPTY)
+                "of its own", ErrorCode.NOT_EMPTY)
         state.answer(client, request_id, Kind.INVITE_REPLY, encode_invite_reply(state.node_id))
 
     def _go_to(self, cluster_id: bytes, contact: str, flags: int) -> bool:

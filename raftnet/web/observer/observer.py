@@ -17,6 +17,7 @@ a great many queues takes the leader long, so it rests ten times as long in betw
 """
 
 import asyncio
+import contextlib
 import time
 from collections import OrderedDict
 from collections.abc import AsyncIterator
@@ -43,6 +44,7 @@ _EXPLAINS_S = 10.0          # an older look does not show what stands still now
 _RATES_S = 60.0             # nor older counters how fast something is
 _REST = 10                  # times as long as a look at all queues took
 _HEALTH_S = 0.7             # a check waits no longer
+_OTHERS_S = 0.1             # after a leader answered, other clusters' nodes get this long
 _LED_S = 1.0                # a leader that answered within it is not asked again
 _LED_S_MAX = 3.0            # nor given up, while nobody says otherwise
 _PAGES_MAX = 100            # of queues, that are remembered
@@ -84,6 +86,8 @@ class Observer:
         self._led_at = -inf                         # when it said so
         self._checking: asyncio.Task[None] | None = None
         self._found: dict[str, NodeStatus | str] = {}       # by the check
+        self._complete: dict[str, NodeStatus | str] = {}    # the last round that ended
+        self._has_run = False                       # some node has answered this process
         self._led: asyncio.Future[None] | None = None       # somebody waits for a leader
 
     # --- how all is
@@ -133,7 +137,7 @@ class Observer:
         self._has_asked = True
         moment, asking = Moment(clock(), time.time()), self._asking
         found: dict[str, NodeStatus | str] = {}
-        await asking.statuses(found, self._heard)
+        await self._ask_all(found)
         answered = {a: s for a, s in found.items() if isinstance(s, NodeStatus)}
         self._answered |= dict.fromkeys(answered, moment.time)
         leader = ClusterView(Look([], found)).leader
@@ -222,31 +226,45 @@ class Observer:
     # --- health
 
     async def health(self) -> Health:
-        """Whether a leader serves, within a second."""
-        if clock() - self._led_at > _LED_S:
+        """Return within a second whether the servers are one cluster, and its leader serves."""
+        if clock() - self._led_at > _LED_S or not self._complete:
             await self._check()
+        found = self._complete
+        if self._checking is not None and not self._checking.done():
+            found = found | Look([], self._found).answered
+        if split := ClusterView(Look(self._client.servers, found)).split_text:
+            return Health(False, split)
         leader = self._leader
         if leader is not None and clock() - self._led_at <= _LED_S_MAX:
             return Health(True, f"{leader.address} leads in term {leader.term}")
-        return Health(False, why.explain(Look(self._client.servers, self._found))[0].line)
+        look = Look(self._client.servers, self._found)
+        return Health(False, why.explain(look, has_run=self._has_run)[0].line)
 
     async def _check(self) -> None:
-        """Until a leader is heard, or there is none, or time is up."""
+        """Wait until all nodes have answered, or a leader did a moment ago, or time is up."""
         if self._checking is None or self._checking.done():
             self._found = {}
-            self._checking = asyncio.create_task(self._asking.statuses(self._found, self._heard))
+            self._checking = asyncio.create_task(self._ask_all(self._found))
         if self._led is None or self._led.done():
             self._led = asyncio.get_running_loop().create_future()
-        await asyncio.wait([self._checking, self._led], timeout=_HEALTH_S,
-                           return_when=asyncio.FIRST_COMPLETED)
-        if self._checking.done() and not self._led.done():
+        checking, led = self._checking, self._led
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_HEALTH_S):
+                await asyncio.wait([checking, led], return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait([checking], timeout=_OTHERS_S if self._complete else None)
+        if checking.done() and not led.done():
             self._leader = None
+
+    async def _ask_all(self, found: dict[str, NodeStatus | str]) -> None:
+        await self._asking.statuses(found, self._heard)
+        self._complete = found
 
     def _heard(self, status: NodeStatus) -> None:
         """A node has said how it is."""
+        self._has_run = True
         if ClusterView(Look([], {status.address: status})).leader is not None:
             self._leader, self._led_at = status, clock()
             if self._led is not None and not self._led.done():
                 self._led.set_result(None)
-        elif self._leader is not None and self._leader.node_id == status.node_id:
+        elif self._leader is not None and self._leader.address == status.address:
             self._leader = None

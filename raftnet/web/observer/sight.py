@@ -5,7 +5,7 @@ Its members have the names that `mqclient --json` has:
     time            when it was, in seconds since 1970. All numbers are of that moment
     findings        what `why` finds: a list of {kind, wrong, text, advice, address}, the most
                     important first. Where none is `wrong`, the first says that all is well
-    leader, term, membership_index, change_under_way, target        as `status` has them
+    leader, term, membership_index, change_under_way, target, error     as `status` has them
     nodes           a list, with all that `status` has of each (address, role, state, reachable,
                     error, commit_index, applied_index, last_index, lag, disk_full, ...), and:
         answered        when it answered last, as `time`; null: never, while somebody looked
@@ -75,7 +75,7 @@ class Sight:
     @cached_property
     def findings(self) -> list[Finding]:
         """What `why` says."""
-        return why.explain(self.look, self._earlier)
+        return why.explain(self.look, self._earlier, bool(self._answered))
 
     @property
     def is_sure(self) -> bool:
@@ -86,7 +86,7 @@ class Sight:
     @cached_property
     def status(self) -> Object:
         """All but the queues."""
-        found = status_object(self.look.found)
+        found = status_object(self.look.found, self.view.split_text)
         leader = self.view.leader
         members = {member["node_id"]: member
                    for member in members_object(leader.members if leader else [])}

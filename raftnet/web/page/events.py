@@ -24,10 +24,11 @@ class Events:
         self._rings = rings
         self.all: list[Event] = rings.read_events()     # the newest first
         self.number = 0                     # rises with each
-        self.silent: dict[str, float] = {}  # since when, by address
+        self.silent: dict[str, float | None] = {}       # since when, if known, by address
         self._led: tuple[str, int] | None = None        # address and term of the newest leader
         self._lost: tuple[str, float] | None = None     # the last one that died, and when
         self._members: dict[int, MemberStatus] = {}
+        self._seen: set[int] = set()        # ids of the members that this process saw running
 
     def look(self, sight: Sight) -> None:
         """Note what is another than the last time."""
@@ -81,10 +82,13 @@ class Events:
         return [{"time": round(now, 3), "text": text} for text in texts]
 
     def _silent(self, sight: Sight) -> list[Event]:
-        """Members that do not run, and those that do again."""
+        """Report members that stopped running or came back. A member never seen has no outage."""
         found, view, now = [], sight.view, sight.moment.time
         answered = {node["address"]: node["answered"] or 0.0 for node in sight.status["nodes"]}
         members = view.members or self._members.values()        # of before, if nobody answers
+        # A new leader counts every member as reachable before it has heard any.
+        self._seen |= {member.node_id for member in view.members if member.node_id in view.nodes
+                       or member.reachable and member.match_index}
         gone = {member.address: member for member in members if not view.runs(member)}
         for address, member in gone.items():
             if address not in self.silent:
@@ -93,14 +97,28 @@ class Events:
                 if self._lost is not None and self._lost[0] == address:
                     heard = self._lost[1]       # its successor counts from its own beginning
                 # Without a leader nodes hear each other seldom.
-                self.silent[address] = round(max(heard, answered.get(address, 0.0)) or now, 3)
-                found.append({"time": self.silent[address], "text": f"{address} fell silent"})
+                heard = round(max(heard, answered.get(address, 0.0)), 3)
+                if member.node_id in self._seen:
+                    self.silent[address] = heard or round(now, 3)
+                    found.append({"time": self.silent[address], "text": f"{address} fell silent"})
+                else:
+                    self.silent[address] = heard or None
         for address in [address for address in self.silent if address not in gone]:
-            since = self.silent.pop(address)
-            if view.member_at(address) is not None:
+            del self.silent[address]
+            since = self._outage_began(address)
+            if since is not None and view.member_at(address) is not None:
                 away = duration(int(1000 * (now - since)))
                 found.append({"time": round(now, 3), "text": f"{address} is back, after {away}"})
         return found
+
+    def _outage_began(self, address: str) -> float | None:
+        """Return the start of the node's open outage, which an earlier process may have noted."""
+        for event in self.all:
+            if event["text"] == f"{address} fell silent":
+                return event["time"]
+            if event["text"].startswith(f"{address} is back"):
+                break
+        return None
 
     def news(self, now: float) -> Event | None:
         """Of a leader that is new."""

@@ -3,10 +3,9 @@ and short texts; what a view shows beside it, the view asks for."""
 
 from typing import Any
 
-from raftnet import NODE_COMMAND
+from raftnet.client.advice import NEW_ADDRESS, new_node_command
 from raftnet.client.clusterview import Finding
 from raftnet.client.findings import may_fail
-from raftnet.client.statusview import start_command
 from raftnet.web.observer.sight import Sight
 from raftnet.web.page.events import Events
 from raftnet.web.page.files import version
@@ -23,7 +22,7 @@ def moment_object(sight: Sight, events: Events, is_read_only: bool) -> Object:
     status = sight.status
     leader = sight.view.leader
     statuses = sight.look.answered.values()
-    contact = leader.address if leader else next(iter(sight.look.found), "ADDRESS")
+    contact = leader.address if leader else sight.look.servers[0]
     return {
         "time": status["time"], "page": version(), "read_only": is_read_only,
         "index": max((status.applied_index for status in statuses), default=0),
@@ -31,7 +30,7 @@ def moment_object(sight: Sight, events: Events, is_read_only: bool) -> Object:
         "findings": [_finding(sight, finding) for finding in sight.findings],
         "news": events.news(sight.moment.time) if leader is not None else None,
         "events": events.number,
-        "join": f"{NODE_COMMAND} NEW-ADDRESS --join {contact}",
+        "join": new_node_command(NEW_ADDRESS, contact),
         "nodes": nodes(sight, events)}
 
 
@@ -43,11 +42,6 @@ def _finding(sight: Sight, finding: Finding) -> Object:
             f". Of {len(view.voters)} nodes with a vote, {may_fail(view)}."
             if len(view.voters) > 1 else ", and no other node has a vote.")
         found["steps"] = [(text, None)]
-    elif finding.kind == "nobody_answers":
-        found["steps"] = [("Start the nodes, each on its machine:", None),
-                          *(("", start_command(address)) for address in sight.look.found),
-                          ("If they run elsewhere, give their addresses to raftnet web with -s.",
-                           None)]
     return found
 
 

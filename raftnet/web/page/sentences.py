@@ -1,15 +1,14 @@
 """Findings of `why` for the page: a short sentence that stays the same while nothing changes, then
 what to do, with the commands by themselves, to be copied."""
 
-import re
-
-from raftnet import CLIENT_COMMAND, NODE_COMMAND
+from raftnet.client.advice import COMMAND
 from raftnet.client.clusterview import Finding
 
 _WELL, _SOON, _NOW = "well", "soon", "now"
 _HEADLINES = {
     "all_well": "All is well.",
     "nobody_answers": "No node answers.",
+    "several_clusters": "The servers belong to different clusters.",
     "states_differ": "Two nodes hold different data.",
     "one_node_twice": "Two processes say that they are the same node.",
     "founding_waits": "{} waits for the other founders.",
@@ -53,9 +52,6 @@ _ADVICE = {
     "no_leader": "The nodes choose a new leader, which takes a second or two. If this stays, look "
                  "at their logs and at the network between them.",
 }
-_COMMAND = re.compile(rf"((?:{re.escape(NODE_COMMAND)}|{re.escape(CLIENT_COMMAND)}) .+?)"
-                      r"(?=;|\. |, and so on|$)")
-_TYPED = ("python3 " if CLIENT_COMMAND.endswith(".py") else "") + CLIENT_COMMAND
 
 
 def finding_object(finding: Finding) -> dict:
@@ -74,13 +70,11 @@ def finding_object(finding: Finding) -> dict:
 
 def _steps(advice: str) -> list[tuple[str, str | None]]:
     """What to do, and each command by itself."""
-    texts = _COMMAND.split(advice)
+    texts = COMMAND.split(advice)
     steps: list[tuple[str, str | None]] = []
     for at in range(0, len(texts), 2):
-        text = texts[at].strip(" ;.,").removeprefix("and so on").strip(" ;.,")
+        text = texts[at].strip(" ;.,")
         command = texts[at + 1] if at + 1 < len(texts) else None
-        if command is not None and command.startswith(CLIENT_COMMAND):
-            command = _TYPED + command.removeprefix(CLIENT_COMMAND)
         if text or command:
             end = "" if not text or text.endswith(":") else "."
             steps.append((text[:1].upper() + text[1:] + end, command))

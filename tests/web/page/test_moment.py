@@ -15,6 +15,7 @@ from raftnet.web.page.moment import moment_object
 from raftnet.web.page.rings import Rings
 from raftnet.web.page.sentences import finding_object
 from raftnet.web.page.stream import Stream
+from raftnet.wire.requests import UNKNOWN_AGE
 from raftnet.wire.statistics import NUMBERS, Statistics, Table
 from tests.client.test_why import Play, address
 
@@ -30,6 +31,7 @@ class MomentCase(unittest.TestCase):
         self.rings = self.enterContext(Rings())
         self.events = Events(self.rings)
         self.earlier: Look | None = None
+        self.answered: dict[str, float] = {}
 
     def look(self, seconds: float = 1.0, led_ms: int = 500) -> Sight:
         """The next one."""
@@ -38,7 +40,8 @@ class MomentCase(unittest.TestCase):
         told = {address: Statistics(status.address, "1", [
             Table(NUMBERS, ("value",), [(b"leader_known_ms", (led_ms,))])])
             for address, status in look.answered.items()}
-        sight = Sight(Moment(self.now, self.now), look, self.earlier or look, told, None, {})
+        sight = Sight(Moment(self.now, self.now), look, self.earlier or look, told, None,
+                      dict(self.answered))
         self.earlier = look
         self.events.look(sight)
         return sight
@@ -67,9 +70,9 @@ class MomentTest(MomentCase):
         first = found["findings"][0]
         self.assertEqual((first["level"], first["headline"]),
                          ("now", f"{address(3)} does not answer."))
-        commands = [command for _, command in first["steps"]]
-        self.assertEqual(commands, [f"python3 node.py {address(3)}",
-                                    f"python3 mqclient.py remove {address(3)}"])
+        ((text, command),) = first["steps"]
+        self.assertIn("Start it the way it was started, with its data directory", text)
+        self.assertIsNone(command)
         node = found["nodes"][2]
         self.assertEqual((node["dead"], node["since"]), (True, self.now - 2))
         self.assertEqual(self.moment(5)["nodes"][2]["since"], self.now - 7, "that stays")
@@ -77,8 +80,8 @@ class MomentTest(MomentCase):
                          [f"{address(1)} leads in term 3", f"{address(3)} fell silent"], "by time")
 
     def test_whatever_why_says_has_a_sentence(self):
-        found = finding_object(Finding("new", "x {} y", "Do this: mqclient.py add a:1; or that",
-                                       address="a:1"))
+        advice = "Do this: python3 mqclient.py add a:1; or that"
+        found = finding_object(Finding("new", "x {} y", advice, address="a:1"))
         self.assertEqual(found["headline"], "X {} y.")
         self.assertEqual(found["steps"], [("Do this:", "python3 mqclient.py add a:1"),
                                           ("Or that.", None)])
@@ -124,9 +127,42 @@ class EventsTest(MomentCase):
             self.play.kill(number, 0)
         found = self.moment()
         self.assertEqual([node["since"] for node in found["nodes"]], [died + 1] * 3)
-        steps = found["findings"][0]["steps"]
-        self.assertEqual([command for _, command in steps if command],
-                         [f"python3 node.py {address(number)}" for number in (1, 2, 3)])
+
+    def test_no_new_cluster_is_advised_for_nodes_that_have_run(self):
+        self.answered = dict.fromkeys(self.play.servers, self.now)
+        for number in (1, 2, 3):
+            self.play.kill(number, 0)
+        ((text, command),) = self.moment()["findings"][0]["steps"]
+        self.assertIn("Start each node the way it was started", text)
+        self.assertIsNone(command)
+
+    def texts(self) -> list[str]:
+        """Return the time line without its leaders, oldest first."""
+        return [event["text"] for event in reversed(self.events.all) if "term" not in event]
+
+    def test_a_node_that_starts_late_had_no_outage(self):
+        for silent_ms in (UNKNOWN_AGE, 300):
+            with self.subTest(silent_ms=silent_ms):
+                self.setUp()
+                self.play.kill(3, silent_ms)
+                self.play.member(3).reachable, self.play.member(3).match_index = True, 0
+                self.look()                     # a new leader has not given up on it yet
+                self.play.kill(3, silent_ms)
+                self.assertTrue(self.moment()["nodes"][2]["dead"])
+                self.play = Play()
+                self.look()
+                self.assertEqual(self.texts(), [])
+
+    def test_an_outage_is_told_once_across_a_restart_of_the_web_process(self):
+        self.look()
+        self.play.kill(3, 500)
+        self.look()
+        self.events = Events(self.rings)
+        self.play.kill(3, 1_500)
+        self.assertEqual(self.moment()["nodes"][2]["since"], self.now - 1.5)
+        self.play = Play()
+        self.look()
+        self.assertEqual(self.texts(), ["h:3 fell silent", "h:3 is back, after 2 s"])
 
 
 class LogsTest(unittest.TestCase):

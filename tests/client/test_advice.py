@@ -1,0 +1,39 @@
+"""No command can be advised without a test in advised_commands.py that runs it."""
+
+import ast
+import re
+import unittest
+
+from tests.client.advised_commands import COVERED, PACKAGE, call_sites, trees
+
+
+class CoverageTest(unittest.TestCase):
+    """The source is searched for commands."""
+
+    def test_every_call_of_a_builder_has_a_test(self):
+        self.assertEqual(set(call_sites()), COVERED)
+
+    def test_commands_are_built_nowhere_else(self):
+        spelled = re.compile(r"node\.py|localcluster\.py|(?<!a )raftnet (node|cluster)|"
+                             r"NODE_COMMAND|CLUSTER_COMMAND")
+        client = re.compile(r"CLIENT_COMMAND|(mqclient\.py|raftnet) (-s|add|remove|members|trans)")
+        found = set()
+        for path, tree in trees().items():
+            docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
+            for node in set(ast.walk(tree)) - docstrings:
+                text = str(node.value) if isinstance(node, ast.Constant) else getattr(
+                    node, "name" if isinstance(node, ast.alias) else "attr", "")
+                # The other actions of the command line only hint at commands for queues and keys.
+                judges = not path.startswith("cli/") or path == "cli/memberactions.py"
+                if spelled.search(text) or judges and client.search(text):
+                    found.add(path)
+        for path in (PACKAGE / "web/page/static").iterdir():
+            text = path.read_text("utf-8")
+            if spelled.search(text) or client.search(text):
+                found.add(path.name)
+        # parsers.py has the help texts; run.py says what `raftnet cluster` is for.
+        self.assertEqual(found, {"client/advice.py", "cli/parsers.py", "cli/run.py"})
+
+
+if __name__ == "__main__":
+    unittest.main()
