@@ -142,7 +142,7 @@ class ManualTest(unittest.TestCase):
         names = {metric.name + end for metric in METRICS for end in
                  (("_bucket", "_sum", "_count") if metric.kind == "histogram" else ("",))}
         used = re.findall(r"\b(?:raftnet|process)_[a-z_]+\b",
-                          "".join(re.findall(r"(?m)^ +expr: (.*)$", MANUAL.read_text("utf-8"))))
+                          MANUAL.read_text("utf-8").partition("## Alerts")[2])
         self.assertGreater(len(used), 8)
         self.assertEqual(set(used) - names, set())
 

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import random
+import sys
 import unittest
 from typing import Any
 from unittest import mock
@@ -181,6 +182,16 @@ class ClusterTest(NodesCase):
             leader = self.cluster.leader().address
             self.assertGreater(found["raftnet_raft_commit_duration_seconds"].value(
                 "_count", node=leader), 0)
+
+    @unittest.skipUnless(sys.platform == "linux", "nodes measure their memory on Linux only")
+    async def test_metrics_of_memory(self) -> None:
+        found = exposition.read((await self.get("/metrics")).body.decode())
+        self.assertIn("raftnet_memory_used_bytes", found)
+        for node in self.cluster.addresses:
+            used, limit, full = (found[f"raftnet_memory_{name}"].value(node=node)
+                                 for name in ("used_bytes", "limit_bytes", "full"))
+            self.assertTrue(2**20 < used < limit, (used, limit))
+            self.assertEqual(full, 0)
 
 
 if __name__ == "__main__":

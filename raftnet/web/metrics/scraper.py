@@ -41,7 +41,7 @@ class Scraper:
                 rows = _rows(self._fullest, leader, queues.queues, queues.sums)
         # a node may have been asked by two addresses
         nodes = {told.address: told for told in sight.told.values()}
-        return _pieces(Scrape(list(nodes.values()), rows, self._requests))
+        return _pieces(Scrape(list(nodes.values()), rows, self._requests, len(sight.view.clusters)))
 
 
 def _rows(rising: Rising, leader: Statistics, named: Mapping[str, QueueStatistics],

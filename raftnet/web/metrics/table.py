@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from raftnet.client.why import memory_of
 from raftnet.web.metrics import process
 from raftnet.web.metrics.format import (
     COUNTER,
@@ -39,6 +40,7 @@ class Scrape:
     nodes: list[Statistics]
     queues: list[tuple[str, QueueStatistics]]   # each with its label, as pairs() has it
     requests: Mapping[tuple[str, int], int]     # by route and status
+    clusters: int = 1                           # that answer for the server list
 
 
 class Metric(NamedTuple):
@@ -110,6 +112,15 @@ def _duration(name: str, row: bytes, text: str) -> Metric:
                     [edge / _MS for edge in EDGES_MS], counts, (numbers.get("total_us") or 0) / _US,
                     numbers.get("count") or 0)
     return Metric(f"raftnet_{name}_duration_seconds", HISTOGRAM, {"node": ()}, text, samples)
+
+
+def _memory(name: str, field: str, text: str) -> Metric:
+    def samples(scrape: Scrape) -> Iterator[Sample]:
+        for node in scrape.nodes:
+            use = memory_of(node)
+            if use is not None:
+                yield pairs(node=node.address), int(getattr(use, field))
+    return Metric(f"raftnet_memory_{name}", GAUGE, {"node": ()}, text, samples)
 
 
 def _requests(scrape: Scrape) -> Iterator[Sample]:
@@ -184,6 +195,12 @@ METRICS = (
     _node("disk_full", GAUGE, "disk_full", "1: the disk of the node is full."),
     _node("disk_free_bytes", GAUGE, "disk_free_bytes", "What the disk has left for the node."),
     _node("log_bytes", GAUGE, "log_bytes", "Size of the log's files."),
+    _memory("used_bytes", "used", "Memory that the node uses; measured on Linux only."),
+    _memory("limit_bytes", "limit", "Memory that the node may use; writes are refused from 90 %."),
+    _memory("full", "full", "1: enqueues and puts are refused for lack of memory."),
+    Metric("raftnet_clusters", GAUGE, {},
+           "Clusters that answer at the web process's servers; more than 1 is a failure.",
+           lambda scrape: [("", scrape.clusters)]),
     Metric("raftnet_requests_total", COUNTER, {"node": (), "protocol": (), "result": ()},
            "Requests to the node: ok, or the name of the error with which it refused.", _requests),
     Metric("raftnet_connections", GAUGE, {"node": (), "kind": ("client", "peer")},
