@@ -16,7 +16,7 @@ from raftnet.client.receipts import parse_receipt
 from raftnet.errors import NoAnswerError
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
-from raftnet.web.api.handover import LEASE_S, Handover, give_back
+from raftnet.web.api.handover import LEASE_S, Handover
 from raftnet.web.api.parameters import COUNT, SECONDS, SHORT, WAIT, seconds, short, time
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import ANY_BYTES, as_json, listed
@@ -42,14 +42,13 @@ async def take(call: Call) -> Response:
 
 async def lease(call: Call) -> Response:
     """For a time."""
-    client = call.client
     messages = await _leased(call, call.given.get("seconds", LEASE_S))
     response = _answer(call, messages)
     if messages and not call.has_key:       # with one it is asked for again
 
         async def told(arrived: bool) -> None:
             if not arrived:
-                await give_back(client, messages)
+                await call.service.acks.give_back(messages)
         response.told = told
     return response
 

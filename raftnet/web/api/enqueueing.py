@@ -12,7 +12,13 @@ from raftnet.client.jsonforms import enqueued_object
 from raftnet.client.operations import check_request_bytes
 from raftnet.client.transactions import Enqueued
 from raftnet.config import WireConfig
-from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
+from raftnet.errors import (
+    ErrorCode,
+    MalformedError,
+    RaftnetError,
+    RefusedError,
+    StateRefusedError,
+)
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import DELAY, PRIORITY, SHORT, TTL, flag, short
@@ -41,11 +47,22 @@ async def enqueue(call: Call) -> Response:
         path = request.path
         raise Problem(400, f"the message is missing: POST {path} puts its body into the queue, POST"
                       f" {path}/take takes a message out (an empty one is put in by curl -d '')")
+    acks = call.service.acks
+    may_get_room = bool(acks.in_flight) and not call.has_key
+    try:
+        return await _enqueue_one(call, options, dedup)
+    except StateRefusedError:
+        if not may_get_room:
+            raise
+    await acks.settled()        # the queue may be full of a message that was just taken
+    return await _enqueue_one(call, options, dedup)
+
+
+async def _enqueue_one(call: Call, options: tuple[int, float, float],
+                       dedup: bytes | None) -> Response:
     if dedup is None:
-        ids = [await call.queue.enqueue(request.body, *options)]
-    else:
-        ids = await call.queue.enqueue_batch([request.body], *options, [dedup])
-    return _enqueued(call, ids)
+        return _enqueued(call, [await call.queue.enqueue(call.request.body, *options)])
+    return _enqueued(call, await call.queue.enqueue_batch([call.request.body], *options, [dedup]))
 
 
 def _enqueued(call: Call, ids: list[int]) -> Response:

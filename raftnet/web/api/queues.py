@@ -83,6 +83,7 @@ def _settings(document: object) -> dict[str, Any]:
 
 async def delete_queue(call: Call) -> Response:
     """Forget an empty queue."""
+    await call.service.acks.settled()
     if await call.queue.delete():
         return Response(204)
     raise Problem(404, "there is no such queue: it is there while it holds messages or settings")

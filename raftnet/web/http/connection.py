@@ -84,8 +84,7 @@ class Connection(asyncio.BufferedProtocol):
         """It has ended, by either side."""
         self._deadline = inf
         self._room.leave(self)
-        self._out.ended = True
-        self._out.resume()
+        self._out.connection_lost()
         if self._task is None:
             self._release()
         elif self._asks_until_end or self._out.streams:
@@ -108,6 +107,8 @@ class Connection(asyncio.BufferedProtocol):
             self._read_body(data)
         elif phase is _ANSWER:
             self._ahead += data
+            self._out.has_more = True
+            self._out.check_arrival()
             if self._reads and len(self._ahead) > self._room.limits.ahead_bytes_max:
                 self._reads = False
                 self._transport.pause_reading()
@@ -116,6 +117,7 @@ class Connection(asyncio.BufferedProtocol):
         """The client sends nothing more, but may still read."""
         self._out.ended = True
         if self._phase is _ANSWER:
+            self._out.check_arrival()
             if self._task is not None and (self._asks_until_end or self._out.streams_until_end):
                 self._task.cancel()
             return True
@@ -260,7 +262,7 @@ class Connection(asyncio.BufferedProtocol):
     async def _serve(self, head: Head, work: Work, request: Request) -> None:
         """All that is between a request and the next one."""
         out, keeps = self._out, False
-        out.begun = False
+        out.begun, out.has_more = False, bool(self._ahead)
         try:
             response = await self._ask(work, request)
             if out.ended and response.told is not None:

@@ -23,7 +23,7 @@ class Limits:
     head_s: float = 10.0                    # from its first byte to its last
     body_s: float = 30.0                    # the same, and a second more for every so many bytes:
     body_bytes_per_s_min: int = 16 * KIB
-    unread_s: float = 30.0                  # an answer of which nothing more is read
+    unread_s: float = 30.0                  # an answer of which no more is read or acknowledged
     idle_s: float = 75.0                    # a connection without a request
     gives_way_s: float = 1.0                # idle for so long, it may be closed for a new one
     leave_s: float = 5.0                    # read on after the last answer, so that it arrives

@@ -29,9 +29,9 @@ class Response:
     """A `body` that comes in pieces is sent as they come, and raises Problem where it can't go on.
     Headers that belong to the connection, and Content-Length, are the server's.
 
-    `told`: awaited once, before the next request of the connection is read: True where all was
-    written to a connection that the client has not closed since, False in every other case, also
-    where the request was cancelled.
+    `told`: awaited once, before the next request of the connection is read: True if the whole
+    answer has reached the client's machine (arrival.py), False in every other case, also if the
+    request was cancelled.
     """
 
     status: int = 200

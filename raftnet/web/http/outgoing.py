@@ -5,12 +5,14 @@ reads holds one answer, and that not for long (Room.note_unread).
 """
 
 import asyncio
+import contextlib
 import logging
 import socket
 import struct
 from collections.abc import AsyncIterator
 
 from raftnet.web.http.answers import has_body
+from raftnet.web.http.arrival import Arrival
 from raftnet.web.http.heads import Head
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.http.room import Room
@@ -19,30 +21,19 @@ _LOG = logging.getLogger(__name__)
 _CLOSES, _STAYS = "Connection: close\r\n", "Connection: keep-alive\r\n"
 
 
-def has_all(transport: asyncio.Transport) -> bool:
-    """Whether a client that has closed its side had read everything by then, as curl has, which
-    ends at once. Else its system would not have acknowledged all, or would have sent a reset."""
-    try:
-        import fcntl  # Windows lacks both, and can't tell
-        import termios
-        sock = transport.get_extra_info("socket")
-        unacknowledged = any(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)))
-        return not unacknowledged and not sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-    except (ImportError, OSError):
-        return False
-
-
 class Outgoing:
     """`unread` and `since`: see room.py."""
 
-    __slots__ = ("_drained", "_room", "_transport", "begun", "ended", "since", "streams",
-                 "streams_until_end", "unread")
+    __slots__ = ("_arrival", "_drained", "_room", "_transport", "begun", "ended", "has_more",
+                 "since", "streams", "streams_until_end", "unread")
 
     def __init__(self, transport: asyncio.Transport, room: Room) -> None:
         transport.set_write_buffer_limits(0)        # pause_writing then means: not all has left
         self._transport = transport
         self._room = room
         self._drained: asyncio.Future[None] | None = None
+        self._arrival: Arrival | None = None
+        self.has_more = False           # the client has sent more than the current request
         self.begun = False              # something of the answer was written
         self.streams = False            # its body comes in pieces just now
         self.streams_until_end = False  # the same, until the client closes its side
@@ -85,7 +76,7 @@ class Outgoing:
     async def deliver(self, response: Response, head: Head, ends_with_client: bool) -> bool:
         """Write an answer whose body comes in pieces, or that wants to be told whether it arrived.
         Gives and raises what `write` does. Pieces may be cancelled: `streams` says when."""
-        arrived, had_ended = False, self.ended
+        arrived = False
         try:
             if isinstance(response.body, bytes):
                 keeps = self.write(response, head)
@@ -93,15 +84,42 @@ class Outgoing:
                 self.streams_until_end = ends_with_client
                 keeps = await self._stream(response, response.body, head)
             await self.drain()
-            # What the client did meanwhile is read in the first pass of the loop, and behind this
-            # task in it.
-            await asyncio.sleep(0)
-            await asyncio.sleep(0)
-            arrived = not self._transport.is_closing() and (
-                not self.ended or not had_ended and has_all(self._transport))
+            if response.told is not None:
+                arrived = await self._arrives(keeps)
         finally:
             await tell(response, arrived)
         return keeps
+
+    async def _arrives(self, keeps: bool) -> bool:
+        """Wait until the client's machine has the answer. If that fails or is cancelled, reset the
+        connection, so that the kernel does not deliver the answer later."""
+        if self._transport.is_closing():
+            return False
+        arrived = False
+        self._arrival = arrival = Arrival(self._transport, self._room)
+        try:
+            self.check_arrival()
+            if not keeps and arrival.needs_client:
+                with contextlib.suppress(OSError):
+                    self._transport.write_eof()     # the client may read until we close
+            arrived = await arrival.result
+        finally:
+            self._arrival = None
+            if not arrived:
+                self._reset()
+        return arrived
+
+    def check_arrival(self) -> None:
+        """Check a pending answer: the client's data or FIN may have acknowledged it."""
+        if self._arrival is not None:
+            self._arrival.update(self.has_more, self.ended)
+
+    def connection_lost(self) -> None:
+        """End all waiting; the socket is about to be closed."""
+        self.ended = True
+        self.resume()
+        if self._arrival is not None:
+            self._arrival.connection_lost()
 
     async def _stream(self, response: Response, body: AsyncIterator[bytes], head: Head) -> bool:
         keeps, ends = self._end_of(head)
@@ -135,7 +153,8 @@ class Outgoing:
     def _reset(self) -> None:
         """End so that the client sees that something is missing: it has no other sign."""
         sock = self._transport.get_extra_info("socket")
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        with contextlib.suppress(OSError):          # it is closed already
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self._transport.abort()
 
     # --- a client that reads slowly

@@ -1,0 +1,98 @@
+"""Whether an answer that was written to a socket has reached the client's machine.
+
+A successful write only means that our own kernel has the bytes. The answer has arrived when the
+client's TCP has acknowledged all of them. No event reports that, so the socket is checked whenever
+the client sends something or closes, and at growing intervals in between. TCP may delay its
+acknowledgement by up to 200 ms, but the client's next request or FIN carries it at once.
+
+If the system does not report unacknowledged bytes (Windows), the answer has arrived when the client
+sends another request, closes cleanly, or is still connected at the time limit: TCP there gives up
+earlier on a peer that acknowledges nothing.
+"""
+
+import asyncio
+import contextlib
+import socket
+import sys
+
+from raftnet.web.http.room import Room
+
+if sys.platform != "win32":
+    import fcntl
+    import termios
+
+_SO_NWRITE = 0x1024         # macOS; the socket module lacks the name
+_FIRST_CHECK_S, _CHECK_S_MAX = 0.002, 0.25
+_RESET_S = 0.1              # if a FIN crossed the answer, a reset follows within a round trip
+
+
+def unacknowledged_bytes(sock: socket.socket) -> int | None:
+    """Return how many written bytes the peer has not acknowledged, or None if that is unknown."""
+    with contextlib.suppress(OSError):
+        if sys.platform == "darwin":
+            return sock.getsockopt(socket.SOL_SOCKET, _SO_NWRITE)
+        if sys.platform != "win32":
+            return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)),
+                                  sys.byteorder)
+    return None
+
+
+class Arrival:
+    """The wait for one answer, all of which is in the kernel. `result` is True once the answer has
+    arrived, and False if the connection fails or makes no progress for `Limits.unread_s`."""
+
+    def __init__(self, transport: asyncio.Transport, room: Room) -> None:
+        self._loop = asyncio.get_running_loop()
+        self.result: asyncio.Future[bool] = self._loop.create_future()
+        self._transport = transport
+        self._sock: socket.socket = transport.get_extra_info("socket")
+        self._room = room
+        self._left: int | None = None       # unacknowledged bytes at the last check
+        self._deadline = room.now + room.limits.unread_s
+        self._written_at = self._loop.time()
+        self._has_sent_more = self._has_closed = False
+        self._timer = self._loop.call_later(_FIRST_CHECK_S, self._poll, _FIRST_CHECK_S)
+
+    @property
+    def needs_client(self) -> bool:
+        """Whether only the client's next request or its close can confirm the arrival."""
+        return self._left is None and not self.result.done()
+
+    def update(self, has_sent_more: bool, has_closed: bool) -> None:
+        """Note what the client has done since its request, and check the socket."""
+        self._has_sent_more, self._has_closed = has_sent_more, has_closed
+        self._check()
+
+    def connection_lost(self) -> None:
+        """Set the result; the socket is about to be closed. Some clients and proxies read the whole
+        answer and then close with a reset. Only Linux keeps its count after a reset."""
+        if not self.result.done():
+            self._finish(sys.platform == "linux" and unacknowledged_bytes(self._sock) == 0)
+
+    def _poll(self, waited_s: float) -> None:
+        self._check()
+        if not self.result.done():
+            wait_s = min(2 * waited_s, _CHECK_S_MAX)
+            self._timer = self._loop.call_later(wait_s, self._poll, wait_s)
+
+    def _check(self) -> None:
+        if self.result.done() or self._transport.is_closing():
+            return
+        left = unacknowledged_bytes(self._sock)
+        # Ask for errors last: macOS drops the unacknowledged bytes at a reset.
+        if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            self._finish(False)
+        elif left == 0 or left is None and self._seems_read():
+            self._finish(True)
+        elif left != self._left:
+            self._left, self._deadline = left, self._room.now + self._room.limits.unread_s
+        elif self._room.now >= self._deadline:
+            self._finish(left is None)
+
+    def _seems_read(self) -> bool:
+        return self._has_sent_more or (
+            self._has_closed and self._loop.time() >= self._written_at + _RESET_S)
+
+    def _finish(self, arrived: bool) -> None:
+        self.result.set_result(arrived)
+        self._timer.cancel()
