@@ -5,13 +5,17 @@ may lead to this machine. Browsers say whose page asks, and which name it used. 
 compared, never ports or schemes, as `docker -p`, `ssh -L` and proxies change those.
 """
 
+import re
 from collections.abc import Iterable
 
 from raftnet.input.addresses import is_loopback
+from raftnet.web.api import cors
 from raftnet.web.http.messages import Problem, Request
 
 _KNOWN_MAX = 100
 _READING = ("GET", "HEAD", "OPTIONS")
+_ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://(\[[0-9a-f:.]+\]|[\w.-]+)(:[0-9]{1,5})?",
+                     re.ASCII | re.IGNORECASE)
 ALLOW = "--allowed-host"
 
 
@@ -37,10 +41,11 @@ class Guard:
         if headers.get("sec-fetch-site") == "cross-site" and not (
                 head.method == "GET" and headers.get("sec-fetch-mode") == "navigate"):
             raise Problem(403, "the page of another site must not ask for this: follow a link, or "
-                          "type the address")
+                          "type the address", cors.headers_for(head))
         if self._is_read_only and head.method not in _READING:
             raise Problem(403, f"this web process only shows, and refuses {head.method}: start it "
-                          "with --no-read-only if everybody who reaches it may change things")
+                          "with --no-read-only if everybody who reaches it may change things",
+                          cors.headers_for(head))
 
     def _check_host(self, host: str) -> None:
         name = name_of(host)
@@ -52,13 +57,16 @@ class Guard:
             self._known.add(host)
 
     def _check_origin(self, origin: str, host: str) -> None:
-        name = name_of(origin.partition("://")[2])
+        match = _ORIGIN.fullmatch(origin)
+        if match is None:           # "null" too, which browsers send for files and sandboxed frames
+            raise Problem(403, f"a page of unknown origin must not ask for this: {origin[:80]!a} "
+                          "is not SCHEME://HOST[:PORT]; open it from a web server, not from a file")
+        name = name_of(match[1])
         if name in self._allowed or is_loopback(name) and (self._listens_here or is_loopback(host)):
             return
         if not name or self._listens_here or name != host:
-            raise Problem(403, f"a page of {name or 'unknown origin'} must not ask for this"
-                          + (f": start the web process with {ALLOW} {name} if that page is yours"
-                             if name else ": open it from a web server, not from a file"))
+            raise Problem(403, f"a page of {name} must not ask for this: start the web process "
+                          f"with {ALLOW} {name} if that page is yours")
 
 
 def name_of(host: str) -> str:

@@ -51,6 +51,14 @@ class Guards(unittest.TestCase):
             with self.subTest(host=host, origin=origin):
                 self.assertEqual(self.allows(guard, host=host, origin=origin), allowed)
 
+    def test_an_origin_must_be_well_formed(self):
+        for origin in ("http://localhost:80/path", "http://localhost:80@example.com",
+                       "http://localhost:1, http://example.com", "http://[::1]example.com",
+                       "://localhost", "http://localhost:port", "http:// localhost"):
+            self.assertFalse(self.allows(HERE, host="localhost", origin=origin), origin)
+        for origin in ("http://[::1]:3000", "capacitor://localhost", "HTTP://LocalHost."):
+            self.assertTrue(self.allows(HERE, host="localhost", origin=origin), origin)
+
     def test_links_of_others(self):
         for guard in (HERE, ABROAD):
             for method, site, mode, allowed in (

@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 from raftnet.config import WireConfig
 from raftnet.errors import RaftnetError
 from raftnet.web import once
+from raftnet.web.api import cors
 from raftnet.web.api.call import Call, Service
 from raftnet.web.api.problems import problem_of
 from raftnet.web.api.routes import Found, Router, read_query
@@ -13,7 +14,7 @@ from raftnet.web.http.messages import Problem, Request, Response, Work
 from raftnet.wire.commands import Status
 
 # No browser may take stored bytes for a page, and no cache may keep an answer.
-_ALWAYS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store"}
+_ALWAYS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store", "Vary": "Origin"}
 _LIMITS = {WireConfig().message_bytes_max: "message_bytes_max"}     # names of some
 _KEPT, _KEPT_BYTES_MAX = 256, 1024      # readings of so many addresses, each of at most this length
 
@@ -35,14 +36,17 @@ class Api:
         self._read_again = functools.lru_cache(_KEPT)(self._read)
 
     def begin(self, head: Request) -> Work:
-        """Raises Problem."""
+        """Route a request that the Guard has admitted. Raises Problem."""
         try:
             return self._begin(head)
         except Problem as problem:
+            problem.headers = problem.headers | cors.headers_for(head)
             self._service.requests["", problem.status] += 1
             raise
 
     def _begin(self, head: Request) -> Work:
+        if cors.is_preflight(head):
+            return Work(cors.preflight, headers=cors.headers_for(head))
         path, query = head.path, head.query
         read = self._read_again if len(path) + len(query) <= _KEPT_BYTES_MAX else self._read
         found, given, body_bytes_max = read(head.method, path, query)
@@ -59,7 +63,8 @@ class Api:
             self._service.requests[name, int(response.status)] += 1
             return response
         # Whoever waits has hung up then; what is quick is answered also to `nc -N`.
-        return Work(answer, body_bytes_max, route.ends_with_client or bool(given.get("wait")))
+        return Work(answer, body_bytes_max, route.ends_with_client or bool(given.get("wait")),
+                    cors.headers_for(head))
 
     def _read(self, method: str, path: str, query: str) -> _Reading:
         """Raises Problem."""

@@ -14,7 +14,7 @@ from raftnet.client.operations import (
 )
 from raftnet.client.receipts import parse_receipt
 from raftnet.errors import NoAnswerError
-from raftnet.web.api import answers
+from raftnet.web.api import answers, cors
 from raftnet.web.api.call import Call
 from raftnet.web.api.handover import LEASE_S, Handover
 from raftnet.web.api.parameters import COUNT, SECONDS, SHORT, WAIT, seconds, short, time
@@ -30,6 +30,7 @@ _TOLD = 100                 # receipts in a header, which must not be long
 
 async def take(call: Call) -> Response:
     """For good."""
+    cors.check_readable(call.request)
     if call.has_key:
         return _answer(call, await call.queue.dequeue_many(
             call.given.get("count", 1), call.given.get("wait", 0.0)), is_taken=True)

@@ -5,7 +5,7 @@ from typing import Any
 from raftnet.client.jsonforms import outcome_object
 from raftnet.client.operations import Message
 from raftnet.client.transactions import split_document
-from raftnet.web.api import answers
+from raftnet.web.api import answers, cors
 from raftnet.web.api.bodies import JSON_BYTES_MAX, read_document
 from raftnet.web.api.call import Call
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Route
@@ -17,6 +17,9 @@ from raftnet.wire.kvcommands import KvItem
 async def execute(call: Call) -> Response:
     """What client/transactions.py explains."""
     operations, when = split_document(await read_document(call))
+    if isinstance(operations, list) and any(
+            isinstance(operation, dict) and "dequeue" in operation for operation in operations):
+        cors.check_readable(call.request)
     outcomes = await call.client.execute(operations, when)
     return answers.stored(lambda: [outcome_object(outcome) for outcome in outcomes],
                           sum(map(_data_bytes, outcomes)))

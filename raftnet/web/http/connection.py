@@ -169,6 +169,7 @@ class Connection(asyncio.BufferedProtocol):
             data = data.lstrip(_LINE_ENDS)
             if not data:
                 return
+        self._out.headers = {}
         try:
             head = read_head(data, self._room.limits)
         except Problem as problem:
@@ -189,6 +190,7 @@ class Connection(asyncio.BufferedProtocol):
             work = _refusing(refusal, self._room.limits.small_body_bytes)
         self._room.idle.pop(self, None)
         self._head = head
+        self._out.headers = work.headers
         if head.length:
             self._begin_body(data[head.end:], head, work, refusal)
         else:
@@ -380,7 +382,7 @@ def _refusing(problem: Problem, body_bytes_max: int) -> Work:
     """What answers with that."""
     async def answer(_: Request) -> Response:
         return problem.response()
-    return Work(answer, body_bytes_max)
+    return Work(answer, body_bytes_max, headers=problem.headers)
 
 
 def _incomplete() -> Problem:

@@ -47,6 +47,7 @@ class Work(NamedTuple):
     answer: Callable[[Request], Awaitable[Response]]
     body_bytes_max: int = 0
     ends_with_client: bool = False      # `answer` is cancelled once the client closes its side
+    headers: Mapping[str, str] = {}     # added to any answer, also to the server's own errors
 
 
 class Problem(Exception):

@@ -6,10 +6,11 @@ reads holds one answer, and that not for long (Room.note_unread).
 
 import asyncio
 import contextlib
+import dataclasses
 import logging
 import socket
 import struct
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 
 from raftnet.web.http.answers import has_body
 from raftnet.web.http.arrival import Arrival
@@ -19,13 +20,14 @@ from raftnet.web.http.room import Room
 
 _LOG = logging.getLogger(__name__)
 _CLOSES, _STAYS = "Connection: close\r\n", "Connection: keep-alive\r\n"
+_UNBUFFERED = "X-Accel-Buffering: no\r\n"       # tells nginx to pass each piece on at once
 
 
 class Outgoing:
     """`unread` and `since`: see room.py."""
 
     __slots__ = ("_arrival", "_drained", "_room", "_transport", "begun", "ended", "has_more",
-                 "since", "streams", "streams_until_end", "unread")
+                 "headers", "since", "streams", "streams_until_end", "unread")
 
     def __init__(self, transport: asyncio.Transport, room: Room) -> None:
         transport.set_write_buffer_limits(0)        # pause_writing then means: not all has left
@@ -33,6 +35,7 @@ class Outgoing:
         self._room = room
         self._drained: asyncio.Future[None] | None = None
         self._arrival: Arrival | None = None
+        self.headers: Mapping[str, str] = {}        # added to the answer to the current request
         self.has_more = False           # the client has sent more than the current request
         self.begun = False              # something of the answer was written
         self.streams = False            # its body comes in pieces just now
@@ -49,7 +52,7 @@ class Outgoing:
         body = response.body
         assert isinstance(body, bytes)
         keeps, ends = self._end_of(head)
-        data = self._room.heads.head(response, len(body), ends)
+        data = self._head(response, len(body), ends)
         if body and head.request.method != "HEAD" and has_body(response):
             data += body
         self.begun = True
@@ -62,8 +65,12 @@ class Outgoing:
         response = problem.response()
         assert isinstance(response.body, bytes)
         if not self._transport.is_closing():
-            self._transport.write(self._room.heads.head(response, len(response.body), _CLOSES)
-                                  + response.body)
+            self._transport.write(self._head(response, len(response.body), _CLOSES) + response.body)
+
+    def _head(self, response: Response, length: int | None, ends: str) -> bytes:
+        if self.headers:
+            response = dataclasses.replace(response, headers={**response.headers, **self.headers})
+        return self._room.heads.head(response, length, ends)
 
     def _end_of(self, head: Head) -> tuple[bool, str]:
         """Whether another request may follow, and how the client is told."""
@@ -127,7 +134,7 @@ class Outgoing:
             keeps, ends = False, _CLOSES            # the end of the connection is that of the body
         else:
             ends += "Transfer-Encoding: chunked\r\n"
-        data = self._room.heads.head(response, None, ends)
+        data = self._head(response, None, ends + _UNBUFFERED)
         self.begun = self.streams = True
         try:
             self._transport.write(data)

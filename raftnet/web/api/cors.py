@@ -1,0 +1,45 @@
+"""CORS, so that a page on another port can read the answers to its requests.
+
+Which pages may send requests is decided by the Guard (web/guards.py), before a request gets here.
+A browser sends a plain POST without asking first and then hides an answer that lacks these headers,
+so every answer to an admitted page has them, errors included.
+"""
+
+from raftnet.web.http.messages import Problem, Request, Response
+
+_EXPOSED = "Receipt, Message-Id, ETag, Applied-Index, Retry-After, Allow"
+_METHOD, _HEADERS = "access-control-request-method", "access-control-request-headers"
+_PREFLIGHT_S = 600          # a browser may keep the answer for so long
+
+
+def headers_for(request: Request) -> dict[str, str]:
+    """Return the headers of any answer to a request whose Origin, if it has one, was admitted."""
+    origin = request.headers.get("origin")
+    if origin is None:
+        return {}
+    return {"Access-Control-Allow-Origin": origin, "Access-Control-Allow-Credentials": "true",
+            "Access-Control-Expose-Headers": _EXPOSED, "Vary": "Origin"}
+
+
+def is_preflight(request: Request) -> bool:
+    """Return whether a browser asks for permission to send a request."""
+    return (request.method == "OPTIONS" and "origin" in request.headers
+            and _METHOD in request.headers)
+
+
+async def preflight(request: Request) -> Response:
+    """Permit any method, headers and path: a wrong request then gets an error that the page can
+    read."""
+    return Response(204, headers={
+        "Access-Control-Allow-Methods": request.headers[_METHOD],
+        "Access-Control-Allow-Headers": request.headers.get(_HEADERS, ""),
+        "Access-Control-Max-Age": str(_PREFLIGHT_S)})
+
+
+def check_readable(request: Request) -> None:
+    """Raise Problem if the browser will hide the answer whatever its headers say. Call this before
+    removing messages."""
+    headers = request.headers
+    if headers.get("sec-fetch-mode") == "no-cors" and headers.get("sec-fetch-site") == "same-site":
+        raise Problem(403, 'the browser hides the answer to a request with mode "no-cors", so the '
+                      "messages would be lost: leave that option out")
