@@ -7,6 +7,7 @@ import json
 from typing import Any
 
 from raftnet.errors import MalformedError
+from raftnet.input.jsontext import write_json
 
 
 def json_data(given: object, value: object) -> bytes:
@@ -14,8 +15,7 @@ def json_data(given: object, value: object) -> bytes:
     if given is not None:
         raise MalformedError("a text (or bytes) or json= is needed, not both")
     try:
-        return json.dumps(value, ensure_ascii=False, allow_nan=False).encode(
-            "utf-8", "surrogatepass")
+        return write_json(value).encode("utf-8", "surrogatepass")
     except (TypeError, ValueError, RecursionError) as error:
         raise MalformedError(f"json: {error}") from error
 
