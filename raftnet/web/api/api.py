@@ -82,6 +82,9 @@ class Api:
             if request.body and not route.body and route.method != "GET":
                 raise Problem(400, f"{route.method} {request.path} takes no body: what it is to do "
                               "stands behind a question mark, as ?wait=10")
+            if route.body and "content-range" in request.headers:
+                raise Problem(400, "Content-Range is not supported, and nothing was changed: send "
+                              "the whole body in one request (curl without -C)")
             if once.HEADER in request.headers and route.method != "GET":
                 call.client, call.has_key = self._service.once.client_of(request), True
             if not route.takes:

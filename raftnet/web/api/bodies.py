@@ -1,11 +1,13 @@
-"""Bodies that are JSON."""
+"""Bodies that the web process reads itself: JSON, and lines."""
 
 import asyncio
 
 from raftnet.client.transactions import json_object
 from raftnet.errors import MalformedError
 from raftnet.input.jsontext import read_json
+from raftnet.input.plaintext import clean_blocks
 from raftnet.web.api.call import Call
+from raftnet.web.http.messages import Problem
 
 JSON_BYTES_MAX = 4 * 1024 * 1024        # twice what a request to the cluster may have
 _SHORT_BYTES = 64 * 1024                # read at once: a longer one would hold up other requests
@@ -13,10 +15,30 @@ _SHORT_BYTES = 64 * 1024                # read at once: a longer one would hold 
 
 async def read_document(call: Call) -> object:
     """What the body says, whatever its Content-Type. Raises MalformedError."""
-    body = call.request.body
+    body = _uncompressed(call)
     if len(body) <= _SHORT_BYTES:
         return _read(body)
     return await asyncio.to_thread(_read, body)
+
+
+def read_lines(call: Call) -> bytes:
+    """Return a body of lines, cleaned as `enqueue -` cleans stdin unless `raw` is given."""
+    body = _uncompressed(call)
+    if call.given.get("raw"):
+        return body
+    try:
+        return b"".join(filter(None, clean_blocks(iter([body]), lambda _: None)))
+    except MalformedError as error:
+        raise MalformedError(f"{error}; nothing was enqueued: save it as UTF-8, or keep every byte "
+                             "with ?lines&raw") from error
+
+
+def _uncompressed(call: Call) -> bytes:
+    encoding = call.request.headers.get("content-encoding", "")
+    if encoding.lower() not in ("", "identity"):
+        raise Problem(415, f"Content-Encoding: {encoding[:40]!a} is not supported: send the body "
+                      "uncompressed", {"Accept-Encoding": "identity"})
+    return call.request.body
 
 
 def _read(body: bytes) -> object:

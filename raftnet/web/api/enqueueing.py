@@ -20,6 +20,7 @@ from raftnet.errors import (
     StateRefusedError,
 )
 from raftnet.web.api import answers
+from raftnet.web.api.bodies import read_lines
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import DELAY, PRIORITY, SHORT, TTL, flag, short
 from raftnet.web.api.problems import problem_of
@@ -76,8 +77,8 @@ def _enqueued(call: Call, ids: list[int]) -> Response:
 async def _enqueue_lines(call: Call, options: tuple[int, float, float],
                          dedup: bytes | None) -> Response:
     """Each by itself, in order; with a key all of them at once, as that is for one command."""
-    body, queue = call.request.body, call.queue
-    _check_lines(call)
+    body, queue = read_lines(call), call.queue
+    _check_lines(call, body)
     if call.has_key:
         lines: list[str | bytes] = list(_lines(body))
         numbers = range(1, len(lines) + 1)
@@ -139,10 +140,9 @@ def _line_id(dedup: bytes, number: int) -> bytes:
     return sha256(b"%b %d" % (dedup, number)).digest()
 
 
-def _check_lines(call: Call) -> None:
+def _check_lines(call: Call, body: bytes) -> None:
     """Raises Problem or RefusedError where one of them can't be a message, before any is enqueued.
     """
-    body = call.request.body
     if not call.has_body:
         raise Problem(400, "the messages are missing: the body has one in each line")
     if body and b"\n" not in body and call.request.headers.get("content-type") == _FORM:
@@ -180,6 +180,8 @@ ROUTES = (
            Parameter("dedup", _dedup, "an id of yours: what is sent again with it, within the "
                      "queue's window of 5 minutes, adds nothing", SHORT | {"minLength": 1}),
            Parameter("lines", flag, "each line of the body is a message by itself",
-                     {"type": "boolean"}, LINES_BYTES_MAX)),
+                     {"type": "boolean"}, LINES_BYTES_MAX),
+           Parameter("raw", flag, "with `lines`: keep every byte between two line feeds",
+                     {"type": "boolean"})),
           headers=(IDEMPOTENCY_KEY,), body="the message; any bytes"),
 )

@@ -86,6 +86,19 @@ class MessagesTest(ApiCase):
         self.assertEqual(self.cluster.messages(b"jobs"), [b"a", b"", b"b\r", b"c"])
         self.assertEqual((await self.post("/queues/jobs?lines=1", b"")).status, 200)
 
+    async def test_lines_as_editors_save_them(self) -> None:
+        for place, (encoding, end) in enumerate((("utf-8", "\r\n"), ("utf-8-sig", "\n"),
+                                                 ("utf-16", "\r\n"))):
+            body = f"größe{end}b{end}".encode(encoding)
+            for name, headers in ((f"a{place}", {}), (f"b{place}", {"idempotency_key": "x"})):
+                with self.subTest(encoding=encoding, headers=headers):
+                    await self.post(f"/queues/{name}?lines", body, **headers)
+                    self.assertEqual(self.cluster.messages(name.encode()), ["größe".encode(), b"b"])
+
+    async def test_raw_lines_keep_every_byte(self) -> None:
+        self.assertEqual((await self.post("/queues/q?lines&raw", b"\xff\xfea\r\nb")).status, 201)
+        self.assertEqual(self.cluster.messages(b"q"), [b"\xff\xfea\r", b"b"])
+
     async def test_lines_that_are_refused(self) -> None:
         await self.put("/queues/jobs", json.dumps({"max_messages": 2}))
         answer = await self.post("/queues/jobs?lines", "a\nb\nc\nd\n")

@@ -1,5 +1,6 @@
 """What people type and programs send, and do not mean so."""
 
+import gzip
 import unittest
 
 from raftnet.config import MachineConfig, WireConfig
@@ -31,6 +32,25 @@ class TrapsTest(ApiCase):
         self.assertEqual((await self.post("/queues/jobs", "a=b%20c", content_type=FORM)).status,
                          201)
         self.assertEqual(self.cluster.messages(b"jobs"), [b"", b"a=b%20c"])
+
+    async def test_compressed_and_broken_text(self) -> None:
+        packed = gzip.compress(b"a\nb\n", mtime=0)
+        for target in ("/queues/jobs?lines", "/execute"):
+            await self.refused(415, "uncompressed", "POST", target, packed, content_encoding="gzip")
+        await self.refused(400, "lines&raw", "POST", "/queues/jobs?lines",
+                           "a\nb\n".encode("utf-16") + b"c")
+        await self.post("/queues/jobs?lines", "a\n", content_encoding="identity")
+        await self.post("/queues/jobs", packed, content_encoding="gzip")
+        self.assertEqual(self.cluster.messages(b"jobs"), [b"a", packed])
+
+    async def test_a_partial_upload(self) -> None:
+        await self.put("/kv/k", "whole")
+        for method, target in (("PUT", "/kv/k"), ("POST", "/queues/jobs")):
+            answer = await self.ask(method, target, "le", content_range="bytes 3-4/5")
+            self.assertEqual(answer.status, 400)
+            self.assertIn("Content-Range", answer.detail)
+        self.assertEqual((await self.get("/kv/k")).body, b"whole")
+        self.assertEqual(self.cluster.messages(b"jobs"), [])
 
     async def test_paths(self) -> None:
         for method, path, words in (
