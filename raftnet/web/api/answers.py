@@ -17,8 +17,10 @@ from raftnet.errors import RaftnetError
 from raftnet.web.api.problems import problem_of
 from raftnet.web.http.messages import BYTES, JSON, TEXT, Response, json_line
 
-_ALONE = re.compile(r"[\w\-.~!$&'()*+,;=:@]*", re.ASCII)        # they need no escape in a path
-_SAFE = "-.~!$&'()*+,;=:@"
+_ALONE = re.compile(r"[\w\-.~!$'()*,;=:@]*", re.ASCII)      # need no escape in a path or a query
+_SAFE = "-.~!$'()*,;=:@"
+# Clients and proxies resolve the path segments . and .. before a request gets here.
+_DOT_SEGMENTS = re.compile(r"(?:^|/)\.\.?(?:/\.\.?)*(?:/|$)")
 _LONG_BYTES = 64 * 1024
 
 
@@ -75,14 +77,17 @@ def rows(found: Iterable[tuple[str, str | bytes]]) -> Response:
 
 
 def name_text(name: bytes, safe: str = "") -> str:
-    """A name in a line, so that it can stand in a path as it is there: what a path does not take is
-    escaped, also line feeds and tabs. `safe`: further characters that need no escape."""
+    """A name in a line, escaped so that it can be pasted into the path or the query of a URL.
+    `safe`: further characters that need no escape."""
     text = name.decode("utf-8", "surrogateescape")
+    if text in (".", ".."):
+        return "%2E" * len(text)
     if _ALONE.fullmatch(text):
         return text
-    return "".join(letter if letter > "\x7f" and letter.isprintable() else
+    text = "".join(letter if letter > "\x7f" and letter.isprintable() else
                    quote_from_bytes(letter.encode("utf-8", "surrogateescape"), _SAFE + safe)
                    for letter in text)
+    return _DOT_SEGMENTS.sub(lambda found: found[0].replace("/", "%2F"), text)
 
 
 async def json_list(pages: AsyncIterator[list[dict]]) -> AsyncGenerator[bytes, None]:

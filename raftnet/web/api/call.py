@@ -1,5 +1,6 @@
 """What a route's function is given, `Call`; what all calls of a process share, `Service`."""
 
+import re
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -16,6 +17,8 @@ from raftnet.web.streams.streams import Streams
 
 if TYPE_CHECKING:
     from raftnet.web.page.stream import Stream
+
+_QUALITY = re.compile(r";\s*q=([01](?:\.[0-9]*)?|\.[0-9]+)")
 
 
 @dataclass
@@ -65,5 +68,14 @@ class Call:
 
     @property
     def wants_json(self) -> bool:
-        """Whether the client asks for it, as `curl --json` does."""
-        return JSON in self.request.headers.get("accept", "")
+        """Whether the client asks for it, as `curl --json` does, and does not prefer text."""
+        accept = self.request.headers.get("accept", "").lower()
+        if JSON not in accept:
+            return False
+        qualities = {}
+        for item in accept.split(","):
+            quality = _QUALITY.search(item)
+            qualities[item.partition(";")[0].strip()] = float(quality[1]) if quality else 1.0
+        of_text = qualities.get("text/plain", qualities.get("text/*", qualities.get("*/*", 0.0)))
+        of_json = qualities.get(JSON, 0.0)
+        return of_json > 0 and of_json >= of_text

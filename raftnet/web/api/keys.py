@@ -17,6 +17,7 @@ from raftnet.web.api.parameters import AFTER, PREFIX, TTL, WAIT, number, numbers
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import ANY_BYTES, LINES, as_json, listed, ref
 from raftnet.web.http.messages import JSON, TEXT, Problem, Response
+from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind
 
 _PAGE = 1_000               # keys that are asked for at once
@@ -46,8 +47,8 @@ async def get_key(call: Call) -> Response:
     """Its value; with `wait` once it is another one than the client knows, or is there; with `node`
     that node's own copy."""
     key, node = key_name(call.names["key"]), await nodes.chosen(call)
-    header, wait_s = call.request.headers.get(_IF_NONE_MATCH.lower()), call.given.get("wait", 0.0)
-    known = None if header is None else [version for _, version in _TAGS.findall(header)]
+    known, wanted = _tags(call, _IF_NONE_MATCH), _tags(call, _IF_MATCH)
+    wait_s = call.given.get("wait", 0.0)
     state = await _read(call, key, node)
     told = ["0"] if known is None else known
     if wait_s and state.is_among(told):
@@ -56,6 +57,9 @@ async def get_key(call: Call) -> Response:
     headers = {"ETag": f'"{item.version if item else 0}"'}
     if node is not None:
         headers[nodes.APPLIED_INDEX] = str(state.seen)
+    if item is not None and wanted is not None and not state.is_among(wanted):
+        raise Problem(412, f"the key has version {item.version}, which {_IF_MATCH} does not name",
+                      headers, code=Status.CONFLICT.name, version=item.version)
     if known is not None and state.is_among(known):
         return Response(304, headers=headers)
     if item is None:
@@ -68,6 +72,12 @@ async def get_key(call: Call) -> Response:
         left_ms = await _time_left_ms(call, key, item)
     return answers.stored(lambda: item_object(key, item, left_ms, state.seen), len(item.value),
                           headers)
+
+
+def _tags(call: Call, name: str) -> list[str] | None:
+    """Return the entity tags of a header without their quotes, or None if it is missing."""
+    header = call.request.headers.get(name.lower())
+    return None if header is None else [tag for _, tag in _TAGS.findall(header)]
 
 
 async def _read(call: Call, key: bytes, node: str | None) -> _State:
@@ -109,7 +119,7 @@ async def put_key(call: Call) -> Response:
     if not call.has_body:
         raise Problem(400, "the value is missing: it is the body, as curl -X PUT -d blue sends it "
                       "(an empty one: -d '')")
-    condition = _condition(call)
+    condition = await _condition(call)
     version = await call.client.kv_put(call.names["key"], call.request.body,
                                        call.given.get("ttl", 0.0), condition)
     tag = {"ETag": f'"{version}"'}
@@ -120,16 +130,16 @@ async def put_key(call: Call) -> Response:
 
 async def delete_key(call: Call) -> Response:
     """Remove it."""
-    if await call.client.kv_delete(call.names["key"], _condition(call)) is not None:
+    if await call.client.kv_delete(call.names["key"], await _condition(call)) is not None:
         return Response(204)
     raise Problem(404, f"there is no key {answers.name_text(call.names['key'], '/')}")
 
 
-def _condition(call: Call) -> Condition:
+async def _condition(call: Call) -> Condition:
     """What the headers ask for."""
     headers = call.request.headers
     match, none_match = headers.get(_IF_MATCH.lower()), headers.get(_IF_NONE_MATCH.lower())
-    found = NO_CONDITION if match is None else _matching(match)
+    found = NO_CONDITION if match is None else await _matching(call, match)
     if none_match is None:
         return found
     if none_match != "*" or call.route.method != "PUT":
@@ -141,14 +151,22 @@ def _condition(call: Call) -> Condition:
     return ABSENT
 
 
-def _matching(text: str) -> Condition:
+async def _matching(call: Call, text: str) -> Condition:
     if text == "*":
         return Condition(ConditionKind.PRESENT)
-    version = _VERSION.fullmatch(text)
-    if version is None or int(version[2]) > U64_MAX:
-        raise Problem(400, f"{_IF_MATCH}: one version is needed, as the ETag of an answer has it, "
+    tags = (_VERSION.fullmatch(tag.strip()) for tag in text.split(","))
+    versions = [int(tag[2]) for tag in tags if tag is not None and int(tag[2]) <= U64_MAX]
+    if not versions:
+        raise Problem(400, f"{_IF_MATCH}: a version is needed, as the ETag of an answer has it, "
                       f'or *: {_IF_MATCH}: "7"')
-    return Condition(ConditionKind.VERSION, int(version[2])) if int(version[2]) else ABSENT
+    version = versions[0]
+    if len(versions) > 1:
+        # A command has one condition, so choose the current version. The command checks it again.
+        item = await call.service.client.kv_get(call.names["key"])
+        current = item.version if item else 0
+        if current in versions:
+            version = current
+    return Condition(ConditionKind.VERSION, version) if version else ABSENT
 
 
 # --- many
@@ -200,8 +218,8 @@ ROUTES = (
           {200: Answer("the value", ANY_BYTES | as_json(ref("KeyState")),
                        ("ETag", nodes.APPLIED_INDEX)),
            304: Answer("it still has the version of If-None-Match", headers=("ETag",)),
-           404: "it is absent"},
-          (WAIT, nodes.NODE), (_IF_NONE_MATCH,)),
+           404: "it is absent", 412: _CONFLICT},
+          (WAIT, nodes.NODE), (_IF_MATCH, _IF_NONE_MATCH)),
     Route("PUT", "/kv/{key*}", put_key, "set it to the body", {200: _CHANGED, 412: _CONFLICT},
           (TTL,), (_IF_MATCH, _IF_NONE_MATCH, IDEMPOTENCY_KEY), "the value; any bytes"),
     Route("DELETE", "/kv/{key*}", delete_key, "remove it",

@@ -55,7 +55,7 @@ ROUTES = (
     Route("GET", "/status", status, "what is wrong, and how each node is",
           {200: Answer("a report", LINES | as_json({"type": "object"}))}),
     Route("GET", "/healthz", health, "whether a leader serves, within a second",
-          {200: Answer("it does", LINES), 503: "it does not, and why"}),
+          {200: Answer("it does", LINES), 503: Answer("it does not, and why", LINES)}),
     Route("GET", "/metrics", metrics, "all metrics, for Prometheus",
           {200: Answer("version 0.0.4 of its text format", LINES)},
           (Parameter("queues", _which_queues, "all: each queue by its name, not only the 500 "

@@ -22,9 +22,13 @@ _PARTS: dict[str, tuple[str, Schema]] = {
                  {"type": "string",
                   "pattern": r"^[0-9]{1,18}:[0-9]{1,18}(,[0-9]{1,18}:[0-9]{1,18}){0,99}$"})}
 _NONE, _ONLY_NEW = "If-None-Match", "If-None-Match of a PUT"
+_MATCH, _MATCH_READ = "If-Match", "If-Match of a GET"
+_TAG = r'(W/)?("[0-9]{1,18}"|[0-9]{1,18})'
+_BY_METHOD = {(_NONE, "PUT"): _ONLY_NEW, (_MATCH, "GET"): _MATCH_READ}
 _HEADERS: dict[str, tuple[str, Schema]] = {
-    "If-Match": ("do it only where the key has that version; *: where it is there",
-                 {"type": "string", "pattern": r'^((W/)?("[0-9]{1,18}"|[0-9]{1,18})|\*)$'}),
+    _MATCH: ("change the key only if it has one of these versions; *: if it exists",
+             {"type": "string", "pattern": rf"^({_TAG}(, ?{_TAG})*|\*)$"}),
+    _MATCH_READ: ("return the value only if it has one of these versions", {"type": "string"}),
     _NONE: ("the version that is known: the value comes only where it is another one",
             {"type": "string"}),
     _ONLY_NEW: ("do it only where the key is absent", {"const": "*"}),
@@ -83,7 +87,7 @@ def _parameter(parameter: Parameter) -> dict[str, Any]:
 def _headers(route: Route) -> list[dict[str, Any]]:
     found = []
     for name in route.headers:
-        text, schema = _HEADERS[_ONLY_NEW if name == _NONE and route.method == "PUT" else name]
+        text, schema = _HEADERS[_BY_METHOD.get((name, route.method), name)]
         found.append({"name": name, "in": "header", "description": text, "schema": schema})
     return found
 
@@ -101,5 +105,5 @@ def _answer(status: int, answer: Answer | str) -> dict[str, Any]:
         found["links"] = {each: {"operationId": each, "parameters": {
             "receipts": "$response.header.Receipt"}} for each in ("ack", "nack", "extend")}
     if status >= 400:
-        content = _PROBLEM
+        content = {**content, **_PROBLEM}
     return found | ({"content": content} if content else {})

@@ -19,7 +19,7 @@ _TLS_HANDSHAKE = 0x16
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+").fullmatch
 _BEGINS = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]{0,32}(?: |$)").match
 _VERSION = re.compile(r"HTTP/(\d)\.\d").fullmatch
-_AUTHORITY = re.compile(r"http://([^/?#]+)(.*)", re.IGNORECASE | re.DOTALL).fullmatch
+_AUTHORITY = re.compile(r"https?://([^/?#]+)(.*)", re.IGNORECASE | re.DOTALL).fullmatch
 _ALLOWED = bytes(each for each in range(256) if each >= 0x20 and each != 0x7f or each == 0x09)
 _KEPT, _KEPT_BYTES_MAX = 256, 1024      # headers of so many requests, each of at most this length
 _LENGTH_DIGITS_MAX = 18

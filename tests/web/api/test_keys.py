@@ -4,6 +4,7 @@ import asyncio
 import json
 import time
 import unittest
+from urllib.parse import urljoin
 
 from tests import forks
 from tests.web.api.asking import Answered, ApiCase
@@ -41,7 +42,7 @@ class KeysTest(ApiCase):
                 (200, {"if_none_match": "*"}), (412, {"if_none_match": "*"}),
                 (200, {"if_match": '"1"'}), (412, {"if_match": '"1"'}), (200, {"if_match": "2"}),
                 (200, {"if_match": 'W/"3"'}), (200, {"if_match": "*"}), (412, {"if_match": '"0"'}),
-                (400, {"if_match": '"blue"'}), (400, {"if_match": '"5", "6"'}),
+                (400, {"if_match": '"blue"'}), (412, {"if_match": '"3", "6"'}),
                 (400, {"if_none_match": '"5"'}), (400, {"if_match": ""}),
                 (412, {"if_match": "*", "if_none_match": "*"})):
             answer = await self.put("/kv/k", "v", **headers)
@@ -53,6 +54,35 @@ class KeysTest(ApiCase):
         self.assertEqual((await self.ask("DELETE", "/kv/k", if_match='"5"')).status, 204)
         answer = await self.ask("DELETE", "/kv/k", if_match='"5"')
         self.assertEqual((answer.status, answer.json["version"]), (412, 0))
+
+    async def test_a_list_of_versions(self) -> None:
+        for tags, status, version in (('"7", "0"', 200, 1), ('"9",W/"1"', 200, 2),
+                                      ('"0", "1"', 412, 2), ('"other", "2"', 200, 3)):
+            answer = await self.put("/kv/k", "v", if_match=tags)
+            self.assertEqual((answer.status, answer.headers.get("ETag")), (status, f'"{version}"'))
+        for _ in range(2):          # the repetition gets the first answer
+            answer = await self.put("/kv/k", "v", if_match='"1", "3"', idempotency_key="x")
+            self.assertEqual((answer.status, answer.body), (200, b"4\n"))
+        self.assertEqual((await self.ask("DELETE", "/kv/k", if_match='"3", "4"')).status, 204)
+
+    async def test_a_read_with_if_match(self) -> None:
+        self.assertEqual((await self.get("/kv/k", if_match='"1"')).status, 404)
+        await self.put("/kv/k", "v")
+        for tags, status in (('"1"', 200), ("*", 200), ('"2", "1"', 200), ('"2"', 412),
+                             ('"other"', 412)):
+            answer = await self.get("/kv/k", if_match=tags)
+            self.assertEqual((answer.status, answer.headers["ETag"]), (status, '"1"'), tags)
+        self.assertEqual((await self.get("/kv/k", if_match='"2"', if_none_match='"1"')).status, 412)
+
+    async def test_qualities_in_accept(self) -> None:
+        await self.put("/kv/k", "v")
+        for accept, is_json in (
+                ("text/plain, application/json;q=0", False), ("application/json; Q=0.0", False),
+                ("application/json;q=0.5, text/*", False), ("*/*", False),
+                ("application/json, text/plain, */*", True), ("Application/JSON", True),
+                ("application/json;charset=utf-8;q=0.5, */*;q=.2", True)):
+            answer = await self.get("/kv/k", accept=accept)
+            self.assertEqual(answer.headers["Content-Type"] == JSON, is_json, accept)
 
     async def test_what_is_known_is_not_sent_again(self) -> None:
         await self.put("/kv/k", "v")
@@ -127,6 +157,26 @@ class ManyKeysTest(ApiCase):
         self.assertEqual([(each["key"], each["value"], each["version"]) for each in answer.json],
                          [("a/b", "x", 1)])
         self.assertEqual((await self.get("/kv/?prefix=c", accept=JSON)).json, [])
+
+    async def test_listed_keys_can_be_pasted_into_a_path(self) -> None:
+        names = sorted(("a/../b", "./a", "a/.", "a/./../b/..", ".", "..", "a/.b/c..", "c++"))
+        await self.client.execute([{"put": name, "value": name} for name in names])
+        listed = (await self.get("/kv/")).body.decode().split()
+        self.assertIn("a/.b/c..", listed)
+        self.assertEqual([(await self.get(urljoin("/kv/", name))).body.decode() for name in listed],
+                         names)
+
+    async def test_listed_names_can_be_pasted_after_after(self) -> None:
+        names = ["a&b", "a&c", "c++", "c++11"]
+        for name in names:
+            await self.client.execute([{"put": name, "value": ""},
+                                       {"enqueue": name, "messages": [""]}])
+        for path in ("/kv/", "/queues"):
+            pages = [""]
+            for _ in range(len(names) + 1):
+                line = (await self.get(f"{path}?limit=1&after={pages[-1]}")).body.decode()
+                pages.append(line.strip().partition("\t")[0])
+            self.assertEqual(pages, ["", "a%26b", "a%26c", "c%2B%2B", "c%2B%2B11", ""], path)
 
     async def test_a_long_list_comes_in_pieces(self) -> None:
         operations = [{"put": f"{number:05}", "value": ""} for number in range(1_000)]

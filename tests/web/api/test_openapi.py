@@ -41,6 +41,10 @@ class DocumentTest(unittest.TestCase):
                 parts = {each["name"] for each in operation["parameters"] if each["in"] == "path"}
                 self.assertEqual(parts, {part.partition("}")[0] for part in path.split("{")[1:]})
 
+    def test_an_unhealthy_cluster_is_reported_as_text(self) -> None:
+        answers = openapi.document(ROUTES)["paths"]["/healthz"]["get"]["responses"]
+        self.assertEqual(set(answers["503"]["content"]), {"text/plain", "application/problem+json"})
+
     def test_the_manual_has_the_same_tables(self) -> None:
         with open(os.path.join(ROOT, "raftnet/docs/http.md"), encoding="utf-8") as file:
             page = file.read()

@@ -19,6 +19,11 @@ POST = b"POST %s HTTP/1.1\r\nHost: a\r\n"
 class Exchanges(unittest.IsolatedAsyncioTestCase):
     """With whoever keeps to the rules."""
 
+    async def test_a_whole_url_as_target(self):
+        async with serving() as served:
+            for url in (b"http://a/x?y", b"https://a/x?y"):
+                self.assertEqual((await served.ask(GET % url))[2], b"GET /x?y ")
+
     async def test_one_connection_for_many_requests(self):
         async with serving() as served:
             peer = await served.connect()

@@ -53,7 +53,7 @@ class Heads(unittest.TestCase):
                              (path, query, host))
         head = read_head(b"OPTIONS * HTTP/1.1\r\nHost: a\r\n\r\n", LIMITS)
         self.assertEqual(head.request.path, "*")
-        for target in (b"x", b"*", b"https://a/", b"a:80", b""):
+        for target in (b"x", b"*", b"ftp://a/", b"a:80", b""):
             self.assert_refused(b"GET %s HTTP/1.1\r\nHost: a\r\n\r\n" % target, 400, "slash")
 
     def test_typed_by_hand(self):
