@@ -15,7 +15,8 @@ class TrapsTest(ApiCase):
     async def refused(self, status: int, words: str, method: str, target: str,
                       body: bytes | str | None = None, **headers: str) -> None:
         answer = await self.ask(method, target, body, **headers)
-        self.assertEqual((answer.status, answer.json["status"]), (status, status), answer)
+        self.assertEqual(answer.status, status, answer)
+        self.assertEqual(answer.json["status"], status)
         self.assertIn(words, answer.detail)
         self.assertNotIn("\n", answer.detail)
 
@@ -46,9 +47,8 @@ class TrapsTest(ApiCase):
     async def test_a_partial_upload(self) -> None:
         await self.put("/kv/k", "whole")
         for method, target in (("PUT", "/kv/k"), ("POST", "/queues/jobs")):
-            answer = await self.ask(method, target, "le", content_range="bytes 3-4/5")
-            self.assertEqual(answer.status, 400)
-            self.assertIn("Content-Range", answer.detail)
+            await self.refused(400, "Content-Range", method, target, "le",
+                               content_range="bytes 3-4/5")
         self.assertEqual((await self.get("/kv/k")).body, b"whole")
         self.assertEqual(self.cluster.messages(b"jobs"), [])
 
