@@ -17,10 +17,6 @@ import sys
 
 from raftnet.web.http.room import Room
 
-if sys.platform != "win32":
-    import fcntl
-    import termios
-
 _SO_NWRITE = 0x1024         # macOS; the socket module lacks the name
 _FIRST_CHECK_S, _CHECK_S_MAX = 0.002, 0.25
 _RESET_S = 0.1              # if a FIN crossed the answer, a reset follows within a round trip
@@ -28,12 +24,12 @@ _RESET_S = 0.1              # if a FIN crossed the answer, a reset follows withi
 
 def unacknowledged_bytes(sock: socket.socket) -> int | None:
     """Return how many written bytes the peer has not acknowledged, or None if that is unknown."""
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(ImportError, OSError):
         if sys.platform == "darwin":
             return sock.getsockopt(socket.SOL_SOCKET, _SO_NWRITE)
-        if sys.platform != "win32":
-            return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)),
-                                  sys.byteorder)
+        import fcntl  # Windows lacks both
+        import termios
+        return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
     return None
 
 
