@@ -5,6 +5,7 @@ is elsewhere); a broken rule of our own is an `assert` and stops the node. Floor
 of the package. The numbers are part of the protocol (protocol.md, Errors): never renumber.
 """
 
+import os
 from enum import IntEnum
 
 
@@ -203,3 +204,13 @@ class NoAnswerError(RaftnetError):
         super().__init__(text)
         self.known = known
         self.resume = resume
+
+
+def os_error_text(error: OSError) -> str:
+    """Return the system's words for an error, without the address that some libraries add."""
+    # os.strerror knows neither the codes of a failed name look-up (negative on Linux, small and
+    # positive on macOS) nor those of Winsock (10000 and above).
+    if (error.errno is None or not 0 < error.errno < 10_000 or getattr(error, "winerror", None)
+            or type(error).__name__ in ("gaierror", "herror")):
+        return str(error.strerror or error)
+    return os.strerror(error.errno)

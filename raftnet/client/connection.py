@@ -18,6 +18,7 @@ import weakref
 from collections.abc import Callable, Iterator
 
 from raftnet.client.clocks import clock
+from raftnet.client.networkerrors import NO_ANSWER, is_foreign
 from raftnet.errors import ErrorCode, FrameError, MalformedError, RefusedError
 from raftnet.wire import frames, requests
 from raftnet.wire.address import parse_address
@@ -27,9 +28,7 @@ from raftnet.wire.requests import NO_CLUSTER
 READ_BYTES = 256 * 1024
 _TCP_THIN_LINEAR_TIMEOUTS = 16      # linux/tcp.h: what is lost again is not sent ever later
 GREETING_FACTOR = 4         # times what connecting took: a packet may be lost, and sent again
-_OURS = ("raftnet", "socket", "encodings")      # packages whose errors tell of the network
 _POLL_MS_MAX = 2**31 - 1
-_HAS_POLL = hasattr(select, "poll")         # Windows has none
 GREETING = frames.encode_frame(Kind.HELLO, 0, requests.encode_hello(
     requests.Hello(requests.ROLE_CLIENT)))
 
@@ -66,16 +65,6 @@ def send_promptly(sock: socket.socket) -> None:
             raise
 
 
-def is_foreign(error: BaseException) -> bool:
-    """Whether it was raised by a signal handler, as job queues limit the time of a job, and tells
-    nothing of the network: its innermost frame is not one of ours."""
-    place = error.__traceback__
-    while place.tb_next is not None:
-        place = place.tb_next
-    module = place.tb_frame.f_globals.get("__name__", "")
-    return not error.args or module.partition(".")[0] not in _OURS
-
-
 class Connection:
     """A greeted connection. `cluster_id` is the node's, 16 bytes, zeros while it has none.
 
@@ -104,8 +93,10 @@ class Connection:
             raise MalformedError(f"{address} is not an address: {error}") from error
         try:
             self._socket.setblocking(False)
-            if _HAS_POLL:
-                self._poll = select.poll()      # not select(): descriptors may be above 1023
+            # Windows has no poll, and eventlet removes it when it patches the module.
+            self._new_poll = getattr(select, "poll", None)
+            if self._new_poll:
+                self._poll = self._new_poll()   # not select(): descriptors may be above 1023
                 self._poll.register(self._socket, select.POLLIN)
             send_promptly(self._socket)
             connected = clock()
@@ -144,7 +135,7 @@ class Connection:
                 if stall_s is not None:
                     limit = min(limit, stall_s(self.address))
                 if not self._is_ready(limit, True):
-                    raise TimeoutError("no answer in time") from None
+                    raise TimeoutError(NO_ANSWER) from None
 
     def receive(self, deadline: float) -> list[tuple[int, int, bytes]]:
         """Frames (kind, request id, body) as they come, [] where only part of one came.
@@ -158,7 +149,7 @@ class Connection:
             raise self._reader.error
         left = deadline - clock()
         if left <= 0 or not self._is_ready(left):
-            raise TimeoutError("no answer in time")
+            raise TimeoutError(NO_ANSWER)
         try:
             size = self._socket.recv_into(self._read_buffer)
         except BlockingIOError:         # what made it ready was no data
@@ -191,13 +182,13 @@ class Connection:
 
     def _is_ready(self, seconds: float, to_write: bool = False) -> bool:
         """Whether the socket can be read (or written) within that time."""
-        if not _HAS_POLL:
+        if not self._new_poll:
             sockets = [self._socket, *([] if to_write else self._wakes)]
             return any(select.select([] if to_write else sockets, sockets if to_write else [],
                                      [], min(seconds, _POLL_MS_MAX / 1000)))
         poll = self._poll
         if to_write:
-            poll = select.poll()
+            poll = self._new_poll()
             poll.register(self._socket, select.POLLOUT)
         return bool(poll.poll(math.ceil(min(seconds * 1000, _POLL_MS_MAX))))
 
@@ -205,13 +196,13 @@ class Connection:
     def woken_by(self, other: socket.socket) -> Iterator[None]:
         """Within it, receive() also returns when `other` can be read, perhaps without a frame."""
         self._wakes.append(other)
-        if _HAS_POLL:
+        if self._new_poll:
             self._poll.register(other, select.POLLIN)
         try:
             yield
         finally:
             self._wakes.remove(other)
-            if _HAS_POLL:
+            if self._new_poll:
                 self._poll.unregister(other)
 
     @property
@@ -274,14 +265,5 @@ def _connect(address: str, limit_s: float) -> socket.socket:
 def _remaining(deadline: float) -> float:
     left = deadline - clock()
     if left <= 0:
-        raise TimeoutError("no answer in time")
+        raise TimeoutError(NO_ANSWER)
     return left
-
-
-def describe_os_error(error: Exception) -> str:
-    """Why a connection failed, in a few words."""
-    if isinstance(error, TimeoutError):
-        return "no answer in time"
-    if isinstance(error, OSError) and error.errno:
-        return (os.strerror(error.errno) if error.errno > 0 else str(error.strerror)).lower()
-    return str(error) or type(error).__name__

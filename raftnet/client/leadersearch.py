@@ -14,7 +14,7 @@ import random
 from collections import deque
 from typing import NamedTuple, Protocol
 
-from raftnet.client.connection import describe_os_error
+from raftnet.client.networkerrors import describe_os_error
 from raftnet.client.nodes import AVOID_S, Nodes
 from raftnet.client.session import Refusal
 from raftnet.errors import (

@@ -10,8 +10,9 @@ import time
 
 from raftnet.client import connection as connections
 from raftnet.client.clocks import clock, session_clock
-from raftnet.client.connection import Connection, describe_os_error, is_foreign
+from raftnet.client.connection import Connection
 from raftnet.client.leadersearch import LeaderSearch, refused_for_good
+from raftnet.client.networkerrors import describe_os_error, is_foreign
 from raftnet.client.nodes import Nodes
 from raftnet.client.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession, Refusal
 from raftnet.client.timeouts import LAST_TRY_S, QUIET_S_MAX, ROUND_TRIPS

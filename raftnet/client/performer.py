@@ -29,12 +29,18 @@ from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedE
 from raftnet.wire.requests import Reply
 
 
-class _OfThread(Known, threading.local):
+class _OfThread(Known):
     """What each thread has for itself."""
 
     def __init__(self, shared: Shared) -> None:
         super().__init__(shared)
         self.streams: list[Stream] = []         # under way
+
+
+@functools.cache
+def _thread_local(local: type) -> type[_OfThread]:
+    """Combine it with threading.local, which gevent and eventlet may replace after the import."""
+    return type("_OfThread", (_OfThread, local), {})
 
 
 class Performer(Face):
@@ -50,7 +56,7 @@ class Performer(Face):
         self._pool = Pool(self._template, self._request_ids)
         self._shared = Shared(nodes, resumed)
         self._shared.client = weakref.ref(self)
-        self._known = _OfThread(self._shared)
+        self._known = _thread_local(threading.local)(self._shared)
 
     def _close_pool(self, limit_s: float) -> None:
         pool, self._pool = self._pool, Pool(self._template, self._request_ids)

@@ -1,8 +1,26 @@
-"""Something that is done again and again in the background, such as extending leases."""
+"""Background work that repeats, such as extending leases, and the signal that wakes a thread."""
 
-import queue
+import contextlib
 import threading
 from collections.abc import Callable
+
+
+class Wakeup:
+    """A signal for one waiting thread. Unlike an Event it may be set from a signal handler, and
+    unlike a SimpleQueue it lets other green threads run under eventlet."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._lock.acquire()
+
+    def set(self) -> None:
+        """End the current wait, or else the next one."""
+        with contextlib.suppress(RuntimeError):     # it is set already
+            self._lock.release()
+
+    def wait(self, limit_s: float) -> bool:
+        """Return whether it was set within that time, and clear it."""
+        return self._lock.acquire(timeout=min(limit_s, threading.TIMEOUT_MAX))
 
 
 class Repeating:
@@ -12,18 +30,13 @@ class Repeating:
     def __init__(self, work: Callable[[], None], every_s: float, name: str) -> None:
         self._work = work
         self._every_s = every_s
-        self._over: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self._over = Wakeup()
         threading.Thread(target=self._run, name=name, daemon=True).start()
 
     def end(self) -> None:
         """It begins nothing more; what is under way goes on. Also from a signal handler."""
-        self._over.put(None)
+        self._over.set()
 
     def _run(self) -> None:
-        while True:
-            try:
-                self._over.get(timeout=self._every_s)
-            except queue.Empty:
-                self._work()
-            else:
-                return
+        while not self._over.wait(self._every_s):
+            self._work()

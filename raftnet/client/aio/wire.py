@@ -12,8 +12,9 @@ from collections.abc import Callable
 
 from raftnet.client import connection
 from raftnet.client.clocks import clock
-from raftnet.client.connection import GREETING, GREETING_FACTOR, describe_os_error
+from raftnet.client.connection import GREETING, GREETING_FACTOR
 from raftnet.client.link import Read
+from raftnet.client.networkerrors import describe_os_error
 from raftnet.errors import FrameError, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import requests
 from raftnet.wire.address import parse_address
