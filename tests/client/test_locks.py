@@ -7,6 +7,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
+import raftnet.client
 from raftnet.client import (
     Client,
     LockError,
@@ -14,6 +15,7 @@ from raftnet.client import (
     StateRefusedError,
     ownership,
 )
+from raftnet.client.calls import locks
 from raftnet.wire.commands import Operation
 from tests import forks
 from tests.client import asyncface
@@ -81,7 +83,7 @@ class KeysTest(unittest.TestCase):
         self.assertEqual(client.kv_get("kept").text, "taken away", "it was not ours any more")
 
     def test_who_waits_has_it_when_the_owner_dies(self) -> None:
-        dead = self.client.lock("dead", ttl_s=0.2)
+        dead = self.client.lock("dead", ttl_s=1)
         dead.acquire()
         dead._renewing.end()
         with self.client.leadership("dead") as leader:
@@ -98,6 +100,71 @@ class KeysTest(unittest.TestCase):
         self.assertTrue(self.client._perform(hold.take()), "the same owner asks again")
         self.assertEqual(hold.number, number)
         self.client._perform(hold.release())
+
+    def slow_answers(self, *delays_s: float, meanwhile=lambda client, now: None):
+        """Return a client whose next puts are answered so late, by the lock's clock."""
+        cluster = FakeCluster()
+        self.addCleanup(cluster.close)
+        address, now = cluster.node().address, ClusterTime(cluster)
+        other = self.enterContext(raftnet.client.Client([address]))
+        left, passed, put = list(delays_s), [0.0], locks.keys.put
+
+        def slow_put(key, *arguments):
+            command = put(key, *arguments)
+
+            def read(status, payload):
+                if left:
+                    passed[0] += left.pop(0)
+                    meanwhile(other, now)
+                return command.read(status, payload)
+            return command._replace(read=read)
+
+        self.enterContext(mock.patch.object(locks, "keys", mock.Mock(
+            put=slow_put, delete=locks.keys.delete)))
+        for module in (locks, ownership):
+            self.enterContext(mock.patch.object(module, "clock", lambda: passed[0]))
+        return self.enterContext(Client([address]))
+
+    def test_a_lock_that_took_long_to_acquire_is_renewed_before_its_block(self) -> None:
+        for take in ("lock", "leadership"):
+            for delay_s in (20, 75, 400):
+                client = self.slow_answers(delay_s)
+                with self.subTest(take=take, delay_s=delay_s), \
+                        getattr(client, take)("slow", ttl_s=100) as lock:
+                    self.assertEqual(lock._hold.sure_until - locks.clock(), 100)
+                    self.assertTrue(lock.held)
+                    self.assertEqual(client.kv_get("slow").version, lock.number + 1)
+                self.doCleanups()
+
+    def test_a_lock_that_expired_before_its_answer_came_is_taken_again(self) -> None:
+        numbers = []
+
+        def another_has_it_for_a_while(other, now):
+            now.let_pass(200)
+            with other.lock("slow") as lock:
+                numbers.append(lock.number)
+
+        client = self.slow_answers(200, meanwhile=another_has_it_for_a_while)
+        with client.lock("slow", ttl_s=100) as lock:
+            self.assertGreater(lock.number, numbers[0])
+            client.execute([{"get": "slow"}], when=[lock.condition])
+
+    def test_a_lock_that_another_took_before_its_answer_came_is_not_entered(self) -> None:
+        def another_takes_it(other, now):
+            now.let_pass(200)
+            other.kv_put("slow", "another", ttl_s=100, condition={"absent": True})
+
+        client = self.slow_answers(200, meanwhile=another_takes_it)
+        self.assertFalse(client.lock("slow", ttl_s=100, wait_s=0).acquire())
+        self.assertEqual(client.kv_get("slow").text, "another")
+
+    def test_a_slow_network_needs_twice_its_round_trip_as_time_to_live(self) -> None:
+        client = self.slow_answers(*[40] * 20)
+        with client.lock("slow", ttl_s=100) as lock:
+            self.assertTrue(lock.held)
+        with self.assertRaisesRegex(LockError, "ttl_s 70 is too short .* give a longer ttl_s"):
+            client.lock("slow", ttl_s=70).acquire()
+        self.assertIsNone(client.kv_get("slow"))
 
     def test_what_is_no_lock(self) -> None:
         self.client.kv_put("data", "1")

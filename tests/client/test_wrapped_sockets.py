@@ -112,11 +112,11 @@ class ErrorWordsTest(WrappedCase):
                   ConnectionRefusedError(10061, "the target machine refused it"))
         for error in errors:
             for client in (Client(DEAD), asyncface.Faced(AsyncClient(DEAD))):
-                with self.subTest(error=error, client=client), client, \
-                        mock.patch.object(socket, "getaddrinfo", side_effect=error), \
-                        self.assertRaises(NoAnswerError) as caught:
-                    client.status(DEAD)
-                self.assertEqual(str(caught.exception), f"{DEAD}: {error.strerror.lower()}")
+                with self.subTest(error=error, client=type(client)), client, \
+                        mock.patch.object(socket, "getaddrinfo", side_effect=error):
+                    with self.assertRaises(NoAnswerError) as caught:
+                        client.status(DEAD)
+                    self.assertEqual(str(caught.exception), f"{DEAD}: {error.strerror.lower()}")
 
 
 if __name__ == "__main__":

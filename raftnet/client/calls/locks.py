@@ -7,14 +7,20 @@ never shorter. The fencing number is the key's version when it was taken: it is 
 owner, for ever. Renewals change the version, so what asks for the owner compares the value.
 """
 
+import contextlib
+
 from raftnet.client.calls import keys
 from raftnet.client.calls.steps import Command, Steps
 from raftnet.client.clocks import clock
 from raftnet.client.operations import bounded_milliseconds
 from raftnet.client.transactions import ABSENT
-from raftnet.errors import MalformedError, StateRefusedError
+from raftnet.errors import LockError, MalformedError, StateRefusedError
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
+
+# The share of the time to live that must be left after each attempt to take a lock. The first is
+# strict, as one renewal is cheap; the others allow for a slow network.
+_SHARES_LEFT = (0.9, 0.5, 0.5, 0.5, 0.5)
 
 
 class Hold:
@@ -32,20 +38,44 @@ class Hold:
         self._ours = Condition(ConditionKind.EQUALS, owner.encode())
 
     def take(self) -> Steps[bool]:
-        """Whether it is ours now; else somebody has it."""
+        """Return True if it is ours now, with most of its time to live left, and False if somebody
+        else has it. Raises LockError if the cluster always answers too slowly for `ttl_s`."""
+        is_ours = False
+        for share in _SHARES_LEFT:
+            is_ours = is_ours and (yield from self._try_to_renew())
+            if not is_ours:
+                is_ours = yield from self._create()
+            if not is_ours:
+                return False
+            if self.sure_until - clock() > share * self._ttl_s:
+                return True
+        with contextlib.suppress(StateRefusedError):    # it has expired already
+            yield self.release()
+        raise LockError(f"ttl_s {self._ttl_s:g} is too short for the lock {self.key!r}: the "
+                        "cluster takes more than half of it to answer; give a longer ttl_s")
+
+    def _create(self) -> Steps[bool]:
         sent = clock()
         try:
             self.number = yield keys.put(self.key, self.owner, self._ttl_s, ABSENT)
         except StateRefusedError as error:
-            if error.status != Status.CONFLICT or error.value != self._ours.value:
-                if error.status == Status.CONFLICT:
-                    return False
+            if error.status != Status.CONFLICT:
                 raise
-            # An earlier request took it, and its answer was lost.
-            self.number = error.version or 0
-            yield self.renew()
+            if error.value != self._ours.value:
+                return False
+            # An earlier request took it, and its answer was lost: the time left is unknown.
+            self.number, self.sure_until = error.version or 0, 0.0
         else:
             self.sure_until = sent + self._ttl_s
+        return True
+
+    def _try_to_renew(self) -> Steps[bool]:
+        try:
+            yield self.renew()
+        except StateRefusedError as error:
+            if error.status != Status.CONFLICT:
+                raise
+            return False
         return True
 
     def renew(self) -> Command[int]:
