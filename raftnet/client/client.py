@@ -20,6 +20,7 @@ from raftnet.client.queue import Queue
 from raftnet.client.receipts import Receipts
 from raftnet.client.resume import Resumed
 from raftnet.client.servers import default_servers
+from raftnet.client.times import Time
 from raftnet.client.watching import Watching
 from raftnet.raft.entry import Entry
 from raftnet.wire.kvcommands import NO_CONDITION, Condition
@@ -51,8 +52,9 @@ class Client(Performer):
     Any number of threads may share a client, and processes that a fork makes. Each call is done
     exactly once, and ends within its time limit (plus the time it was asked to wait) with a result,
     a RefusedError (not executed) or a NoAnswerError, which says whether the outcome is known. Wrong
-    arguments raise a MalformedError. Texts are sent as UTF-8, and times are in seconds. With
-    `local`, the address of a node, a look shows what that node alone has, however old that is.
+    arguments raise a MalformedError. Texts are sent as UTF-8. A time is a number of seconds, a text
+    such as "5m", or a timedelta. With `local`, the address of a node, a look shows what that node
+    alone has, however old that is.
 
     A dequeue is at most once for a consumer that dies after it: the message is gone with it. After
     a lease it is delivered again.
@@ -71,7 +73,7 @@ class Client(Performer):
         there.
     """
 
-    def __init__(self, servers: list[str] | str | None = None, timeout_s: float | None = None,
+    def __init__(self, servers: list[str] | str | None = None, timeout_s: Time | None = None,
                  redirect: bool = True,
                  resume: tuple[bytes, int] | tuple[bytes, int, int | None] | None = None,
                  nobody: Callable[[str], None] | None = None,
@@ -130,13 +132,13 @@ class Client(Performer):
         extend do; all of them are tried."""
         return self._perform(leases.ack(receipts_))
 
-    def nack(self, receipts_: Receipts, delay_s: float | None = 0.0,
+    def nack(self, receipts_: Receipts, delay_s: Time | None = 0.0,
              reason: str = "") -> list[Outcome]:
         """The messages come back after `delay_s`, at once to the head of their queue; None: after
         the queue's back-off, longer with each delivery. `reason` stands in their history."""
         return self._perform(leases.nack(receipts_, delay_s, reason))
 
-    def extend(self, receipts_: Receipts, lease_s: float) -> list[Outcome]:
+    def extend(self, receipts_: Receipts, lease_s: Time) -> list[Outcome]:
         """The leases end `lease_s` seconds from now, whenever they would have."""
         return self._perform(leases.extend(receipts_, lease_s))
 
@@ -146,7 +148,7 @@ class Client(Performer):
         """Version, expiry (replicated ms, 0: never) and value; None where the key is absent."""
         return self._perform(keys.get(key, local))
 
-    def kv_put(self, key: str | bytes, value: str | bytes | None = None, ttl_s: float = 0.0,
+    def kv_put(self, key: str | bytes, value: str | bytes | None = None, ttl_s: Time = 0.0,
                condition: Condition | dict = NO_CONDITION, *, json: object = ...) -> int:
         """Set the key, for `ttl_s` seconds where that is above 0; returns its new version. `json`:
         a value that is no text. A condition is a dict, as in `execute`: {"absent": True},
@@ -156,7 +158,7 @@ class Client(Performer):
         return self._perform(keys.put(key, value, ttl_s, condition))
 
     def kv_cas(self, key: str | bytes, old: str | bytes | None, new: str | bytes,
-               ttl_s: float = 0.0) -> int:
+               ttl_s: Time = 0.0) -> int:
         """Set the key to `new` where its value is `old`; None: where it is absent. Returns and
         raises as kv_put."""
         return self._perform(keys.cas(key, old, new, ttl_s))
@@ -192,7 +194,7 @@ class Client(Performer):
 
     # --- one at a time
 
-    def lock(self, name: str | bytes, ttl_s: float = 10.0, wait_s: float | None = None) -> Lock:
+    def lock(self, name: str | bytes, ttl_s: Time = 10.0, wait_s: Time | None = None) -> Lock:
         """A lock for a `with`, of which one program has one at a time:
 
             with client.lock("report") as lock:
@@ -205,8 +207,8 @@ class Client(Performer):
         help("raftnet.client.locks")."""
         return Lock(self, name, ttl_s, wait_s)
 
-    def leadership(self, key: str | bytes, ttl_s: float = 10.0,
-                   wait_s: float | None = None) -> Leadership:
+    def leadership(self, key: str | bytes, ttl_s: Time = 10.0,
+                   wait_s: Time | None = None) -> Leadership:
         """The same for long: the program that leads, of several, until it ends, or `lost` is set.
 
             with client.leadership("scheduler") as leader:      # the others wait here

@@ -17,6 +17,7 @@ from raftnet.client.logs import warn
 from raftnet.client.receipts import LeasedMessage
 from raftnet.client.repeating import Repeating
 from raftnet.client.stopping import END_S, Stop
+from raftnet.client.times import Time
 from raftnet.errors import RaftnetError
 from raftnet.wire.queueresults import Outcome
 
@@ -24,8 +25,8 @@ from raftnet.wire.queueresults import Outcome
 class Consumer:
     """What Queue.consume gives, and says."""
 
-    def __init__(self, client: Any, queue: bytes, lease_s: float, prefetch: int,
-                 wait_s: float | None, consumer: str | None, stop: Stop | None = None,
+    def __init__(self, client: Any, queue: bytes, lease_s: Time, prefetch: int,
+                 wait_s: Time | None, consumer: str | None, stop: Stop | None = None,
                  ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack) -> None:
         self._client = client
         self._stop = Stop() if stop is None else stop

@@ -5,6 +5,7 @@ from raftnet.client import timeouts
 from raftnet.client.calls.known import Known
 from raftnet.client.nodes import Nodes
 from raftnet.client.resume import Token
+from raftnet.client.times import Time, to_seconds
 from raftnet.wire.requests import NodeStatus
 
 
@@ -22,9 +23,9 @@ class Face:
         return self._timeout_s
 
     @timeout_s.setter
-    def timeout_s(self, seconds: float | None) -> None:
+    def timeout_s(self, seconds: Time | None) -> None:
         its = self._nodes.timeouts
-        self._timeout_s = timeouts.CALL_S if seconds is None else seconds
+        self._timeout_s = timeouts.CALL_S if seconds is None else to_seconds(seconds, "timeout_s")
         its.follows, its.extra_s = seconds is None, 0.0
 
     @property

@@ -11,6 +11,7 @@ from raftnet.client.clocks import clock
 from raftnet.client.ownership import FREES, Ownership
 from raftnet.client.repeating import Repeating
 from raftnet.client.stopping import END_S
+from raftnet.client.times import Time
 from raftnet.errors import RaftnetError
 
 
@@ -26,7 +27,7 @@ class Lock(Ownership):
 
     lost: threading.Event
 
-    def __init__(self, client: Any, key: str | bytes, ttl_s: float, wait_s: float | None) -> None:
+    def __init__(self, client: Any, key: str | bytes, ttl_s: Time, wait_s: Time | None) -> None:
         super().__init__(client, key, ttl_s, wait_s)
         self.lost = threading.Event()
 

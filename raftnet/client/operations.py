@@ -1,19 +1,18 @@
 """Python values and the arguments of commands, and what results mean.
 
 Texts are UTF-8 both ways, and what is no UTF-8 comes through all the same (surrogateescape). Times
-are given in seconds, fractions included, and travel as milliseconds. Lists of operations for
+are given in any form of times.py, and travel as milliseconds. Lists of operations for
 `execute`: transactions.py.
 """
 
-import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from raftnet.client.payloads import read_json
+from raftnet.client.times import FORMS, Time, to_seconds
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError, StateRefusedError
-from raftnet.input.quantities import read_time
 from raftnet.wire import commands, kvcommands, queueresults, requests, transactions
 from raftnet.wire.commands import Operation, Status
 from raftnet.wire.describeresults import describe_status
@@ -188,28 +187,22 @@ def reason_text(text: str | bytes) -> bytes:
     return data[:end] + _CUT
 
 
-def milliseconds(seconds: float, what: str) -> int:
-    """Seconds as whole milliseconds, at least 1 where there is anything; raises MalformedError."""
-    if not seconds and type(seconds) in _ZERO_TYPES:        # by far the most
+def milliseconds(time: Time, what: str) -> int:
+    """A time as whole milliseconds, at least 1 where there is anything; raises MalformedError."""
+    if not time and type(time) in _ZERO_TYPES:        # by far the most
         return 0
-    number = isinstance(seconds, (int, float)) and not isinstance(seconds, bool)
-    if not number or not math.isfinite(seconds) or not 0 <= seconds <= _SECONDS_MAX:
-        raise MalformedError(f"{what}: a number of seconds, at least 0, is needed, not {seconds!r}")
+    seconds = to_seconds(time, what)
+    if isinstance(seconds, bool) or not 0 <= seconds <= _SECONDS_MAX:       # refuses nan too
+        raise MalformedError(f"{what}: {FORMS} is needed, not {time!r}")
     return max(round(seconds * 1000), 1) if seconds else 0
 
 
-def bounded_milliseconds(seconds: float | str, what: str, limit: str) -> int:
-    """`milliseconds`, also of a text as people write it (`1h30m`), within the limit of that name in
-    LIMIT_MEANING; raises MalformedError."""
-    if isinstance(seconds, str):
-        try:
-            seconds = read_time(seconds)
-        except MalformedError as error:
-            raise MalformedError(f"{what}: {error}") from error
-    found = milliseconds(seconds, what)
+def bounded_milliseconds(time: Time, what: str, limit: str) -> int:
+    """`milliseconds`, within the limit of that name in LIMIT_MEANING; raises MalformedError."""
+    found = milliseconds(time, what)
     # every delay and time to live may be 0, a lease not
     if found > getattr(_MACHINE, limit) or not found and limit == "lease_ms_max":
-        raise MalformedError(f"{what} {seconds:.15g}: {LIMIT_MEANING[limit]}")
+        raise MalformedError(f"{what} {to_seconds(time, what):.15g}: {LIMIT_MEANING[limit]}")
     return found
 
 

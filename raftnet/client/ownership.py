@@ -13,6 +13,7 @@ from raftnet.client.calls.locks import Hold
 from raftnet.client.clocks import clock
 from raftnet.client.operations import KeyItem, milliseconds
 from raftnet.client.receipts import default_consumer
+from raftnet.client.times import Time, to_seconds
 from raftnet.errors import LockError, RaftnetError, StateRefusedError
 
 RENEWALS = 3                # within the time to live
@@ -24,14 +25,12 @@ class Ownership:
 
     lost: Any
 
-    def __init__(self, client: Any, key: str | bytes, ttl_s: float, wait_s: float | None) -> None:
-        if wait_s is not None:
-            milliseconds(wait_s, "wait_s")
+    def __init__(self, client: Any, key: str | bytes, ttl_s: Time, wait_s: Time | None) -> None:
         self.number = 0
         self._client = client
         self._key = key
-        self._ttl_s = ttl_s
-        self._wait_s = wait_s
+        self._ttl_s = to_seconds(ttl_s, "ttl_s")
+        self._wait_s = None if wait_s is None else milliseconds(wait_s, "wait_s") / 1000
         self._hold = self._new_hold()       # wrong arguments are told here and now
         self._renewing: Any = None          # has `end`
         self._forks = connection.forks

@@ -10,6 +10,7 @@ from raftnet.client.operations import Message, QueueSize
 from raftnet.client.payloads import json_data, json_list
 from raftnet.client.receipts import LeasedMessage
 from raftnet.client.stream import Stream
+from raftnet.client.times import Time
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire.queueresults import Description, Inspected, LeaseUnderWay
@@ -38,8 +39,8 @@ class Queue:
         self._known = client._known
         self._perform = client._perform
 
-    def enqueue(self, message: str | bytes | None = None, priority: int = 0, delay_s: float = 0.0,
-                ttl_s: float = 0.0, dedup: str | bytes | None = None, *,
+    def enqueue(self, message: str | bytes | None = None, priority: int = 0, delay_s: Time = 0.0,
+                ttl_s: Time = 0.0, dedup: str | bytes | None = None, *,
                 json: object = ...) -> int:
         """Append one message; returns its id. When it returns, a quorum has it on disk. `json`: a
         message that is no text, but a dict, a list, a number; Message.json() gives it back.
@@ -56,7 +57,7 @@ class Queue:
             self._name, message, priority, delay_s, ttl_s, dedup))
 
     def enqueue_batch(self, messages: list[str | bytes] | None = None, priority: int = 0,
-                      delay_s: float = 0.0, ttl_s: float = 0.0,
+                      delay_s: Time = 0.0, ttl_s: Time = 0.0,
                       dedup: list[str | bytes] | None = None, *, json: object = ...) -> list[int]:
         """Append all of the messages or none, next to each other; returns their ids. `json`: a list
         of such ones. `dedup` has an id for each message, "" for none; the result's `duplicates`
@@ -69,8 +70,8 @@ class Queue:
         return self._perform(enqueues.enqueue_batch(
             self._name, messages, priority, delay_s, ttl_s, dedup))
 
-    def enqueue_command(self, messages: list[str | bytes], priority: int = 0, delay_s: float = 0.0,
-                        ttl_s: float = 0.0, dedup: list[str | bytes] | None = None) -> bytes:
+    def enqueue_command(self, messages: list[str | bytes], priority: int = 0, delay_s: Time = 0.0,
+                        ttl_s: Time = 0.0, dedup: list[str | bytes] | None = None) -> bytes:
         """What enqueue_batch sends, without its session; raises as that does."""
         return enqueues.encode_enqueue(self._name, messages, priority, delay_s, ttl_s, dedup)
 
@@ -79,7 +80,7 @@ class Queue:
         return list(self.enqueue_stream(messages))
 
     def enqueue_stream(self, messages: Iterable[str | bytes | None], priority: int = 0,
-                       delay_s: float = 0.0, ttl_s: float = 0.0,
+                       delay_s: Time = 0.0, ttl_s: Time = 0.0,
                        refusals: bool = False) -> Iterator[int | RefusedError]:
         """Append the messages as the ids are taken from this generator, pipelined; yields an id
         for each, in order. A None among them says: send what waits, and yield all ids up to here.
@@ -93,20 +94,20 @@ class Queue:
         return Stream(client._pool, client._known.streams, client.timeout_s, encode,
                       refusals).ids(messages)
 
-    def dequeue(self, wait_s: float = 0.0, lease_s: float | None = None) -> Message | None:
+    def dequeue(self, wait_s: Time = 0.0, lease_s: Time | None = None) -> Message | None:
         """Take the first message; None where none came within `wait_s` seconds. With `lease_s` it
         is a LeasedMessage, taken for that time only: acknowledge it."""
         if lease_s is not None:
             return self._perform(leases.lease_one(self._known, self._name, lease_s, wait_s))
         return self._perform(dequeues.dequeue(self._name, wait_s))
 
-    def dequeue_many(self, count: int, wait_s: float = 0.0) -> list[Message]:
+    def dequeue_many(self, count: int, wait_s: Time = 0.0) -> list[Message]:
         """Take up to `count` messages from the head, at once, by one request: at most 10,000, and
         as many as fit into 4 MiB; [] where there are none, or none came within `wait_s` seconds."""
         return self._perform(dequeues.dequeue_many(self._name, count, wait_s))
 
     def dequeue_pieces(self, count: int | None = None,
-                       wait_s: float = 0.0) -> Iterator[list[Message]]:
+                       wait_s: Time = 0.0) -> Iterator[list[Message]]:
         """Take up to `count` messages, in as many requests as that needs; None: all that are there.
         Yields what each request took. Only the first one waits.
 
@@ -115,7 +116,7 @@ class Queue:
         be asked for, by a call for as many messages as were still wanted then."""
         return self._client._iterate(dequeues.dequeue_pieces(self._name, count, wait_s))
 
-    def lease(self, lease_s: float, count: int = 1, wait_s: float = 0.0,
+    def lease(self, lease_s: Time, count: int = 1, wait_s: Time = 0.0,
               consumer: str | None = None) -> list[LeasedMessage]:
         """Take up to `count` messages for `lease_s` seconds, as many at once as `dequeue_many`; []
         where none came within `wait_s`.
@@ -126,7 +127,7 @@ class Queue:
         return self._perform(leases.lease(
             self._known, self._name, lease_s, count, wait_s, consumer))
 
-    def lease_pieces(self, lease_s: float, count: int | None = None, wait_s: float = 0.0,
+    def lease_pieces(self, lease_s: Time, count: int | None = None, wait_s: Time = 0.0,
                      consumer: str | None = None) -> Iterator[list[LeasedMessage]]:
         """As `dequeue_pieces`, for `lease_s` seconds each."""
         return self._client._iterate(leases.lease_pieces(
@@ -134,7 +135,7 @@ class Queue:
 
     # --- loops of consumers
 
-    def consume(self, lease_s: float = 30.0, prefetch: int = 10, wait_s: float | None = None,
+    def consume(self, lease_s: Time = 30.0, prefetch: int = 10, wait_s: Time | None = None,
                 consumer: str | None = None) -> Consumer:
         """The messages one after the other, for a loop of your own:
 
@@ -156,7 +157,7 @@ class Queue:
         return Consumer(self._client, self._name, lease_s, prefetch, wait_s, consumer)
 
     def work(self, function: Callable[[LeasedMessage], object] | str, processes: int = 4,
-             lease_s: float = 30.0, prefetch: int = 1, grace_s: float = 8.0) -> None:
+             lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0) -> None:
         """Call the function with each message, in so many processes, until Ctrl-C or SIGTERM:
 
             def mail(message):
@@ -193,7 +194,8 @@ class Queue:
         return self._perform(queues.size(self._name, local))
 
     def describe(self, local: str | None = None) -> Description:
-        """How much is ready, delayed, leased, and all settings, by the numbers of Setting."""
+        """How much is ready, delayed, leased, and all settings. Read a setting by its name in
+        `configure`, as settings["ttl"], or by its Setting; settings.by_name() returns all."""
         return self._perform(queues.describe(self._known, self._name, local))
 
     def leases(self, limit: int = _SHOWN_MAX,
@@ -207,7 +209,7 @@ class Queue:
 
     # --- the queue as a whole
 
-    def configure(self, **settings: int | float | str) -> None:
+    def configure(self, **settings: int | Time) -> None:
         """Change the settings that are given, by the names that `configure` of the command line
         has: dead_letter="failed", delivery_limit=5, ttl="1h", max_messages=1000, max_bytes="64M",
         overflow="dead-letter", dedup_window=300, backoff=1, backoff_max="10m", expired="drop"."""

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from raftnet.client.operations import Message, U64_MAX
+from raftnet.client.times import Time
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.wire import queueresults
 from raftnet.wire.commands import Status
@@ -80,11 +81,11 @@ class LeasedMessage(_Leased):
         """It is done with, and gone. STALE: its lease had ended before."""
         return self._taker.ack(self)[0]
 
-    def nack(self, delay_s: float | None = 0.0, reason: str = "") -> Outcome:
+    def nack(self, delay_s: Time | None = 0.0, reason: str = "") -> Outcome:
         """It comes back after `delay_s`; None: after the queue's back-off."""
         return self._taker.nack(self, delay_s, reason)[0]
 
-    def extend(self, lease_s: float | None = None) -> Outcome:
+    def extend(self, lease_s: Time | None = None) -> Outcome:
         """Its lease ends `lease_s` from now; None: as long as it was at first."""
         return self._taker.extend(self, self.lease_s if lease_s is None else lease_s)[0]
 
@@ -114,11 +115,11 @@ class AsyncLeasedMessage(_Leased):
         """It is done with, and gone. STALE: its lease had ended before."""
         return (await self._taker.ack(self))[0]
 
-    async def nack(self, delay_s: float | None = 0.0, reason: str = "") -> Outcome:
+    async def nack(self, delay_s: Time | None = 0.0, reason: str = "") -> Outcome:
         """It comes back after `delay_s`; None: after the queue's back-off."""
         return (await self._taker.nack(self, delay_s, reason))[0]
 
-    async def extend(self, lease_s: float | None = None) -> Outcome:
+    async def extend(self, lease_s: Time | None = None) -> Outcome:
         """Its lease ends `lease_s` from now; None: as long as it was at first."""
         return (await self._taker.extend(self, self.lease_s if lease_s is None else lease_s))[0]
 

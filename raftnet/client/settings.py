@@ -8,7 +8,7 @@ from typing import Any
 
 from raftnet.client.operations import U64_MAX, milliseconds, queue_name
 from raftnet.errors import MalformedError
-from raftnet.input.quantities import read_size, read_time
+from raftnet.input.quantities import read_size
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
 
 NAMES = {
@@ -27,6 +27,34 @@ _OLD_NAMES = {
     "dedup_window_s": "dedup_window", "backoff_s": "backoff", "backoff_max_s": "backoff_max"}
 
 
+class Settings(dict):
+    """A queue's settings. Its keys are the numbers of Setting, with times in milliseconds. A name
+    that `configure` takes may be looked up too, and returns the value as `configure` takes it:
+    times in seconds, words as text."""
+
+    def __missing__(self, name: Any) -> Any:
+        known = _OLD_NAMES.get(name, name)
+        if known not in NAMES:
+            raise KeyError(name)
+        value = self[NAMES[known]]
+        if isinstance(value, bytes):
+            return value.decode("utf-8", "surrogateescape")
+        if known in WORDS:
+            return next(word for word, number in WORDS[known].items() if number == value)
+        return value / 1000 if NAMES[known] in TIMES else value
+
+    def __contains__(self, key: Any) -> bool:
+        return super().__contains__(NAMES.get(_OLD_NAMES.get(key, key), key))
+
+    def get(self, key: Any, default: Any = None) -> Any:
+        """Return the setting of that name or number, or the default."""
+        return self[key] if key in self else default       # noqa: SIM401
+
+    def by_name(self) -> dict[str, Any]:
+        """Return all settings as arguments for `configure`."""
+        return {name: self[name] for name in NAMES if name in self}
+
+
 def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
     """(setting, value) as they travel; raises MalformedError."""
     known = _OLD_NAMES.get(name, name)
@@ -35,10 +63,10 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
     setting = NAMES[known]
     if setting == Setting.DEAD_LETTER:
         return setting, b"" if value in (None, "", b"") else queue_name(value)
-    if isinstance(value, str):
-        value = _read(known, value)
     if setting in TIMES:
         return setting, milliseconds(value, name)
+    if isinstance(value, str):
+        value = _read(known, value)
     if known in WORDS and value not in WORDS[known].values():
         raise MalformedError(f"{name}: {' or '.join(map(repr, WORDS[known]))} is needed, not "
                              f"{value!r}")
@@ -47,13 +75,11 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
     return setting, int(value)
 
 
-def _read(name: str, text: str) -> float | str:
+def _read(name: str, text: str) -> int | str:
     """The number that a text stands for; the text itself where it stands for none."""
     if name in WORDS:
         return WORDS[name].get(text.replace("_", "-"), text)
     try:
-        if NAMES[name] in TIMES:
-            return read_time(text)
         return read_size(text) if name == "max_bytes" else text
     except MalformedError as error:
         raise MalformedError(f"{name}: {error}") from error

@@ -1,6 +1,6 @@
 """Lists of operations and conditions for `execute`, as they stand in JSON: to commands and back.
 
-An operation is a dict with one verb; texts are strings, times are seconds:
+An operation is a dict with one verb; texts are strings, times are seconds, "5m" or timedeltas:
 
     {"enqueue": QUEUE, "messages": [TEXT, ...]}     more: "priority", "delay", "ttl",
                                                     "dedup": [ID or "", ...], one a message;

@@ -27,6 +27,7 @@ from raftnet.client.clocks import clock
 from raftnet.client.link import Link, Read
 from raftnet.client.operations import check_status, key_name, queue_name, short_text
 from raftnet.client.session import Refusal
+from raftnet.client.times import Time, to_seconds
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.wire import frames, kvcommands, requests
 from raftnet.wire.commands import Status
@@ -314,9 +315,9 @@ class Watching(Outages):
         assert event is not None, "without a limit it waits for one"
         return event
 
-    def take(self, wait_s: float = math.inf) -> Event | None:
+    def take(self, wait_s: Time = math.inf) -> Event | None:
         """The next event; None where none came within that time. The watch goes on."""
-        exchange, end = self._exchange, clock() + wait_s
+        exchange, end = self._exchange, clock() + to_seconds(wait_s, "wait_s")
         while not exchange.changes and not exchange.listing:
             if clock() >= end:
                 return None

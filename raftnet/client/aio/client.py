@@ -38,6 +38,7 @@ from raftnet.client.nodes import Nodes
 from raftnet.client.receipts import AsyncLeasedMessage
 from raftnet.client.resume import Resumed
 from raftnet.client.servers import default_servers
+from raftnet.client.times import Time
 from raftnet.client.watching import named
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 from raftnet.wire import commands
@@ -84,7 +85,7 @@ class AsyncClient(Face):
 
     _leased_type = AsyncLeasedMessage
 
-    def __init__(self, servers: list[str] | str | None = None, timeout_s: float | None = None,
+    def __init__(self, servers: list[str] | str | None = None, timeout_s: Time | None = None,
                  redirect: bool = True,
                  resume: tuple[bytes, int] | tuple[bytes, int, int | None] | None = None,
                  nobody: Callable[[str], None] | None = None,
@@ -191,8 +192,8 @@ class AsyncClient(Face):
 
     # --- one at a time
 
-    def lock(self, name: str | bytes, ttl_s: float = 10.0,
-             wait_s: float | None = None) -> AsyncLock:
+    def lock(self, name: str | bytes, ttl_s: Time = 10.0,
+             wait_s: Time | None = None) -> AsyncLock:
         """A lock for an `async with`, of which one program, and one task in it, has one at a time:
 
             async with client.lock("report") as lock:
@@ -205,8 +206,8 @@ class AsyncClient(Face):
         then checks `lock.number`, or `lock.condition`: help("raftnet.client.aio.locks")."""
         return AsyncLock(self, name, ttl_s, wait_s)
 
-    def leadership(self, key: str | bytes, ttl_s: float = 10.0,
-                   wait_s: float | None = None) -> AsyncLeadership:
+    def leadership(self, key: str | bytes, ttl_s: Time = 10.0,
+                   wait_s: Time | None = None) -> AsyncLeadership:
         """The same for long: the program that leads, of several, until it ends, or `lost` is set,
         which is an asyncio.Event.
 

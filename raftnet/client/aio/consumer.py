@@ -17,6 +17,7 @@ from raftnet.client.calls.consuming import Consuming
 from raftnet.client.calls.steps import Command, Items
 from raftnet.client.logs import warn
 from raftnet.client.receipts import AsyncLeasedMessage
+from raftnet.client.times import Time
 from raftnet.errors import NoAnswerError, RaftnetError
 
 if TYPE_CHECKING:
@@ -26,8 +27,8 @@ if TYPE_CHECKING:
 class AsyncConsumer:
     """What AsyncQueue.consume gives, and says."""
 
-    def __init__(self, client: "AsyncClient", queue: bytes, lease_s: float, prefetch: int,
-                 wait_s: float | None, consumer: str | None) -> None:
+    def __init__(self, client: "AsyncClient", queue: bytes, lease_s: Time, prefetch: int,
+                 wait_s: Time | None, consumer: str | None) -> None:
         self._client = client
         self._is_stopped = False
         self._loop: asyncio.AbstractEventLoop | None = None     # that of the newest loop over this

@@ -10,6 +10,7 @@ from raftnet.client.aio.spares import Spares
 from raftnet.client.calls.locks import Hold
 from raftnet.client.clocks import clock
 from raftnet.client.ownership import FREES, Ownership
+from raftnet.client.times import Time
 from raftnet.errors import RaftnetError
 
 if TYPE_CHECKING:
@@ -29,8 +30,8 @@ class AsyncLock(Ownership):
     lost: asyncio.Event
     _client: "AsyncClient"
 
-    def __init__(self, client: "AsyncClient", key: str | bytes, ttl_s: float,
-                 wait_s: float | None) -> None:
+    def __init__(self, client: "AsyncClient", key: str | bytes, ttl_s: Time,
+                 wait_s: Time | None) -> None:
         super().__init__(client, key, ttl_s, wait_s)
         self.lost = asyncio.Event()
 

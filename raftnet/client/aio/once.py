@@ -25,6 +25,7 @@ from raftnet.client.calls.steps import Command, Question
 from raftnet.client.operations import Message
 from raftnet.client.receipts import AsyncLeasedMessage
 from raftnet.client.session import ClientSession
+from raftnet.client.times import Time, to_seconds
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.wire.requests import Reply
 
@@ -135,27 +136,31 @@ class OnceQueue(AsyncQueue):
     """A queue of an OnceClient. One wait is one command: it ends after dequeues.WAIT_PIECE_S at
     most, or when the process ends that asked for it last."""
 
-    async def dequeue(self, wait_s: float = 0.0,        # type: ignore[override]
-                      lease_s: float | None = None) -> Message | AsyncLeasedMessage | None:
+    async def dequeue(self, wait_s: Time = 0.0,        # type: ignore[override]
+                      lease_s: Time | None = None) -> Message | AsyncLeasedMessage | None:
         """As Queue.dequeue."""
         found = (await self.dequeue_many(1, wait_s) if lease_s is None
                  else await self.lease(lease_s, 1, wait_s))
         return found[0] if found else None
 
-    async def dequeue_many(self, count: int, wait_s: float = 0.0) -> list[Message]:
+    async def dequeue_many(self, count: int, wait_s: Time = 0.0) -> list[Message]:
         """As Queue.dequeue_many."""
         return await self._perform(dequeues.dequeue_once(
-            self._name, operations.check_count(count), min(wait_s, dequeues.WAIT_PIECE_S)))
+            self._name, operations.check_count(count), _one_wait(wait_s)))
 
-    async def lease(self, lease_s: float, count: int = 1, wait_s: float = 0.0,
+    async def lease(self, lease_s: Time, count: int = 1, wait_s: Time = 0.0,
                     consumer: str | None = None) -> list[AsyncLeasedMessage]:
         """As Queue.lease. Of messages whose lease has ended since, none is given again."""
         return await self._perform(leases.lease_once(
-            self._known, self._name, lease_s, operations.check_count(count),
-            min(wait_s, dequeues.WAIT_PIECE_S), consumer))
+            self._known, self._name, to_seconds(lease_s, "lease"), operations.check_count(count),
+            _one_wait(wait_s), consumer))
 
     dequeue_pieces = lease_pieces = _refused("taking in pieces")
     enqueue_many = enqueue_stream = _refused("a stream of messages")
     consume = _refused("a loop")
     purge = _refused("a purge")
     redrive = _refused("a redrive")
+
+
+def _one_wait(wait_s: Time) -> float:
+    return min(to_seconds(wait_s, "wait_s"), dequeues.WAIT_PIECE_S)

@@ -11,6 +11,7 @@ from raftnet.client.calls import enqueues
 from raftnet.client.calls.known import Known
 from raftnet.client.queue import Queue
 from raftnet.client.receipts import AsyncLeasedMessage
+from raftnet.client.times import Time
 from raftnet.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -60,8 +61,8 @@ class AsyncQueue:
         return [found async for found in self.enqueue_stream(messages)
                 if not isinstance(found, RefusedError)]
 
-    def enqueue_stream(self, messages: MessagesAndNone, priority: int = 0, delay_s: float = 0.0,
-                       ttl_s: float = 0.0,
+    def enqueue_stream(self, messages: MessagesAndNone, priority: int = 0, delay_s: Time = 0.0,
+                       ttl_s: Time = 0.0,
                        refusals: bool = False) -> AsyncIterator[int | RefusedError]:
         """As Queue.enqueue_stream; the messages may come from an asynchronous iterable."""
         encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s)
@@ -77,7 +78,7 @@ class AsyncQueue:
 
     # --- loops of consumers
 
-    def consume(self, lease_s: float = 30.0, prefetch: int = 10, wait_s: float | None = None,
+    def consume(self, lease_s: Time = 30.0, prefetch: int = 10, wait_s: Time | None = None,
                 consumer: str | None = None) -> AsyncConsumer:
         """The messages one after the other, for a loop of your own:
 

@@ -18,6 +18,7 @@ from raftnet.client.clocks import clock
 from raftnet.client.link import Read
 from raftnet.client.operations import check_status
 from raftnet.client.session import Refusal
+from raftnet.client.times import Time, to_seconds
 from raftnet.client.watching import OUTAGE_S, Event, Outages, WatchExchange
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire import frames, requests
@@ -112,10 +113,11 @@ class AsyncWatching(Outages):
                 await self._progress()
         return exchange.take()
 
-    async def take(self, wait_s: float = math.inf) -> Event | None:
+    async def take(self, wait_s: Time | None = math.inf) -> Event | None:
         """The next event; None where none came within that time. The watch goes on."""
+        limit_s = None if wait_s is None or wait_s == math.inf else to_seconds(wait_s, "wait_s")
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(None if wait_s == math.inf else wait_s):
+            async with asyncio.timeout(limit_s):
                 return await anext(self)
         return None
 

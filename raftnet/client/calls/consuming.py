@@ -23,6 +23,7 @@ from raftnet.client.operations import (
     short_text,
 )
 from raftnet.client.receipts import LeasedMessage
+from raftnet.client.times import Time
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.wire.queueresults import Outcome
 
@@ -35,14 +36,12 @@ class Consuming:
     came for so long; `ending`: what ends a message whose turn is over; `say` gets a line where
     something takes long, or a lease was lost."""
 
-    def __init__(self, known: Known, queue: bytes, lease_s: float, prefetch: int,
-                 wait_s: float | None, consumer: str | None, stopped: Callable[[], bool],
+    def __init__(self, known: Known, queue: bytes, lease_s: Time, prefetch: int,
+                 wait_s: Time | None, consumer: str | None, stopped: Callable[[], bool],
                  say: Callable[[str], None],
                  ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack):
         lease_ms = bounded_milliseconds(lease_s, "lease_s", "lease_ms_max")
         bounded_count(prefetch, "dequeue_count_max")
-        if wait_s is not None:
-            milliseconds(wait_s, "wait_s")
         short_text(consumer or "", "consumer")
         self.held: dict[int, LeasedMessage] = {}    # by id: given out, or waiting for their turn
         self.extend_every_s = lease_ms / 1000 / EXTENDS
@@ -50,7 +49,7 @@ class Consuming:
         self._queue = queue
         self._lease_s = lease_ms / 1000
         self._prefetch = prefetch
-        self._wait_s = wait_s
+        self._wait_s = None if wait_s is None else milliseconds(wait_s, "wait_s") / 1000
         self._consumer = consumer
         self._stopped = stopped
         self._say = say

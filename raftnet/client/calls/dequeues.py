@@ -12,6 +12,7 @@ from raftnet.client.calls.queues import size
 from raftnet.client.calls.steps import Command, Given, Items, Steps, in_newest_form
 from raftnet.client.clocks import clock
 from raftnet.client.operations import Message
+from raftnet.client.times import Time, to_seconds
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.wire import commands
@@ -26,7 +27,7 @@ _COUNTED_BYTES = 24
 
 # (count, how long to wait, how many are wanted by this request and those that may follow): the last
 # one tells it from others when it is resumed
-Take = Callable[[int, float, int], Steps[list]]
+Take = Callable[[int, Time, int], Steps[list]]
 # Names for what `take` gives types to in each call: Command[...] there would be made anew.
 _Found = list | None
 _Asked = Command[_Found]
@@ -34,7 +35,7 @@ _Asked = Command[_Found]
 _encode = functools.lru_cache(commands.encode_dequeue)       # of calls in a loop, the same
 
 
-def dequeue(queue: bytes, wait_s: float) -> Steps[Message | None]:
+def dequeue(queue: bytes, wait_s: Time) -> Steps[Message | None]:
     """The first message; None where none came."""
     found: _Found = None
     if wait_s == 0:             # what `take` does, without all that waits and counts need
@@ -53,7 +54,7 @@ def _read_one(status: int, payload: bytes) -> _Found:
     return None if status == Status.CANCELLED else found
 
 
-def dequeue_many(queue: bytes, count: int, wait_s: float) -> Steps[list[Message]]:
+def dequeue_many(queue: bytes, count: int, wait_s: Time) -> Steps[list[Message]]:
     """Up to `count` messages by one request."""
     return _dequeue(queue, operations.check_count(count), wait_s, count)
 
@@ -63,18 +64,18 @@ def dequeue_once(queue: bytes, count: int, wait_s: float) -> Command[list[Messag
     return Command(_encode(queue, count, round(wait_s * 1000)), operations.read_messages, wait_s)
 
 
-def dequeue_pieces(queue: bytes, count: int | None, wait_s: float) -> Given:
+def dequeue_pieces(queue: bytes, count: int | None, wait_s: Time) -> Given:
     """Up to `count` messages, or all, by as many requests as that needs: Items of lists."""
     return pieces(queue, functools.partial(_dequeue, queue), count, wait_s)
 
 
-def _dequeue(queue: bytes, count: int, wait_s: float, wanted: int) -> Steps[list[Message]]:
+def _dequeue(queue: bytes, count: int, wait_s: Time, wanted: int) -> Steps[list[Message]]:
     return take(functools.partial(_encode, queue, count), _encode(queue, wanted, 0),
                 operations.read_messages, count, wait_s)
 
 
 def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[int, bytes], list],
-         count: int, wait_s: float, known: Known | None = None) -> Steps[list]:
+         count: int, wait_s: Time, known: Known | None = None) -> Steps[list]:
     """Up to `count` messages by what `encode` makes of a wait in milliseconds. With `known`, that
     has a newer form. One request for the whole wait keeps the place among those who wait."""
     def read_some(status: int, payload: bytes) -> _Found:
@@ -86,6 +87,7 @@ def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[in
     def ask(form: bytes) -> _Asked:
         return Command(form, read_some, piece, marked)
 
+    wait_s = to_seconds(wait_s, "wait_s")
     end = clock() + wait_s
     left = float(wait_s)
     while True:
@@ -105,7 +107,7 @@ def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[in
             return []
 
 
-def pieces(queue: bytes, take_some: Take, count: int | None, wait_s: float) -> Given:
+def pieces(queue: bytes, take_some: Take, count: int | None, wait_s: Time) -> Given:
     """Ends where a request shows that the queue is empty; without a `count` also where as many
     were taken as there were first, as more may come for ever."""
     takes_all = count is None

@@ -7,6 +7,7 @@ from raftnet.client import operations
 from raftnet.client.calls.steps import OPERATION_AT, Command, Steps, read_id
 from raftnet.client.operations import milliseconds
 from raftnet.client.session import enqueue_encoder
+from raftnet.client.times import Time
 from raftnet.client.transactions import Enqueued, check_dedup_ids, check_priority
 from raftnet.errors import MalformedError
 from raftnet.wire import commands, queuecommands, queueresults
@@ -15,7 +16,7 @@ from raftnet.wire.commands import Operation
 _encoder = functools.lru_cache(enqueue_encoder)     # single calls in a loop have the same queue
 
 
-def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: float, ttl_s: float,
+def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: Time, ttl_s: Time,
             dedup: str | bytes | None) -> Command[int]:
     """One message; gives its id."""
     data = operations.message_data(message)
@@ -26,8 +27,8 @@ def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: float, t
     return Command(command, lambda _, payload: _read_enqueued(payload, 1)[0])
 
 
-def enqueue_batch(queue: bytes, messages: list[str | bytes], priority: int, delay_s: float,
-                  ttl_s: float, dedup: list[str | bytes] | None) -> Steps[list[int]]:
+def enqueue_batch(queue: bytes, messages: list[str | bytes], priority: int, delay_s: Time,
+                  ttl_s: Time, dedup: list[str | bytes] | None) -> Steps[list[int]]:
     """All of the messages or none; gives their ids."""
     messages = list(messages)
     if not messages:
@@ -41,7 +42,7 @@ def enqueue_batch(queue: bytes, messages: list[str | bytes], priority: int, dela
 
 
 def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
-                   delay_s: float = 0.0, ttl_s: float = 0.0,
+                   delay_s: Time = 0.0, ttl_s: Time = 0.0,
                    dedup: list[str | bytes] | None = None) -> bytes:
     """The command: a plain ENQUEUE where that does it, else an ENQUEUE_WITH."""
     data = [operations.message_data(message) for message in messages]
@@ -56,8 +57,8 @@ def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
     return command
 
 
-def stream_encoder(queue: bytes, priority: int, delay_s: float,
-                   ttl_s: float) -> Callable[[bytes], bytes]:
+def stream_encoder(queue: bytes, priority: int, delay_s: Time,
+                   ttl_s: Time) -> Callable[[bytes], bytes]:
     """What makes the command of each message of a stream."""
     if _is_plain(priority, delay_s, ttl_s):
         return enqueue_encoder(queue)
@@ -65,7 +66,7 @@ def stream_encoder(queue: bytes, priority: int, delay_s: float,
     return queuecommands.enqueue_with_encoder(queue, priority, delay_ms, ttl_ms)
 
 
-def _is_plain(priority: int, delay_s: float, ttl_s: float) -> bool:
+def _is_plain(priority: int, delay_s: Time, ttl_s: Time) -> bool:
     """Whether a plain ENQUEUE does it; raises MalformedError for what is none of these."""
     if (not (priority or delay_s or ttl_s) and type(priority) is int
             and type(delay_s) is type(ttl_s) is float):         # the defaults

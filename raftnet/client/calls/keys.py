@@ -4,6 +4,7 @@ from raftnet.client import operations
 from raftnet.client.calls.cluster import read_log
 from raftnet.client.calls.steps import Command, Given, Items, Question, Steps, read
 from raftnet.client.operations import KeyItem, key_name
+from raftnet.client.times import Time
 from raftnet.client.transactions import ABSENT, key_condition
 from raftnet.raft.entry import EntryKind
 from raftnet.wire import kvcommands, requests
@@ -20,7 +21,7 @@ def get(key: str | bytes, local: str | None) -> Question[KeyItem | None]:
     return read(kvcommands.encode_kv_get(key_name(key)), _read_item, local)
 
 
-def put(key: str | bytes, value: str | bytes, ttl_s: float,
+def put(key: str | bytes, value: str | bytes, ttl_s: Time,
         condition: Condition | dict) -> Command[int]:
     """Set it; gives its new version."""
     name = key_name(key)
@@ -32,7 +33,7 @@ def put(key: str | bytes, value: str | bytes, ttl_s: float,
     return Command(command, _read_version)
 
 
-def cas(key: str | bytes, old: str | bytes | None, new: str | bytes, ttl_s: float) -> Command[int]:
+def cas(key: str | bytes, old: str | bytes | None, new: str | bytes, ttl_s: Time) -> Command[int]:
     """Set it where its value is `old`, or where it is absent (None); gives its new version."""
     condition = ABSENT if old is None else Condition(ConditionKind.EQUALS,
                                                      operations.message_data(old, "value"))

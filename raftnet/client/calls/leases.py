@@ -15,6 +15,7 @@ from raftnet.client.receipts import (
     parse_receipts,
     read_leased,
 )
+from raftnet.client.times import Time, to_seconds
 from raftnet.errors import MalformedError
 from raftnet.wire import queuecommands, queueresults
 from raftnet.wire.queueresults import Outcome
@@ -22,15 +23,15 @@ from raftnet.wire.queueresults import Outcome
 _Leasing = Steps[list[LeasedMessage]]       # made once, not in each call
 
 
-def lease(known: Known, queue: bytes, lease_s: float, count: int, wait_s: float,
+def lease(known: Known, queue: bytes, lease_s: Time, count: int, wait_s: Time,
           consumer: str | None) -> Steps[list[LeasedMessage]]:
     """Up to `count` messages by one request."""
     operations.check_count(count)
     return _taking(known, queue, lease_s, consumer)(count, wait_s, count)
 
 
-def lease_one(known: Known, queue: bytes, lease_s: float,
-              wait_s: float) -> Steps[LeasedMessage | None]:
+def lease_one(known: Known, queue: bytes, lease_s: Time,
+              wait_s: Time) -> Steps[LeasedMessage | None]:
     """The first message; None where none came."""
     found = yield from lease(known, queue, lease_s, 1, wait_s, None)
     return found[0] if found else None
@@ -46,18 +47,19 @@ def lease_once(known: Known, queue: bytes, lease_s: float, count: int, wait_s: f
     return in_newest_form(known, command, lambda form: Command(form, read, wait_s, command))
 
 
-def lease_pieces(known: Known, queue: bytes, lease_s: float, count: int | None, wait_s: float,
+def lease_pieces(known: Known, queue: bytes, lease_s: Time, count: int | None, wait_s: Time,
                  consumer: str | None) -> Given:
     """Up to `count` messages, or all, by as many requests as that needs: Items of lists."""
     return dequeues.pieces(queue, _taking(known, queue, lease_s, consumer), count, wait_s)
 
 
-def _taking(known: Known, queue: bytes, lease_s: float, consumer: str | None) -> dequeues.Take:
+def _taking(known: Known, queue: bytes, lease_s: Time, consumer: str | None) -> dequeues.Take:
+    lease_s = to_seconds(lease_s, "lease")
     lease_ms = milliseconds(lease_s, "lease")
     name = _consumer(consumer)
     given = b"" if consumer is None else name
 
-    def take(count: int, wait_s: float, wanted: int) -> _Leasing:
+    def take(count: int, wait_s: Time, wanted: int) -> _Leasing:
         def encode(wait_ms: int) -> bytes:
             return queuecommands.encode_lease(queue, lease_ms, count, wait_ms, name)
 
@@ -78,7 +80,7 @@ def ack(receipts: Receipts) -> Command[list[Outcome]]:
     return _settle(queuecommands.encode_ack(parse_receipts(receipts)), receipts)
 
 
-def nack(receipts: Receipts, delay_s: float | None,
+def nack(receipts: Receipts, delay_s: Time | None,
          reason: str) -> Command[list[Outcome]]:
     """The messages are to come back."""
     delay_ms = None if delay_s is None else milliseconds(delay_s, "delay")
@@ -87,7 +89,7 @@ def nack(receipts: Receipts, delay_s: float | None,
                    receipts)
 
 
-def extend(receipts: Receipts, lease_s: float) -> Command[list[Outcome]]:
+def extend(receipts: Receipts, lease_s: Time) -> Command[list[Outcome]]:
     """The leases are to end at another time."""
     pairs = parse_receipts(receipts)
     return _settle(queuecommands.encode_extend(pairs, milliseconds(lease_s, "lease")), receipts,

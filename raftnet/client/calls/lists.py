@@ -6,8 +6,8 @@ from typing import Any
 from raftnet.client.calls.known import Known
 from raftnet.client.calls.steps import Command, Steps, in_newest_form
 from raftnet.client.receipts import note_outcomes, read_leased
+from raftnet.client.times import to_seconds
 from raftnet.client.transactions import Reader, decode_outcomes, encode_list
-from raftnet.input.quantities import read_time
 
 
 def execute(known: Known, operations: list[dict], when: list[dict] | None) -> Steps[list]:
@@ -33,9 +33,8 @@ def execute(known: Known, operations: list[dict], when: list[dict] | None) -> St
 
 def _reader_of_lease(known: Known, operation: dict) -> Reader:
     """Its messages know who took them, and for how long."""
-    seconds = operation["seconds"]
-    return functools.partial(read_leased, client=known.shared.client(), lease_s=(
-        read_time(seconds) if isinstance(seconds, str) else seconds))
+    return functools.partial(read_leased, client=known.shared.client(),
+                             lease_s=to_seconds(operation["seconds"], "seconds"))
 
 
 def _tell_messages(operation: dict, outcome: Any) -> None:

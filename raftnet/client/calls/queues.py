@@ -7,7 +7,7 @@ from raftnet.client import operations
 from raftnet.client.calls.known import Known
 from raftnet.client.calls.steps import Command, Question, Steps, in_newest_form, read
 from raftnet.client.operations import Message, QueueSize, check_ids
-from raftnet.client.settings import setting_value, setting_values
+from raftnet.client.settings import Settings, setting_value, setting_values
 from raftnet.config import MachineConfig
 from raftnet.errors import (
     ErrorCode,
@@ -106,9 +106,13 @@ def describe(known: Known, queue: bytes, local: str | None) -> Steps[Description
     def ask(form: bytes) -> Question[Description]:
         decode = (queueresults.decode_describe_result if form == command
                   else queueresults.decode_describe_with_result)
-        return read(form, lambda _, payload: decode(payload), local)
+        return read(form, lambda _, payload: _with_names(decode(payload)), local)
 
     return in_newest_form(known, command, ask)
+
+
+def _with_names(found: Description) -> Description:
+    return found._replace(settings=Settings(found.settings))
 
 
 def leases(known: Known, queue: bytes, limit: int,

@@ -10,6 +10,7 @@ from raftnet.client.clocks import clock
 from raftnet.client.consumer import Consumer
 from raftnet.client.logs import tell
 from raftnet.client.stopping import END_S, Stop
+from raftnet.client.times import FORMS, Time, to_seconds
 from raftnet.client.workers.functions import Function, pack
 from raftnet.client.workers.minder import READY, Ending, Minder
 from raftnet.client.workers.orphans import Orphans
@@ -32,13 +33,13 @@ class WorkerPool:
     `stop`, which any thread may call. `signal`: the number of the first one, 0 for none."""
 
     def __init__(self, messages: "Queue", function: Function | str, processes: int = 4,
-                 lease_s: float = 30.0, prefetch: int = 1, grace_s: float = 8.0) -> None:
+                 lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0) -> None:
         if not isinstance(processes, int) or not 1 <= processes <= PROCESSES_MAX:
             raise MalformedError(f"processes: a number from 1 to {PROCESSES_MAX} is needed, not "
                                  f"{processes!r}")
-        if not isinstance(grace_s, (int, float)) or not grace_s >= 0:
-            raise MalformedError(f"grace_s: a number of seconds, at least 0, is needed, not "
-                                 f"{grace_s!r}")
+        grace_s = to_seconds(grace_s, "grace_s")
+        if not grace_s >= 0:
+            raise MalformedError(f"grace_s: {FORMS} is needed, not {grace_s!r}")
         self.signal = 0
         self._queue = messages
         self._packed = pack(function)
