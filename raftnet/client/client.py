@@ -130,13 +130,13 @@ class Client(Performer):
     def ack(self, receipts_: Receipts) -> list[Outcome]:
         """The messages are done with, and gone. Returns an Outcome for each receipt, as nack and
         extend do; all of them are tried."""
-        return self._perform(leases.ack(receipts_))
+        return self._perform(leases.ack_of_program(self._known, receipts_))
 
     def nack(self, receipts_: Receipts, delay_s: Time | None = 0.0,
              reason: str = "") -> list[Outcome]:
         """The messages come back after `delay_s`, at once to the head of their queue; None: after
         the queue's back-off, longer with each delivery. `reason` stands in their history."""
-        return self._perform(leases.nack(receipts_, delay_s, reason))
+        return self._perform(leases.nack_of_program(self._known, receipts_, delay_s, reason))
 
     def extend(self, receipts_: Receipts, lease_s: Time) -> list[Outcome]:
         """The leases end `lease_s` seconds from now, whenever they would have."""

@@ -1,8 +1,9 @@
 """Consumer: the messages of a queue one after the other, for a loop of a blocking client.
 
 Rules: what is asked, and when, is calls/consuming.py's affair. Leases are extended by a thread of
-their own. A loop that ends gives back what it holds, within a moment; where nobody answers, that
-comes back by itself when its lease ends. The child of a fork leaves the parent's messages alone.
+their own. A loop that ends gives back the messages that the program does not have to settle; if
+nobody answers, they return when their leases end. The thread continues until the others are settled
+or the client is closed. The child of a fork leaves the parent's messages alone.
 """
 
 import contextlib
@@ -11,11 +12,11 @@ from typing import Any
 
 from raftnet.client import connection
 from raftnet.client.calls import leases
-from raftnet.client.calls.consuming import Consuming
+from raftnet.client.calls.consuming import FULL_WAIT_S, Consuming
 from raftnet.client.calls.steps import Operation
 from raftnet.client.logs import warn
 from raftnet.client.receipts import LeasedMessage
-from raftnet.client.repeating import Repeating
+from raftnet.client.repeating import Repeating, Wakeup
 from raftnet.client.stopping import END_S, Stop
 from raftnet.client.times import Time
 from raftnet.errors import RaftnetError
@@ -27,12 +28,13 @@ class Consumer:
 
     def __init__(self, client: Any, queue: bytes, lease_s: Time, prefetch: int,
                  wait_s: Time | None, consumer: str | None, stop: Stop | None = None,
-                 ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack) -> None:
+                 ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
+                 auto_ack: bool = True) -> None:
         self._client = client
         self._stop = Stop() if stop is None else stop
         self._begin = lambda: Consuming(
             client._known, queue, lease_s, prefetch, wait_s, consumer, lambda: self._stop.asked,
-            warn, ending)
+            warn, ending, auto_ack)
         self._begin()                   # wrong arguments are told here and now
 
     def stop(self) -> None:
@@ -41,24 +43,49 @@ class Consumer:
         self._stop.ask()
 
     def __iter__(self) -> Iterator[LeasedMessage]:
-        consuming, forks = self._begin(), connection.forks
-        keeper = Repeating(lambda: self._extend(consuming), consuming.extend_every_s,
-                           "raftnet leases")
+        consuming, changed = self._begin(), Wakeup()
+        consuming.held.on_change = changed.set
+        keeper = _LeaseKeeper(self._client, consuming)
         try:
-            yield from self._client._iterate(consuming.steps(), self._stop)
+            for message in self._client._iterate(consuming.steps(), self._stop):
+                if message is None:
+                    changed.wait(FULL_WAIT_S)
+                else:
+                    yield message
         finally:
-            keeper.end()
-            if forks == connection.forks:
-                self._give_back(consuming)
+            keeper.leave()
 
-    def _extend(self, consuming: Consuming) -> None:
-        command = consuming.extend()
-        if command is not None:
-            with contextlib.suppress(RaftnetError):     # the next time, perhaps
-                consuming.extended(self._client._perform(command))
 
-    def _give_back(self, consuming: Consuming) -> None:
-        command = consuming.left()
+class _LeaseKeeper:
+    """The thread that extends the leases of one loop."""
+
+    def __init__(self, client: Any, consuming: Consuming) -> None:
+        self._client = client
+        self._held = consuming.held
+        self._pool = client._pool           # closing the client replaces it
+        self._forks = connection.forks
+        self._has_left = False
+        self._thread = Repeating(self._extend, consuming.extend_every_s, "raftnet leases")
+
+    def leave(self) -> None:
+        """Give back what the loop still holds, and end once the program has settled the rest."""
+        if self._forks != connection.forks:
+            return
+        command = self._held.leave()
+        self._has_left, self._held.on_change = True, self._end_if_done
+        self._end_if_done()
         if command is not None:
             with contextlib.suppress(RaftnetError):
                 self._client._perform_within(command, END_S)
+
+    def _end_if_done(self) -> None:
+        if not self._held:
+            self._thread.end()
+
+    def _extend(self) -> None:
+        if self._has_left and (not self._held or self._client._pool is not self._pool):
+            self._thread.end()
+            return
+        for command in self._held.extensions():
+            with contextlib.suppress(RaftnetError):     # the next time, perhaps
+                self._client._perform(command)

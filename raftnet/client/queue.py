@@ -136,7 +136,7 @@ class Queue:
     # --- loops of consumers
 
     def consume(self, lease_s: Time = 30.0, prefetch: int = 10, wait_s: Time | None = None,
-                consumer: str | None = None) -> Consumer:
+                consumer: str | None = None, *, auto_ack: bool = True) -> Consumer:
         """The messages one after the other, for a loop of your own:
 
             for message in queue.consume():
@@ -144,7 +144,12 @@ class Queue:
 
         The next turn acknowledges the message. Leaving the loop by `break`, `return` or an
         exception gives it back, without a reason; `with message:` in the loop knows the exception,
-        and sends it. Or call the message's own ack, nack and extend.
+        and sends it. Or call the message's own ack, nack and extend. A message whose `with` block
+        is open is settled by that block alone.
+
+        To hand messages to other threads, give `auto_ack=False`. The loop then acknowledges
+        nothing, and waits while `prefetch` messages are unsettled. Their leases are extended until
+        they are settled, also after the loop has ended.
 
         `lease_s`: how soon others get the messages of a program that died. While it lives, leases
         are extended in the background. `prefetch`: up to so many are taken at once; 1 for work that
@@ -154,7 +159,8 @@ class Queue:
         thread or a handler of yours may call. Once a node has answered, it outlives any outage,
         and logs that to `raftnet` (logging).
         """
-        return Consumer(self._client, self._name, lease_s, prefetch, wait_s, consumer)
+        return Consumer(self._client, self._name, lease_s, prefetch, wait_s, consumer,
+                        auto_ack=auto_ack)
 
     def work(self, function: Callable[[LeasedMessage], object] | str, processes: int = 4,
              lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0) -> None:

@@ -8,10 +8,11 @@ import contextlib
 import os
 import socket
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from raftnet.client.logs import warn
 from raftnet.client.operations import Message, U64_MAX
 from raftnet.client.times import Time
 from raftnet.errors import MalformedError, RaftnetError
@@ -26,11 +27,14 @@ class _Taken(Message):
     """What a leased message knows besides. No fields: it is printed, compared, pickled and made a
     dict of without them."""
 
-    __slots__ = ("client", "lease_s", "settled", "lost")
+    __slots__ = ("client", "lease_s", "settled", "lost", "_in_block", "_settled_by", "_auto_acked",
+                 "_handed_over", "_on_settled", "__weakref__")
 
     def note_end(self, lost: bool = False) -> None:
         """It is settled; `lost`: others have settled it."""
         self.settled, self.lost = True, lost
+        if self._on_settled is not None:
+            self._on_settled(self)
 
 
 @dataclass(slots=True)
@@ -46,6 +50,11 @@ class _Leased(_Taken):
         self.client: Any = None
         self.lease_s = 0.0
         self.settled = self.lost = False
+        self._in_block = False          # its `with` block is open
+        self._settled_by = ""           # "ack" or "nack", once the program has called that
+        self._auto_acked = False        # its consume() loop has acknowledged it, or is doing so
+        self._handed_over = False       # a loop with auto_ack=False has yielded it
+        self._on_settled: Callable[[Any], None] | None = None
 
     def __reduce__(self) -> tuple:
         fields = self.id, self.data, self.delivery, self.deliveries, self.sent
@@ -62,6 +71,22 @@ class _Leased(_Taken):
             raise MalformedError(f"message {self.id} has no client here: client.ack(message) does "
                                  "the same")
         return self.client
+
+    def _warn_if_auto_acked(self, event: str) -> None:
+        if self._auto_acked and not self.lost:
+            warn(f"message {self.id} {event} after its consume() loop had acknowledged it, so it "
+                 "cannot be retried: use consume(auto_ack=False) to hand messages to threads or "
+                 "tasks")
+
+    def _enter(self) -> None:
+        self._in_block = True           # first: the loop sets _auto_acked first, and reads this
+        self._warn_if_auto_acked("entered its `with` block")
+
+    def _needs_settling(self, error: BaseException | None) -> bool:
+        """Return whether the end of its block has to send an ack or a nack."""
+        if self.settled and error is not None:
+            self._warn_if_auto_acked(f"failed with {reason_of(error)!r}")
+        return not self.settled
 
 
 class LeasedMessage(_Leased):
@@ -90,16 +115,20 @@ class LeasedMessage(_Leased):
         return self._taker.extend(self, self.lease_s if lease_s is None else lease_s)[0]
 
     def __enter__(self) -> "LeasedMessage":
+        self._enter()
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        if self.settled:
-            return
-        if error is None:
-            self.ack()
-            return
-        with contextlib.suppress(RaftnetError):     # it comes back when its lease ends
-            self.nack(_delay_after(error), reason_of(error))
+        try:
+            if not self._needs_settling(error):
+                return
+            if error is None:
+                self.ack()
+                return
+            with contextlib.suppress(RaftnetError):     # it comes back when its lease ends
+                self.nack(_delay_after(error), reason_of(error))
+        finally:
+            self._in_block = False
 
 
 class AsyncLeasedMessage(_Leased):
@@ -124,16 +153,20 @@ class AsyncLeasedMessage(_Leased):
         return (await self._taker.extend(self, self.lease_s if lease_s is None else lease_s))[0]
 
     async def __aenter__(self) -> "AsyncLeasedMessage":
+        self._enter()
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
-        if self.settled:
-            return
-        if error is None:
-            await self.ack()
-            return
-        with contextlib.suppress(RaftnetError):
-            await self.nack(_delay_after(error), reason_of(error))
+        try:
+            if not self._needs_settling(error):
+                return
+            if error is None:
+                await self.ack()
+                return
+            with contextlib.suppress(RaftnetError):
+                await self.nack(_delay_after(error), reason_of(error))
+        finally:
+            self._in_block = False
 
 
 def _delay_after(error: BaseException) -> float | None:
@@ -162,6 +195,22 @@ def reason_of(error: BaseException) -> str:
         text = "(its text cannot be had)"
     text = text.encode("utf-8", "replace").decode()
     return f"{type(error).__name__}: {text}" if text else type(error).__name__
+
+
+def as_messages(receipts: Receipts, known: Mapping[tuple[int, int], _Leased]) -> Receipts:
+    """Replace each receipt by its message, if that is among the `known` ones."""
+    found = receipt_list(receipts)
+    if not known or not isinstance(found, list):
+        return receipts
+    return [known.get(parse_receipt(receipt), receipt) for receipt in found]
+
+
+def note_settling(receipts: Receipts, verb: str) -> None:
+    """Let the messages among the receipts know that the program calls "ack" or "nack"."""
+    for message in receipt_list(receipts):
+        if isinstance(message, _Leased):
+            message._settled_by = verb
+            message._warn_if_auto_acked(f"was passed to {verb}()")
 
 
 def note_outcomes(receipts: Receipts, outcomes: Iterable[int], ends: bool) -> None:

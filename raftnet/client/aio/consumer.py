@@ -3,7 +3,8 @@
 Rules: what is asked, and when, is calls/consuming.py's affair. Leases are extended by a task that
 is there while messages are held: a loop that waits costs none. Nothing tells an iterator that its
 loop was left, except that nobody refers to it any more. What it holds then goes back before the
-next call of the same task, and before the client is closed.
+next call of the same task, and before the client is closed. Messages that the program has to settle
+stay leased until it has done so, or until the client is closed.
 """
 
 import asyncio
@@ -12,8 +13,8 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from raftnet.client import connection
-from raftnet.client.aio.spares import Spares
-from raftnet.client.calls.consuming import Consuming
+from raftnet.client.calls import leases
+from raftnet.client.calls.consuming import FULL_WAIT_S, Consuming
 from raftnet.client.calls.steps import Command, Items
 from raftnet.client.logs import warn
 from raftnet.client.receipts import AsyncLeasedMessage
@@ -28,14 +29,14 @@ class AsyncConsumer:
     """What AsyncQueue.consume gives, and says."""
 
     def __init__(self, client: "AsyncClient", queue: bytes, lease_s: Time, prefetch: int,
-                 wait_s: Time | None, consumer: str | None) -> None:
+                 wait_s: Time | None, consumer: str | None, auto_ack: bool = True) -> None:
         self._client = client
         self._is_stopped = False
         self._loop: asyncio.AbstractEventLoop | None = None     # that of the newest loop over this
         self._waits: set[asyncio.Timeout] = set()
         self._begin = lambda: Consuming(
             client._known, queue, lease_s, prefetch, wait_s, consumer, lambda: self._is_stopped,
-            warn)
+            warn, auto_ack=auto_ack)
         self._begin()                   # wrong arguments are told here and now
 
     def stop(self) -> None:
@@ -75,36 +76,54 @@ class _Messages:
     def __init__(self, consumer: AsyncConsumer) -> None:
         self._consumer = consumer
         self._client = consumer._client
-        self._spares = self._client._here
-        self._extending: asyncio.Task[None] | None = None
-        self._begin()
-
-    def _begin(self) -> None:
-        self._consuming = self._consumer._begin()
+        self._consuming = consumer._begin()
         self._steps = self._consuming.steps()
+        self._current: Any = None           # the message of this turn
+        self._keeper = _LeaseKeeper(self._client, self._consuming)
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> AsyncLeasedMessage:
         try:
-            message = await self._next()
+            await self._end_turn()
+            message = self._current = await self._next()
         except BaseException:           # whose traceback may keep this object for long
-            self._leave()
-            self._begin()
+            self._keeper.leave()
+            self._steps = self._consuming.steps()
             raise
         if message is None:
             raise StopAsyncIteration
-        if self._extending is None or self._extending.done():
-            self._extending = self._spares.line.loop.create_task(
-                _extend(self._spares, self._consuming), name="raftnet leases")
+        self._keeper.start()
         return message
+
+    async def _end_turn(self) -> None:
+        """Let a task that was just given the message enter its block before the loop decides
+        whether to acknowledge it."""
+        message, self._current = self._current, None
+        if message is None or message.settled or message._handed_over:
+            return
+        try:
+            await asyncio.sleep(0)
+        except asyncio.CancelledError:      # the turn was complete all the same
+            if self._consuming.claim(message):
+                self._consuming.held.drop(message)
+                self._keeper.finish(leases.ack(message))
+            raise
 
     async def _next(self) -> AsyncLeasedMessage | None:
         steps = self._steps
         try:
             request = next(steps)
-            while type(request) is not Items:
+            while True:
+                if type(request) is Items:
+                    (message,) = request.items
+                    if message is not None:
+                        return message
+                    await self._keeper.wait_for_change()
+                    self._check()
+                    request = next(steps)
+                    continue
                 self._check()
                 try:
                     found = await self._consumer._perform(cast(Command, request))
@@ -115,58 +134,94 @@ class _Messages:
                     request = steps.send(found)
         except StopIteration:
             return None
-        (message,) = request.items
-        return message
 
     def _check(self) -> None:
         """A loop does not go on in another event loop or process, or after `close`."""
-        self._spares.line.check()
-        if self._client._spares is not self._spares:
+        self._keeper.spares.line.check()
+        if self._client._spares is not self._keeper.spares:
             raise NoAnswerError("the client was closed before this loop ended: what was not "
                                 "acknowledged comes back when its lease ends", True)
 
-    def _leave(self) -> None:
-        _give_back(self._client, self._spares, self._consuming, self._extending)
-
     def __del__(self) -> None:
-        spares = self.__dict__.get("_spares")       # none, where that is refused
-        if spares is None or spares.line.forks != connection.forks:
+        keeper = self.__dict__.get("_keeper")       # none, where that is refused
+        if keeper is None or keeper.spares.line.forks != connection.forks:
             return
         try:
-            is_here = asyncio.get_running_loop() is spares.line.loop
+            is_here = asyncio.get_running_loop() is keeper.spares.line.loop
         except RuntimeError:
             is_here = False
         if is_here:
-            self._leave()
+            keeper.leave()
         else:
             with contextlib.suppress(RuntimeError):         # the event loop is closed
-                spares.line.loop.call_soon_threadsafe(
-                    _give_back, self._client, spares, self._consuming, self._extending)
+                keeper.spares.line.loop.call_soon_threadsafe(keeper.leave)
 
 
-async def _extend(spares: Spares, consuming: Consuming) -> None:
-    """The leases of what is held, until that is nothing."""
-    while True:
-        await asyncio.sleep(consuming.extend_every_s)
-        command = consuming.extend()
-        if command is None:
-            return
-        with contextlib.suppress(RaftnetError):             # the next time, perhaps
-            consuming.extended(await spares.perform(command))
+class _LeaseKeeper:
+    """The task that extends the leases of one loop. It does not keep the loop's iterator alive."""
 
+    def __init__(self, client: "AsyncClient", consuming: Consuming) -> None:
+        self.spares = client._here
+        self._client = client
+        self._held = consuming.held
+        self._every_s = consuming.extend_every_s
+        self._task: asyncio.Task[None] | None = None
+        self._changed: asyncio.Event | None = None      # while the loop waits for room
+        self._has_left = False
+        self._held.on_change = self._on_change
 
-def _give_back(client: "AsyncClient", spares: Spares, consuming: Consuming,
-               extending: asyncio.Task[None] | None) -> None:
-    """What is held; the next call of this task waits for that."""
-    if extending is not None:
-        extending.cancel()
-    command = consuming.left()
-    if command is None:
-        return
-    task, unsettled = spares.finish(command), client._known.unsettled
+    def start(self) -> None:
+        """Extend the leases until no message is held."""
+        self._has_left = False
+        if self._task is None or self._task.done():
+            self._task = self.spares.line.loop.create_task(self._extend(), name="raftnet leases")
 
-    async def settle() -> None:
-        await asyncio.wait([task])
+    async def _extend(self) -> None:
+        while self._held:
+            await asyncio.sleep(self._every_s)
+            if self._client._spares is not self.spares:     # it was closed
+                return
+            for command in self._held.extensions():
+                with contextlib.suppress(RaftnetError):     # the next time, perhaps
+                    await self.spares.perform(command)
 
-    unsettled.append(settle)
-    task.add_done_callback(lambda _: unsettled.remove(settle))
+    async def wait_for_change(self) -> None:
+        """Wait until a message is settled, for FULL_WAIT_S at most."""
+        self._changed = asyncio.Event()
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(FULL_WAIT_S):
+                    await self._changed.wait()
+        finally:
+            self._changed = None
+
+    def _on_change(self) -> None:
+        """Called in any thread: a blocking client may settle the message."""
+        if self._changed is not None or self._has_left:
+            with contextlib.suppress(RuntimeError):         # the event loop is closed
+                self.spares.line.loop.call_soon_threadsafe(self._notice_change)
+
+    def _notice_change(self) -> None:
+        if self._changed is not None:
+            self._changed.set()
+        if self._has_left and not self._held and self._task is not None:
+            self._task.cancel()
+            self._task = None
+
+    def leave(self) -> None:
+        """Give back what the loop still holds, and end once the program has settled the rest."""
+        command = self._held.leave()
+        self._has_left = True
+        self._notice_change()
+        if command is not None:
+            self.finish(command)
+
+    def finish(self, command: Command) -> None:
+        """Send a command in the background; the next call of this task waits for it."""
+        task, unsettled = self.spares.finish(command), self._client._known.unsettled
+
+        async def settle() -> None:
+            await asyncio.wait([task])
+
+        unsettled.append(settle)
+        task.add_done_callback(lambda _: unsettled.remove(settle))

@@ -79,7 +79,7 @@ class AsyncQueue:
     # --- loops of consumers
 
     def consume(self, lease_s: Time = 30.0, prefetch: int = 10, wait_s: Time | None = None,
-                consumer: str | None = None) -> AsyncConsumer:
+                consumer: str | None = None, *, auto_ack: bool = True) -> AsyncConsumer:
         """The messages one after the other, for a loop of your own:
 
             async for message in queue.consume():
@@ -88,7 +88,11 @@ class AsyncQueue:
         The next turn acknowledges the message. Leaving the loop by `break`, `return` or an
         exception gives it back, without a reason, and so does cancelling the task. `async with
         message:` in the loop knows the exception, and sends it. Or await the message's own ack,
-        nack and extend.
+        nack and extend. A message whose `async with` block is open is settled by that block alone.
+
+        To hand messages to other tasks, give `auto_ack=False`. The loop then acknowledges nothing,
+        and waits while `prefetch` messages are unsettled. Their leases are extended until they are
+        settled, also after the loop has ended.
 
         `lease_s`: how soon others get the messages of a program that died. While it lives, leases
         are extended by the event loop, which nothing may hold up for that long. `prefetch`: up to
@@ -98,7 +102,8 @@ class AsyncQueue:
         The loop ends by stop() of what this gives, which any thread or signal handler may call.
         Once a node has answered, it outlives any outage, and logs that to `raftnet` (logging).
         """
-        return AsyncConsumer(self._client, self._name, lease_s, prefetch, wait_s, consumer)
+        return AsyncConsumer(self._client, self._name, lease_s, prefetch, wait_s, consumer,
+                             auto_ack)
 
     if not TYPE_CHECKING:
         work = absent("only a blocking client has pools of processes: use work() of a queue of "

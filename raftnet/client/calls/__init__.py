@@ -23,8 +23,8 @@ extend. That of an AsyncClient is an AsyncLeasedMessage, whose methods are await
 
 Consumers and locks are made of operations, and of something beside them. Consuming (consuming.py)
 is a loop over messages: whoever performs it extends its leases meanwhile, and gives back what is
-left. Hold (locks.py) is a right that its owner renews. Each face has a consumer.py and a locks.py
-around them.
+left (heldleases.py). Hold (locks.py) is a right that its owner renews. Each face has a consumer.py
+and a locks.py around them.
 
 Four things are no operations of this kind, as they are more than requests and results:
 

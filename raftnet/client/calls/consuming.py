@@ -1,8 +1,9 @@
 """A loop over the messages of a queue: what it asks, one request after the other.
 
-Rules: a message is acknowledged when the next one is asked for. Whoever performs this extends the
-leases of `held` meanwhile (`lost`), and gives back what is `left` when the loop ends, however that
-happens: a generator that is closed cannot ask for anything more.
+By default a message is acknowledged when the next one is asked for, unless its `with` block is open
+or the program has called nack. With `auto_ack` off the program settles every message, and the loop
+waits while `prefetch` of them are unsettled. The caller extends the leases in `held`, and calls
+`held.leave` when the loop ends, however that happens: a closed generator cannot send anything.
 
 No answer within the time limit ends the loop at its beginning only: later it goes on asking, so
 that a consumer outlives an outage.
@@ -13,8 +14,9 @@ from collections.abc import Callable, Generator
 from typing import Any
 
 from raftnet.client.calls import dequeues, leases
+from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.known import Known
-from raftnet.client.calls.steps import Command, Given, Items, Operation, Steps
+from raftnet.client.calls.steps import Given, Items, Operation, Steps
 from raftnet.client.clocks import clock
 from raftnet.client.operations import (
     bounded_count,
@@ -24,10 +26,11 @@ from raftnet.client.operations import (
 )
 from raftnet.client.receipts import LeasedMessage
 from raftnet.client.times import Time
-from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
+from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire.queueresults import Outcome
 
 EXTENDS = 3                 # how often a lease is extended within its time
+FULL_WAIT_S = 0.1           # how often a loop that holds `prefetch` messages checks for a stop
 _HEAL = (ErrorCode.DISK_FULL, ErrorCode.SESSION_LIMIT)      # by themselves, or by their operators
 
 
@@ -39,11 +42,14 @@ class Consuming:
     def __init__(self, known: Known, queue: bytes, lease_s: Time, prefetch: int,
                  wait_s: Time | None, consumer: str | None, stopped: Callable[[], bool],
                  say: Callable[[str], None],
-                 ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack):
+                 ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
+                 auto_ack: bool = True):
         lease_ms = bounded_milliseconds(lease_s, "lease_s", "lease_ms_max")
         bounded_count(prefetch, "dequeue_count_max")
         short_text(consumer or "", "consumer")
-        self.held: dict[int, LeasedMessage] = {}    # by id: given out, or waiting for their turn
+        if not isinstance(auto_ack, bool):
+            raise MalformedError(f"auto_ack: True or False is needed, not {auto_ack!r}")
+        self.held = HeldLeases(lease_ms / 1000, say)
         self.extend_every_s = lease_ms / 1000 / EXTENDS
         self._known = known
         self._queue = queue
@@ -54,46 +60,74 @@ class Consuming:
         self._stopped = stopped
         self._say = say
         self._ending = ending
-        # Taken at once: more each time that all went well. A message that ends every consumer must
-        # not take others along: whatever is given back counts as delivered.
-        self._count = 1
+        self._auto_ack = auto_ack
         self._began = False                         # a node has answered
-        self._extended: list[str] = []              # receipts, of the newest extension
-        self._doubtful: set[str] = set()            # those that were stale then
+        self._told_stuck = False
 
     def steps(self) -> Given:
-        """Items of one message each."""
-        while not self._stopped():
-            found = yield from self._lease()
+        """Yield Items of one message each. An Item of None asks the caller to wait for a change in
+        `held`, for FULL_WAIT_S at most."""
+        # Taken at once: more each time that all went well. A message that ends every consumer must
+        # not take others along: whatever is given back counts as delivered.
+        count = 1
+        while True:
+            room = self._prefetch if self._auto_ack else (yield from self._wait_for_room())
+            if self._stopped():
+                return
+            found = yield from self._lease(min(count, room))
             if not found and self._wait_s is not None:
                 return
             for message in found:
                 if self._stopped():
                     return
                 if not message.lost:
-                    yield Items([message])
-                    yield from self._end(message)
-                self.held.pop(message.id, None)
-            self._count = min(2 * self._count, self._prefetch)
+                    yield from self._turn(message)
+            count = min(2 * count, self._prefetch)
 
-    def _lease(self) -> Steps[list[LeasedMessage]]:
+    def _turn(self, message: LeasedMessage) -> Given:
+        if not self._auto_ack:
+            message._handed_over = True
+            self._known.shared.handed_over[message.id, message.delivery] = message
+        yield Items([message])
+        if self.claim(message):
+            yield from self._patiently(lambda: self._ending(message))
+            self.held.drop(message)     # if nobody answered, it may be gone: it is not given back
+
+    def claim(self, message: LeasedMessage) -> bool:
+        """Return whether the loop has to acknowledge a message whose turn is over, and mark it."""
+        if message.settled or not self._auto_ack:
+            return False
+        message._auto_acked = True      # first: another thread may be entering its block just now
+        if message._in_block or message._settled_by == "nack":
+            message._auto_acked = False
+        return message._auto_acked
+
+    def _wait_for_room(self) -> Generator[Items, None, int]:
+        """Return how many more messages may be out, once that is at least one."""
+        stuck_at = clock() + self._lease_s
+        while (room := self._prefetch - len(self.held)) <= 0 and not self._stopped():
+            yield Items([None])
+            if (not self._told_stuck and clock() > stuck_at and len(self.held) >= self._prefetch
+                    and not any(message._in_block for message in self.held.messages())):
+                self._told_stuck = True
+                self._say(f"consume(auto_ack=False) has waited {self._lease_s:g} s because "
+                          f"{self._prefetch} messages (prefetch) are unsettled: call ack() or "
+                          "nack() on each, or use `with message:`")
+        return room
+
+    def _lease(self, count: int) -> Steps[list[LeasedMessage]]:
         end = None if self._wait_s is None else clock() + self._wait_s
         while True:
             left = dequeues.WAIT_PIECE_S if end is None else max(end - clock(), 0.0)
             # A wait has its own time on top of the time limit: the first answer must come sooner.
             wait_s = min(left, dequeues.WAIT_PIECE_S) if self._began else 0.0
             found = yield from self._patiently(functools.partial(
-                leases.lease_once, self._known, self._queue, self._lease_s, self._count, wait_s,
+                leases.lease_once, self._known, self._queue, self._lease_s, count, wait_s,
                 self._consumer))
             if found or self._stopped() or not left:
-                self.held |= {message.id: message for message in found or ()}
+                for message in found or ():
+                    self.held.add(message)
                 return found or []
-
-    def _end(self, message: LeasedMessage) -> Steps[None]:
-        """It was dealt with. Where nobody answers any more it is not given back either: perhaps it
-        is gone already."""
-        if not message.settled:
-            yield from self._patiently(lambda: self._ending(message))
 
     def _patiently(self, operation: Callable[[], Operation[Any]]) -> Steps[Any]:
         """Its result; None where the end is asked for before anybody answers."""
@@ -114,35 +148,3 @@ class Consuming:
             else:
                 self._began = True
                 return found
-
-    # --- beside the loop
-
-    def extend(self) -> Command[list[Outcome]] | None:
-        """To be performed each `extend_every_s` seconds, and its result given to `extended`; None
-        where nothing is held."""
-        self._extended = [message.receipt for message in list(self.held.values())
-                          if not message.settled]
-        return leases.extend(self._extended, self._lease_s) if self._extended else None
-
-    def extended(self, outcomes: list[Outcome]) -> None:
-        """A lease has ended if that is said twice: at first, an acknowledgement may be on its
-        way."""
-        stale = {receipt for receipt, outcome in zip(self._extended, outcomes, strict=True)
-                 if outcome == Outcome.STALE}
-        ended = stale & self._doubtful
-        lost = [message for message in list(self.held.values())
-                if message.receipt in ended and not message.settled]
-        for message in reversed(lost):      # who sees the first one lost must not begin the next
-            message.note_end(lost=True)
-        for message in lost:
-            self._say(f"message {message.id}: its lease ended before the work did, and others "
-                      "get it: was this program, or the network, held up for longer than "
-                      f"{self._lease_s:g} s?")
-        self._doubtful = stale
-
-    def left(self) -> Command[list[Outcome]] | None:
-        """Gives back what is still held; None where that is nothing."""
-        found = [message for message in self.held.values() if not message.settled]
-        return leases.nack(found, 0.0, "") if found else None
-
-

@@ -5,10 +5,12 @@ anywhere: every change is one assignment, or one operation of a list. A Known be
 or to one task.
 """
 
+import weakref
 from collections.abc import Callable, Iterator
 
 from raftnet.client.clocks import clock
 from raftnet.client.nodes import Nodes
+from raftnet.client.receipts import LeasedMessage
 from raftnet.client.resume import Resumed
 from raftnet.client.session import ClientSession
 from raftnet.errors import MalformedError
@@ -26,6 +28,8 @@ class Shared:
         # Gives the client, which messages that it takes refer to; a weak reference, so that no
         # cycle keeps its connections.
         self.client: Callable[[], object | None] = lambda: None
+        # From loops with auto_ack=False, by id and delivery: a receipt's text settles them too.
+        self.handed_over = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
         self._newest_from = 0.0     # by the clock: until then, not the newest forms of commands
 
     # --- the forms of commands

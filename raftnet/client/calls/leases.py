@@ -10,8 +10,10 @@ from raftnet.client.operations import milliseconds
 from raftnet.client.receipts import (
     LeasedMessage,
     Receipts,
+    as_messages,
     default_consumer,
     note_outcomes,
+    note_settling,
     parse_receipts,
     read_leased,
 )
@@ -73,6 +75,23 @@ def _taking(known: Known, queue: bytes, lease_s: Time, consumer: str | None) -> 
 
 def _consumer(name: str | None) -> bytes:
     return default_consumer().encode() if name is None else operations.short_text(name, "consumer")
+
+
+def ack_of_program(known: Known, receipts: Receipts) -> Command[list[Outcome]]:
+    """Acknowledge messages for the program, and let their loops know."""
+    receipts = as_messages(receipts, known.shared.handed_over)
+    command = ack(receipts)
+    note_settling(receipts, "ack")
+    return command
+
+
+def nack_of_program(known: Known, receipts: Receipts, delay_s: Time | None,
+                    reason: str) -> Command[list[Outcome]]:
+    """Give messages back for the program, and let their loops know."""
+    receipts = as_messages(receipts, known.shared.handed_over)
+    command = nack(receipts, delay_s, reason)
+    note_settling(receipts, "nack")
+    return command
 
 
 def ack(receipts: Receipts) -> Command[list[Outcome]]:

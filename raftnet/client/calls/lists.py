@@ -5,7 +5,7 @@ from typing import Any
 
 from raftnet.client.calls.known import Known
 from raftnet.client.calls.steps import Command, Steps, in_newest_form
-from raftnet.client.receipts import note_outcomes, read_leased
+from raftnet.client.receipts import as_messages, note_outcomes, read_leased
 from raftnet.client.times import to_seconds
 from raftnet.client.transactions import Reader, decode_outcomes, encode_list
 
@@ -25,7 +25,7 @@ def execute(known: Known, operations: list[dict], when: list[dict] | None) -> St
     def read(_: int, payload: bytes) -> list:
         outcomes = decode_outcomes(payload, readers)
         for operation, outcome in zip(operations, outcomes, strict=True):
-            _tell_messages(operation, outcome)
+            _tell_messages(known, operation, outcome)
         return outcomes
 
     return in_newest_form(known, command, ask, newest)
@@ -37,8 +37,9 @@ def _reader_of_lease(known: Known, operation: dict) -> Reader:
                              lease_s=to_seconds(operation["seconds"], "seconds"))
 
 
-def _tell_messages(operation: dict, outcome: Any) -> None:
+def _tell_messages(known: Known, operation: dict, outcome: Any) -> None:
     """Those that were given know what became of them."""
     for verb in ("ack", "nack", "extend"):
         if verb in operation:
-            note_outcomes(operation[verb], outcome, ends=verb != "extend")
+            messages = as_messages(operation[verb], known.shared.handed_over)
+            note_outcomes(messages, outcome, ends=verb != "extend")

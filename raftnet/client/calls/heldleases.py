@@ -1,0 +1,100 @@
+"""The unsettled messages of one consume() loop: whose leases to extend, and which to give back.
+
+No I/O. The loop, the thread or task that extends leases, and the threads that settle messages use
+it at once, without a lock: each change is one operation on a dict or one assignment.
+"""
+
+import contextlib
+import weakref
+from collections.abc import Callable
+
+from raftnet.client.calls import leases
+from raftnet.client.calls.steps import Command
+from raftnet.client.receipts import LeasedMessage
+from raftnet.config import MachineConfig
+from raftnet.wire.queueresults import Outcome
+
+_RECEIPTS_MAX = MachineConfig().receipts_per_command_max
+
+
+class HeldLeases:
+    """Messages from their lease until they are settled. `say` gets a line for each lost lease."""
+
+    def __init__(self, lease_s: float, say: Callable[[str], None]) -> None:
+        self.on_change: Callable[[], None] = lambda: None       # called in any thread
+        self._lease_s = lease_s
+        self._say = say
+        # A message that outlives its loop is held only as long as the program refers to it.
+        self._held = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
+        self._of_loop: dict[tuple[int, int], LeasedMessage] = {}
+        self._stale: set[str] = set()       # receipts that the last extension found stale
+        self._settling: set[str] = set()    # receipts that the program was settling then
+
+    def __len__(self) -> int:
+        return len(self._held)
+
+    def messages(self) -> list[LeasedMessage]:
+        """Return the held messages, oldest first."""
+        return [message for ref in self._held.valuerefs() if (message := ref()) is not None]
+
+    def add(self, message: LeasedMessage) -> None:
+        """Hold a message that was just leased."""
+        key = message.id, message.delivery
+        self._held[key] = self._of_loop[key] = message
+        message._on_settled = self.drop
+
+    def drop(self, message: LeasedMessage) -> None:
+        """Stop extending a message's lease."""
+        key = message.id, message.delivery
+        self._of_loop.pop(key, None)
+        with contextlib.suppress(KeyError):
+            del self._held[key]
+        self.on_change()
+
+    def leave(self) -> Command[list[Outcome]] | None:
+        """End the loop. Return the command that gives back all messages but those that the program
+        has to settle, or None if there are none."""
+        found = [message for message in self.messages()
+                 if not message._in_block and not message._handed_over]
+        for message in found:
+            message._auto_acked = False
+            self.drop(message)
+        self._of_loop.clear()
+        return leases.nack(found, 0.0, "") if found else None
+
+    def extensions(self) -> list[Command[None]]:
+        """Return the commands that extend all leases. Call it several times within a lease."""
+        self._drop_abandoned()
+        messages, stale_before, self._stale = self.messages(), self._stale, set()
+        return [self._extension(messages[at:at + _RECEIPTS_MAX], stale_before)
+                for at in range(0, len(messages), _RECEIPTS_MAX)]
+
+    def _drop_abandoned(self) -> None:
+        """Let a lease end if the program's ack or nack got no answer: nobody will send another."""
+        settling = [message for message in self.messages() if message._settled_by]
+        for message in settling:
+            if message.receipt in self._settling:
+                self.drop(message)
+        self._settling = {message.receipt for message in settling}
+
+    def _extension(self, messages: list[LeasedMessage], stale_before: set[str]) -> Command[None]:
+        receipts = [message.receipt for message in messages]
+        extend = leases.extend(receipts, self._lease_s)
+
+        def read(status: int, payload: bytes) -> None:
+            outcomes = zip(receipts, extend.read(status, payload), strict=True)
+            stale = {receipt for receipt, outcome in outcomes if outcome == Outcome.STALE}
+            self._stale |= stale
+            # The first stale answer proves nothing: an acknowledgement may be in flight.
+            self._note_lost(stale & stale_before)
+
+        return Command(extend.command, read)
+
+    def _note_lost(self, receipts: set[str]) -> None:
+        lost = [message for message in self.messages() if message.receipt in receipts]
+        for message in reversed(lost):      # who sees the first one lost must not begin the next
+            message.note_end(lost=True)
+        for message in lost:
+            self._say(f"message {message.id}: its lease ended before the work did, and others "
+                      "get it: was this program, or the network, held up for longer than "
+                      f"{self._lease_s:g} s?")

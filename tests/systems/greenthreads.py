@@ -1,0 +1,84 @@
+"""The blocking client under the real gevent and eventlet, which .ci/run installs.
+
+    python -m tests.systems.greenthreads
+
+Green threads share one client through the death of the leader. Each library is tried with its
+patch applied before raftnet is imported, and after.
+"""
+
+import collections
+import subprocess
+import sys
+import unittest
+
+from raftnet.client import Client
+from tools.processes import LocalCluster
+
+THREADS, EACH = 20, 50
+PATCHES = {"gevent": "from gevent import monkey; monkey.patch_all()",
+           "eventlet": "import eventlet; eventlet.monkey_patch()"}
+IMPORT = "from raftnet.client import Client"
+PROGRAM = f"""
+import os, signal, socket, sys
+from concurrent.futures import ThreadPoolExecutor
+
+servers, leader = sys.argv[1], int(sys.argv[2])
+client = Client(servers, timeout_s=60)
+assert socket.socket.__module__ != "socket", "nothing is patched"
+
+def send(number):
+    for count in range({EACH}):
+        client.queue("jobs").enqueue(f"{{number}}.{{count}}")
+        if (number, count) == (0, {EACH} // 2):
+            os.kill(leader, signal.SIGKILL)
+    with client.lock("turn", ttl_s=3600):       # its renewing thread must let the others run
+        client.queue("turns").enqueue(str(number))
+
+with ThreadPoolExecutor({THREADS}) as threads:
+    list(threads.map(send, range({THREADS})))
+    assert client.resume_token is None, "green threads share their state"
+
+    def finish(message):
+        with message:
+            client.queue("done").enqueue(message.data)
+
+    turns = client.queue("turns").consume(lease_s=3600, prefetch=3, wait_s=0, auto_ack=False)
+    list(threads.map(finish, turns))
+
+# A new client finds the dead leader first.
+assert Client(servers).queue("done").size().messages == {THREADS}
+"""
+
+
+class GreenThreadsTest(unittest.TestCase):
+    def check(self, *first_lines):
+        with LocalCluster(3) as cluster:
+            leader = cluster.start().leader()
+            servers = sorted(cluster.addresses, key=lambda address: address != leader.address)
+            program = "\n".join((*first_lines, PROGRAM))
+            ended = subprocess.run(
+                [sys.executable, "-c", program, ",".join(servers), str(leader.pid)],
+                capture_output=True, text=True, timeout=300, check=False)
+            self.assertEqual(ended.returncode, 0, ended.stderr)
+            self.assertNotIn("Traceback", ended.stderr)
+            self.assertNotEqual(cluster.leader().address, leader.address)
+            with Client(servers) as client:
+                found = [message.text for message in client.queue("jobs").dequeue_many(10_000)]
+        self.assertEqual(collections.Counter(found), collections.Counter(
+            f"{number}.{count}" for number in range(THREADS) for count in range(EACH)))
+
+    def test_gevent(self):
+        self.check(PATCHES["gevent"], IMPORT)
+
+    def test_gevent_patched_after_the_import(self):
+        self.check(IMPORT, PATCHES["gevent"])
+
+    def test_eventlet(self):
+        self.check(PATCHES["eventlet"], IMPORT)
+
+    def test_eventlet_patched_after_the_import(self):
+        self.check(IMPORT, PATCHES["eventlet"])
+
+
+if __name__ == "__main__":
+    unittest.main()
