@@ -190,6 +190,16 @@ class RisingTest(unittest.TestCase):
                     self.assertGreater(after[name], before[name])
             before = after
 
+    def test_a_doubtful_clock_is_logged_as_a_warning(self):
+        cluster = self.enterContext(LocalCluster(1)).start(LIMIT_S)
+        backup = os.path.join(cluster.directory, "backup")
+        with Client(cluster.addresses, LIMIT_S) as client:
+            client.backup(backup)
+        os.utime(backup, (0, 0))
+        node = cluster.node(start_restored(cluster, backup))
+        node.interrupt(LIMIT_S)
+        self.assertRegex(node.log_text(), "WARNING: this machine's clock .* written 1970-01-01")
+
 
 class StaleNumbersTest(NodesCase):
     """The old cluster and the restored one did the same work after the backup."""

@@ -344,7 +344,8 @@ def _open(disk: Disk, address: str, arguments: argparse.Namespace, config: Confi
         actions.say("storage", "%s", text)
 
     if arguments.restore:
-        restore(disk, arguments.restore, address, make_node_id, config, report)
+        restore(disk, arguments.restore, address, make_node_id, config, report,
+                lambda text: actions.say("restore", "%s", text, level=WARNING))
     contacts = [arguments.join or "", *(arguments.cluster or [])]
     return open_store(disk, contacts, address, make_node_id, report,
                       config.raft.log_memory_bytes_max, arguments.no_healing)
