@@ -10,6 +10,7 @@ import argparse
 import json
 import math
 import os
+import re
 import signal
 import statistics
 import sys
@@ -41,6 +42,7 @@ _COLUMNS = {"turns": "turns", "calls": "calls", "bytecodes": "bytecodes",
             "syscalls": "system calls", "socket_bytes": "socket bytes", "file_bytes": "file bytes",
             "cpu_us": "CPU us"}
 _TITLE_WIDTH, _COLUMN_WIDTH = 30, 13
+_REWRITE = "remove it, and create it again with --write-bounds"
 
 
 def count(checkout: str) -> tuple[Figures, str]:
@@ -123,10 +125,10 @@ def read_bounds(path: str) -> Figures:
     except OSError as error:
         raise RaftnetError(f"{path}: {error.strerror}") from error
     except ValueError as error:
-        raise RaftnetError(f"{path} is not JSON: {error}; --write-bounds writes it anew") from error
+        raise RaftnetError(f"{path} is not JSON: {error}; {_REWRITE}") from error
     if not isinstance(found, dict) or not found or not all(
             type(value) in (int, float) for value in found.values()):
-        raise RaftnetError(f"{path} has no bounds; --write-bounds writes it anew")
+        raise RaftnetError(f"{path} has no bounds; {_REWRITE}")
     return found
 
 
@@ -163,8 +165,20 @@ def check(path: str) -> int:
     return 1 if lines else 0
 
 
+def _holds_other_data(path: str) -> bool:
+    """Return whether the file is neither empty nor a bounds file, which may be damaged."""
+    if not os.path.isfile(path):
+        return False
+    with open(path, "rb") as file:
+        head = file.read(4096)
+    return bool(head) and not re.match(rb'(?s).{0,3}\{.*?"(client|nodes)\.[\w.-]+": \d', head)
+
+
 def write_bounds(path: str) -> int:
     """Write the bounds that follow from today's counts; the exit status."""
+    if _holds_other_data(path):
+        raise RaftnetError(f"{path} exists and is not a bounds file: remove it, or name another "
+                           "file")
     figures, missing = count(ROOT)
     if missing:
         raise RaftnetError(f"no bounds are written: {missing}")

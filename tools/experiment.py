@@ -156,8 +156,8 @@ def _folder(parser: argparse.ArgumentParser, wanted: str | None) -> str:
     path = wanted or datetime.now().strftime("experiment-%Y%m%d-%H%M%S")
     try:
         os.makedirs(path, exist_ok=True)
-        if os.path.exists(os.path.join(path, report.REPORT)):
-            parser.error(f"{path} has a {report.REPORT} already: name another folder with --out")
+        if taken := ", ".join(report.files_at_risk(path)):
+            parser.error(f"{path} already has {taken}: name another folder with --out")
         if not os.access(path, os.W_OK):
             parser.error(f"{path} cannot be written to: name another folder with --out")
     except OSError as error:

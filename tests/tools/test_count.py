@@ -83,6 +83,20 @@ class ArgumentsTest(unittest.TestCase):
                 self.assertEqual(status, 2)
                 self.assertIn(complaint, line)
 
+    def test_only_a_bounds_file_is_overwritten(self):
+        with open(os.path.join(ROOT, "tools", "count-bounds.json"), encoding="utf-8") as file:
+            bounds = file.read()
+        for text, is_ours in (("notes", False), ('{"port": 1}', False), (bounds, True),
+                              (bounds.replace("\n", "\n<<<<<<< HEAD\n", 1), True)):
+            with (self.subTest(text[:20]), tempfile.NamedTemporaryFile("w+") as file,
+                  mock.patch.object(count, "count", return_value=(FIGURES, ""))):
+                file.write(text)
+                file.flush()
+                with contextlib.suppress(count.RaftnetError):
+                    count.write_bounds(file.name)
+                file.seek(0)
+                self.assertEqual(file.read() != text, is_ours)
+
     def test_files_that_are_no_bounds(self):
         for text, complaint in (("{", "is not JSON"), ("{}", "has no bounds"), ("[1]", "no bounds"),
                                 ('{"a": "b"}', "has no bounds")):

@@ -202,6 +202,17 @@ class CommandTest(Folder):
         self.assertEqual(status, 2)
         self.assertIn("the program redis-server is not installed", errors)
 
+    def test_files_with_the_names_of_results_are_kept(self):
+        with tempfile.TemporaryDirectory() as other:
+            report.write(results(2), other)
+            names = os.listdir(other)
+        for name in (*names, "other.csv"):
+            with self.subTest(name), tempfile.TemporaryDirectory() as self.folder:
+                with open(os.path.join(self.folder, name), "w", encoding="utf-8") as file:
+                    file.write("mine")
+                status = self.run_it("--only", "recovery", "--out", self.folder)[0]
+                self.assertEqual((status, self.read(name)), (2 if name in names else 0, "mine"))
+
     def test_an_earlier_report_is_kept(self):
         words = ["--only", "recovery", "--seed", "5", "--out", self.folder]
         status, output, _ = self.run_it(*words)

@@ -7,6 +7,7 @@ again from that file, and one that was cut short has whatever was measured until
 import csv
 import json
 import os
+import re
 import statistics
 from collections.abc import Sequence
 
@@ -19,6 +20,9 @@ _COMPARED = ("Clients write keys, and delete some of them, while nodes fail. Whe
              "acknowledged, each node is asked for everything that it has by itself. The last "
              "three columns count what differs from what was acknowledged.")
 REPORT, RESULTS = "report.md", "results.json"
+_FILE_NAMES = re.compile(       # of every file that `write` may create
+    r"report\.md|results\.json|(consistency|faults|nodes|events|timeline|amounts|recovery)\.csv"
+    r"|(nodes|recovery|(adding|removing|amounts)-\w+)\.svg", re.IGNORECASE)
 TITLES = {
     "consistency": "1. Consistency of the data on every node",
     "adding": "2. Speed when nodes are added",
@@ -26,6 +30,12 @@ TITLES = {
     "amounts": "4. Time against the amount of data",
     "recovery": "5. Election and recovery",
 }
+
+
+def files_at_risk(directory: str) -> list[str]:
+    """Return the names of the non-empty files in `directory` that `write` could overwrite."""
+    return sorted(name for name in os.listdir(directory) if _FILE_NAMES.fullmatch(name)
+                  and os.path.getsize(os.path.join(directory, name)))
 
 
 def write(results: Row, directory: str) -> str:

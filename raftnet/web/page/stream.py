@@ -168,7 +168,7 @@ def _open_rings(path: str | None) -> Rings:
     except BlockingIOError:
         reason = "another process uses it"
     except OSError as error:
-        reason = os.strerror(error.errno or 0)
+        reason = error.strerror or str(error)
     _LOG.warning("plots will not outlive this process: %s: %s", path, reason)
     return Rings()
 

@@ -5,7 +5,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from raftnet.web.page import rings
+from raftnet.web.page import rings, stream
 from raftnet.web.page.rings import ALL, POINTS, SIZE, SLOTS, STEPS, Point, Rings
 
 NOW = 1_800_000_000.0
@@ -90,6 +90,13 @@ class RingsTest(unittest.TestCase):
                 with self.assertRaisesRegex(FileExistsError, "not a plots file.*--plots"):
                     Rings(self.path).close()
                 self.assertTrue(Path(self.path).read_bytes() == data)
+
+    def test_the_web_process_warns_and_keeps_its_plots_in_memory(self):
+        Path(self.path).write_bytes(b"my notes")
+        with self.assertLogs(stream.__name__) as logs, stream._open_rings(self.path) as found:
+            found.add([(b"jobs", ONE)], NOW)
+        self.assertIn(f"{self.path}: not a plots file", logs.output[0])
+        self.assertEqual(Path(self.path).read_bytes(), b"my notes")
 
     def test_an_empty_truncated_or_zeroed_file_is_used(self):
         for data in (b"", rings._MAGIC, rings._MAGIC + b"x" * 99, bytes(512).ljust(SIZE, b"x")):
