@@ -19,6 +19,7 @@ import time
 from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND, IS_CHECKOUT
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.paths import read_path
+from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.words import meant_words, names_of
 from raftnet.localcluster import rollingrestart
 from raftnet.localcluster.processes import (
@@ -292,7 +293,7 @@ def main(argv: list[str]) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
+    parser = RepeatWarningParser(
         prog=_PROGRAM, description="Run a raftnet cluster on this machine "
         "until Ctrl-C. Nodes go on with the data directories that exist.")
     parser.add_argument("command", nargs="?", choices=["restart"],

@@ -18,6 +18,7 @@ from raftnet.errors import MalformedError, RaftnetError, StorageError
 from raftnet.input.addresses import is_loopback, read_address, read_addresses
 from raftnet.input.paths import read_path
 from raftnet.input.quantities import SIZE_FORMS, read_size, read_time
+from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.words import Names, meant_words, names_of
 from raftnet.node.actionlog import FORMATS, LEVELS, WARNING, ActionLog
 from raftnet.node.snapshots.restore import restore
@@ -129,7 +130,7 @@ def _raft_config(heartbeat_ms: int) -> RaftConfig:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
+    parser = RepeatWarningParser(
         prog=_PROGRAM, description="Run one node of a raftnet cluster until Ctrl-C.",
         epilog=_EPILOG.replace("node.py", _PROGRAM),
         formatter_class=argparse.RawDescriptionHelpFormatter)

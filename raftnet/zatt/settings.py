@@ -25,6 +25,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_addresses
 from raftnet.input.jsontext import read_json
 from raftnet.input.paths import read_path
+from raftnet.input.repeats import RepeatWarningParser
 from raftnet.server.configfile import read_founder, read_object
 from raftnet.wire.address import format_address, parse_address
 
@@ -70,7 +71,7 @@ class Plan(NamedTuple):
 
 def parser() -> argparse.ArgumentParser:
     """Of zattd's command line."""
-    made = argparse.ArgumentParser(
+    made = RepeatWarningParser(
         prog="zattd", description="Run a node of a raftnet cluster for programs that were written "
         "for zatt, with the command line and the files of zatt's own zattd.",
         epilog="Options of `raftnet node` (--memory, --bind, ...) are taken too, here and by name "
