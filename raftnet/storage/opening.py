@@ -9,17 +9,18 @@ forgetting left is dropped, but nothing that could be the history of a lost iden
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftnet.errors import CorruptFileError, DamagedError
+from raftnet.errors import CorruptFileError, DamagedError, StorageError
 from raftnet.raft.membership import promises_nothing
 from raftnet.storage.damage import (UNFINISHED_NAME, Healing, finish_setting_aside,
                                     is_provisional, read_healing, remove_healing)
 from raftnet.storage.logfile import LOG_NAME, NEW_LOG_NAME, LogFile
-from raftnet.storage.metafile import (IDENTITY_NAME, META_NAME, Identity, MetaFile, read_identity,
-                                      write_renamed)
+from raftnet.storage.metafile import (IDENTITY_NAME, META_BYTES, META_NAME, Identity, MetaFile,
+                                      read_identity, write_renamed)
 from raftnet.storage.records import HEADER_BYTES, Replayed, Report, decode_header
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 
 _NOTHING = Replayed(0, 0, [], [], [])
+_SIGNATURE = b"RN"          # the first bytes of every file of a node
 
 
 class Opened(NamedTuple):
@@ -176,6 +177,7 @@ def _open_without_history(disk, make_node_id, report: Report) -> Opened:
             disk.remove(SNAPSHOT_NAME)
     else:
         _refuse_lost_history(disk, report)
+        _refuse_other_data(disk)
     if disk.exists(NEW_LOG_NAME):
         disk.remove(NEW_LOG_NAME)
     meta = _meta_without_history(disk, make_node_id, report)
@@ -183,6 +185,22 @@ def _open_without_history(disk, make_node_id, report: Report) -> Opened:
     meta.count_start(meta.hard_state)    # the floor first: no log may lie below it
     log = LogFile.create(disk, meta.state.node_id)
     return Opened(meta, log, _NOTHING, None, None, None)
+
+
+def _refuse_other_data(disk) -> None:
+    """Raise StorageError if a new node would overwrite a `meta` or `log` of another program.
+
+    A node writes its meta file whole and before its log, so a log beside it is the node's own.
+    """
+    name = META_NAME if disk.exists(META_NAME) else LOG_NAME
+    if not disk.exists(name):
+        return
+    handle = disk.open(name)
+    size, head = disk.size(handle), disk.read_at(handle, 0, len(_SIGNATURE))
+    disk.close(handle)
+    if size != META_BYTES and not _SIGNATURE.startswith(head):
+        raise StorageError(f"{disk.path(name)} is not a raftnet file: move it away, or start with "
+                           "another --data")
 
 
 def _meta_without_history(disk, make_node_id, report: Report) -> MetaFile:

@@ -35,6 +35,18 @@ class HistoryTest(unittest.TestCase):
         self.assertEqual((store.hard_state, replayed(store)), (HardState(), []))
         self.assertEqual(disk.list(), ["log", "meta"])
 
+    def test_files_of_another_program_are_left_unchanged(self):
+        for name in ("meta", "log"):
+            with self.subTest(name):
+                disk = SimulatedDisk()
+                handle = disk.open(name)
+                disk.write_at(handle, 0, b"my notes")
+                disk.close(handle)
+                with self.assertRaisesRegex(StorageError, f"{name} is not a raftnet file"):
+                    Store.open(disk, lambda: NODE_ID, nothing)
+                self.assertEqual(disk.list(), [name])
+                self.assertEqual(disk.read_at(disk.open(name), 0, 99), b"my notes")
+
     def test_node_id_stays_and_boot_counts(self):
         disk = SimulatedDisk()
         open_store(disk).close()
