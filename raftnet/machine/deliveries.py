@@ -92,7 +92,8 @@ class Deliveries:
         self.put(to, queue, Message(
             self.place(), message.id, message.body, message.priority, 0,
             later(self._executor.now_ms, ttl_ms) if ttl_ms else 0, origin,
-            self._with_event(message, event), message.sent_ms))
+            self._with_event(message, event), message.sent_ms,
+            0 if origin else self._executor.now_ms))
 
     def _with_event(self, message: Message, event: Event) -> tuple[Event, ...]:
         """Its history with one event more, as far as that is kept."""
@@ -139,7 +140,8 @@ class Deliveries:
                                   else self._time_of(queue.sent, place))
             else:
                 message = Message(place, what.id, what.body, priority, what.deliveries + 1,
-                                  what.expires_ms, what.origin, what.history, what.sent_ms)
+                                  what.expires_ms, what.origin, what.history, what.sent_ms,
+                                  what.ready_ms)
             leased.append(Lease(delivery, message, name, deadline_ms, now_ms, consumer))
             rows.append((message.id, delivery, message.deliveries, message.sent_ms, message.body)
                         if tells_sent else
@@ -308,7 +310,7 @@ class Deliveries:
             return True
         message = Message(message.place, message.id, message.body, message.priority,
                           message.deliveries, message.expires_ms, message.origin,
-                          self._with_event(message, event), message.sent_ms)
+                          self._with_event(message, event), message.sent_ms, message.ready_ms)
         if delay_ms is None:
             delay_ms = min(settings.backoff_max_ms, settings.backoff_ms
                            << min(message.deliveries - 1, _DOUBLINGS_MAX))
@@ -361,13 +363,13 @@ class Deliveries:
                 carry_out(name, executor.queues.by_name[name])
 
     def _end_delay(self, name: bytes, queue: Queue) -> None:
-        _, message = queue.end_delay()
+        due_ms, message = queue.end_delay()
         if message.expires_ms and message.expires_ms <= self._executor.now_ms:
             self._time_out(name, queue, message)
         else:
             self.put(name, queue, Message(
                 self.place(), message.id, message.body, message.priority, message.deliveries,
-                message.expires_ms, message.origin, message.history, message.sent_ms))
+                message.expires_ms, message.origin, message.history, message.sent_ms, due_ms))
 
     def _expire(self, name: bytes, queue: Queue) -> None:
         self._time_out(name, queue, queue.expire())

@@ -15,10 +15,11 @@ class Message:
     """A message with all that is known of it."""
 
     __slots__ = ("place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "history",
-                 "sent_ms")
+                 "sent_ms", "ready_ms")
 
     def __init__(self, place: int, message_id: int, body: bytes, priority: int, deliveries: int,
-                 expires_ms: int, origin: bytes, history: tuple[Event, ...], sent_ms: int = 0):
+                 expires_ms: int, origin: bytes, history: tuple[Event, ...], sent_ms: int = 0,
+                 ready_ms: int = 0):
         self.place = place              # order of delivery within the priority; each is given once
         self.id = message_id
         self.body = body
@@ -28,6 +29,9 @@ class Message:
         self.origin = origin            # where it became a dead letter first; empty: it is none
         self.history = history          # oldest first
         self.sent_ms = sent_ms          # replicated time of its enqueue; 0: not known
+        # When its last delay ended or it was redriven; 0: use sent_ms. For statistics only: it is
+        # no part of the replicated state or of a snapshot.
+        self.ready_ms = ready_ms
 
 
 def later(now_ms: int, span_ms: int) -> int:

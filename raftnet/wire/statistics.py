@@ -87,7 +87,7 @@ class QueueStatistics(NamedTuple):
     waiting: int | None = None              # consumers
     held_bytes: int | None = None           # of all messages
     dead_letters: int | None = None         # all messages in the queue for its dead letters
-    oldest_ready_ms: int | None = None      # since it was sent; 0: nothing is ready
+    oldest_ready_ms: int | None = None      # without its delay; 0: nothing is ready
     enqueued: int | None = None             # the first of EVENT_COLUMNS
     delivered: int | None = None
     acknowledged: int | None = None

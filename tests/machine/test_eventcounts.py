@@ -165,7 +165,7 @@ class GoneTest(QueueCase):
 
 
 class OldestTest(QueueCase):
-    """How long ago the oldest ready message was sent."""
+    """The age of the oldest ready message."""
 
     def assert_oldest(self, age_ms: int | None) -> None:
         (row,) = told(self.machine).rows("queues").values()
@@ -177,9 +177,9 @@ class OldestTest(QueueCase):
             self.put(b"1", **how)
         self.assert_oldest(20)
         self.clock(60)
-        self.assert_oldest(50)
+        self.assert_oldest(40)
         self.fine(commands.encode_dequeue(b"q", 2))
-        self.assert_oldest(50)
+        self.assert_oldest(20)
         self.fine(commands.encode_dequeue(b"q", 2))
         self.assert_oldest(0)
 
@@ -190,6 +190,38 @@ class OldestTest(QueueCase):
         self.clock(30)
         self.nack(leased)
         self.assert_oldest(20)
+
+    def test_a_delay_does_not_count(self):
+        self.clock(10)
+        self.put(b"1", delay_ms=1_000)
+        self.clock(1_015)
+        self.assert_oldest(5)
+        (leased,) = self.lease()
+        self.nack(leased)
+        self.assert_oldest(5)
+        (leased,) = self.lease()
+        self.nack(leased, delay_ms=500)
+        self.clock(1_522)
+        self.assert_oldest(7)
+
+    def test_a_delay_does_not_count_after_a_snapshot(self):
+        self.clock(10)
+        self.put(b"1", delay_ms=1_000)
+        self.clock(1_015)
+        self.machine = copy_of(self.machine)
+        self.clock(1_020)
+        self.assert_oldest(5)
+
+    def test_a_redriven_message_starts_again(self):
+        self.configure(delivery_limit=1)
+        self.clock(10)
+        self.put(b"1", delay_ms=1_000)
+        self.clock(1_015)
+        self.nack(*self.lease())
+        self.clock(2_000)
+        self.fine(queuecommands.encode_redrive(b"q.dead", b"", 1))
+        self.clock(2_003)
+        self.assertEqual(told(self.machine).rows("queues")[b"q"]["oldest_ready_ms"], 3)
 
     def test_messages_from_before_that_was_known(self):
         self.machine.state_version = 2

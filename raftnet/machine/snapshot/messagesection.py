@@ -121,8 +121,10 @@ class MessageLoader:
         if (order <= self._order or not _LEASED <= where <= _READY or where != _LEASED
                 and (delivery or taken_ms or consumer or where == _READY and until_ms)):
             raise MalformedError("state: messages are not in order, or more than they can be")
+        # A message with a new place was delayed or redriven, at the latest when this was saved.
+        ready_ms = self._machine.time_ms if place != message_id and not origin else 0
         message = Message(place, message_id, body, priority, deliveries, expires_ms, origin,
-                          history, self._sent_ms)
+                          history, self._sent_ms, ready_ms)
         if where == _LEASED:
             self._lend(message, until_ms, delivery, taken_ms, consumer)
         elif where == _DELAYED:

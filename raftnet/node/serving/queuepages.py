@@ -48,15 +48,15 @@ def dead_letters_of(name: bytes, queue: Queue, machine: Machine) -> int:
 
 
 def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
-    """How long ago the oldest was sent of those that come first: of each priority the first one
-    that is plain, and the first of the others. 0: nothing is ready; or NOT_KNOWN."""
+    """Return the age, without delays, of the oldest message that may be next: of each priority the
+    first plain one, and the first of the others. 0: nothing is ready; or NOT_KNOWN."""
     sent = []
     for priority, level in ((0, queue), *(queue.levels or {}).items()):
         if level.ids:
             sent.append(queue.sent_ms(level.ids[0], priority))
         if level.special is not None:
             first: Any = level.special.first()
-            sent.append(first[1].sent_ms)
+            sent.append(first[1].ready_ms or first[1].sent_ms)
     if not sent:
         return 0
     oldest = min(sent)

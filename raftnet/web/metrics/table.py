@@ -159,7 +159,7 @@ METRICS = (
     _queue("message_bytes", GAUGE, "held_bytes", "Bytes of all messages in the queue."),
     _queue("waiting_consumers", GAUGE, "waiting", "Consumers that wait for a message."),
     _queue("oldest_ready_age_seconds", GAUGE, "oldest_ready_ms",
-           "How long ago the next message was sent; 0: none is ready."),
+           "Age of the next message, without its delay; 0: none is ready."),
     _queue("enqueued_total", COUNTER, "enqueued",
            "Messages that came in, also as dead letters, or sent back."),
     _queue("delivered_total", COUNTER, "delivered",
