@@ -83,6 +83,13 @@ install_debian() {
     apt-get update && apt-get install --yes --no-install-recommends "$1"
 }
 
+# Unpack Debian PACKAGES into DIRECTORY. Installing them would start their services.
+unpack_debian() {
+    mkdir -p "$1" && cd "$1" && shift || return
+    apt-get download "$@" || { apt-get update && apt-get download "$@"; } || return
+    for package in *.deb; do dpkg --extract "$package" . || return; done
+}
+
 # Install Python PACKAGES into a temporary environment, DIRECTORY.
 install_python() {
     local directory=$1
@@ -94,4 +101,4 @@ install_python() {
     "$directory/bin/pip" install --quiet "$@"
 }
 
-export -f install_debian install_python
+export -f install_debian unpack_debian install_python
