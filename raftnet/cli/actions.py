@@ -233,7 +233,6 @@ def _log_for_people(client: Client, arguments: argparse.Namespace, output: Outpu
     readable, replay = readablelog.ReadableLog(), replayed.Replay()
     begins = 1 if first <= replayed.ENTRIES_MAX else first
     shown = unseen = 0
-    heading = [readablelog.HEADING]
     for entry in client.log(begins, limit and limit + first - begins, arguments.local):
         told = replay.over
         done = replay.apply(entry)
@@ -243,8 +242,7 @@ def _log_for_people(client: Client, arguments: argparse.Namespace, output: Outpu
         lines = readable.lines(entry, done)
         if entry.index < first:
             continue
-        output.lines(heading + lines)
-        heading = []
+        output.lines(lines if shown else [readablelog.heading(entry.index), *lines])
         shown, unseen = shown + 1, unseen + (not lines)
         if shown == limit:
             break

@@ -22,7 +22,6 @@ from raftnet.wire.describe import (
 )
 from raftnet.wire.describeresults import describe_result
 
-HEADING = " INDEX  TERM  COMMAND"
 _UNSEEN = (Operation.CLOSE, Operation.CANCEL, Operation.TIME)
 _NAMES = {"enqueue_with": "enqueue", "lease_with": "lease", "inspect_with": "inspect",
           "purge_with": "purge", "redrive_with": "redrive",
@@ -30,6 +29,11 @@ _NAMES = {"enqueue_with": "enqueue", "lease_with": "lease", "inspect_with": "ins
           "kv_get": "kv get", "kv_put": "kv put", "kv_delete": "kv delete", "kv_list": "kv list"}
 _MAY_FIND_NOTHING = (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH, Operation.KV_GET,
                      Operation.KV_DELETE)
+
+
+def heading(first_index: int) -> str:
+    """Return the column titles, aligned with the line of that entry."""
+    return "INDEX".rjust(max(6, len(str(first_index)))) + "  TERM  COMMAND"
 
 
 class ReadableLog:

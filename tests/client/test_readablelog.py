@@ -5,7 +5,7 @@ import unittest
 from unittest import mock
 
 from raftnet.cli import replayed
-from raftnet.cli.readablelog import ReadableLog
+from raftnet.cli.readablelog import ReadableLog, heading
 from raftnet.cli.replayed import Replay
 from raftnet.raft.entry import Entry, EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, QuorumRule, encode_membership
@@ -127,6 +127,9 @@ class RequestLog(CommandLineCase):
         self.assertEqual(self.run_in_process("request_log()")[0], out)
         self.assertEqual(self.run_words("request_log", "--from", "3", "--limit", "1"),
                          (0, ' INDEX  TERM  COMMAND\n     3     3  dequeue default -> "1"\n', ""))
+
+    def test_the_heading_fits_the_indexes_of_a_restored_cluster(self) -> None:
+        self.assertEqual(heading(1_956_157_324_337), "        INDEX  TERM  COMMAND")
 
     def test_nothing_from_there_on(self) -> None:
         self.fill()
