@@ -68,7 +68,7 @@ ERROR_MEANING = {
     ErrorCode.NOT_A_MEMBER: "the cluster has no such member: look at the members",
     ErrorCode.QUORUM_AT_RISK:
         "not done: too few of the remaining voters are reachable; bring them back first",
-    ErrorCode.NOT_EMPTY: "the node has data of its own: empty its directory, then start it again",
+    ErrorCode.NOT_EMPTY: "the node has data of its own: start it with a new data directory",
     ErrorCode.NO_SNAPSHOT:
         "no snapshot was made, or it is no longer kept: ask this node for a new one",
     ErrorCode.WATCH_GONE:

@@ -66,7 +66,7 @@ class Guard:
             return
         if not name or self._listens_here or name != host:
             raise Problem(403, f"a page of {name} must not ask for this: start the web process "
-                          f"with {ALLOW} {name} if that page is yours")
+                          f"with {ALLOW} {name} if that page is yours and of the same site")
 
 
 def name_of(host: str) -> str:

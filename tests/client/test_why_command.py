@@ -30,14 +30,14 @@ class WhyCommandTest(unittest.TestCase):
     def test_command(self):
         # all three play node 7, which is a member of none: only the way of the command counts
         with mock.patch.object(memberactions.reasons, "explain",
-                               lambda look, earlier=None: explain(Play().look())):
+                               lambda *_: explain(Play().look())):
             status, out, err = self.run_words("why")
             self.assertEqual((status, out[:12], err), (0, "all is well:", ""))
             (found,) = json.loads(self.run_words("--json", "why")[1])
             self.assertEqual((found["kind"], found["wrong"]), ("all_well", False))
         looks = []
 
-        def explain_dead(look, earlier=None):
+        def explain_dead(look, earlier=None, has_run=False):
             looks.append(earlier)
             play = Play()
             play.kill(2)
