@@ -22,9 +22,10 @@ def is_foreign(error: BaseException) -> bool:
 
 def _is_from_signal_handler(error: BaseException) -> bool:
     """A handler may raise anything, also an OSError with a network's errno."""
-    handlers = {_code_of(signal.getsignal(number)) for number in signal.valid_signals()}
+    handlers = map(signal.getsignal, signal.valid_signals())
+    codes = {_code_of(handler) for handler in handlers if callable(handler)}
     place = error.__traceback__
-    while place is not None and place.tb_frame.f_code not in handlers:
+    while place is not None and place.tb_frame.f_code not in codes:
         place = place.tb_next
     return place is not None
 

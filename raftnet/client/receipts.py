@@ -58,7 +58,8 @@ class _Leased(_Taken):
 
     def __reduce__(self) -> tuple:
         fields = self.id, self.data, self.delivery, self.deliveries, self.sent
-        return _restore, (fields, self.lease_s, self.settled, self.lost, type(self))
+        slots = (None, {"_auto_acked": True}) if self._auto_acked else None     # a copy warns too
+        return _restore, (fields, self.lease_s, self.settled, self.lost, type(self)), slots
 
     @property
     def receipt(self) -> str:

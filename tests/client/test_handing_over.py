@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import gc
+import pickle
 import sys
 import threading
 import unittest
@@ -80,6 +81,12 @@ class DefaultTest(HandingOverCase):
             with self.subTest(event), self.assertLogs("raftnet", "WARNING") as told:
                 call()
                 self.assertRegex(told.output[-1], f"message {event} {FIX}")
+
+    def test_a_copy_for_another_process_warns_too(self):
+        first, *_ = self.queue.consume(wait_s=0)
+        with self.assertLogs("raftnet", "WARNING") as told:
+            fail(pickle.loads(pickle.dumps(first)))
+        self.assertRegex(told.output[-1], f"message 1 failed .* {FIX}")
 
     def test_a_message_that_the_program_has_settled_does_not_warn(self):
         with self.assertNoLogs("raftnet"):
@@ -199,7 +206,7 @@ class OnAsyncClient(asyncface.OnAsyncClient):
 
 
 class AsyncDefaultTest(OnAsyncClient, DefaultTest):
-    pass
+    test_a_copy_for_another_process_warns_too = None        # the face cannot be pickled
 
 
 class AsyncWithoutAutoAckTest(OnAsyncClient, WithoutAutoAckTest):
