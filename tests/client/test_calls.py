@@ -13,7 +13,7 @@ from raftnet.client.calls import (
     leases,
     queues,
 )
-from raftnet.client.calls.consuming import Consuming
+from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.known import Known, Shared
 from raftnet.client.calls.steps import Command, Items, Question, result_of
 from raftnet.client.nodes import Nodes
@@ -163,12 +163,13 @@ class ConsumingTest(unittest.TestCase):
 
     def test_nothing_is_said_until_all_lost_leases_are_marked(self) -> None:
         held, seen = [LeasedMessage(number, b"", number, 1) for number in (1, 2)], []
-        loop = Consuming(Known(Shared(Nodes(["h:1"]))), b"q", 10, 2, None, None, lambda: False,
-                         lambda _: seen.append([message.lost for message in held]))
-        loop.held = {message.id: message for message in held}
+        leases = HeldLeases(10, lambda _: seen.append([message.lost for message in held]))
+        for message in held:
+            leases.add(message)
         for _ in range(2):
-            loop.extend()
-            loop.extended([queueresults.Outcome.STALE] * 2)
+            (extension,) = leases.extensions()
+            extension.read(Status.OK, queueresults.encode_outcomes_result(
+                [queueresults.Outcome.STALE] * 2))
         self.assertEqual(seen, [[True, True]] * 2)
 
 

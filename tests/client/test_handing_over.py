@@ -36,7 +36,7 @@ class HandingOverCase(test_consuming.ConsumerCase):
         self.queue.configure(delivery_limit=1)      # a failed message is a dead letter at once
 
     def dead(self):
-        return "".join(message.text for message in self.client.queue("jobs.dead").peek(10))
+        return "".join(sorted(message.text for message in self.client.queue("jobs.dead").peek(10)))
 
     def leased(self):
         return self.queue.describe().leased

@@ -84,8 +84,10 @@ class TakingTest(PiecesCase):
                     self.assertEqual(more[:2], ["--resume", more[1]] if count == "all"
                                      else ["-n", "50"])
                     status, out, err = self.run_words(*words, *more)
+                    repeated = "" if count == "all" else (
+                        f"mqclient: -n was given more than once: using '50', ignoring '{count}'\n")
                     self.assertEqual((status, self.texts(out), err),
-                                     (0, texts[PIECE:][:50 if count != "all" else 70], ""))
+                                     (0, texts[PIECE:][:50 if count != "all" else 70], repeated))
 
     @staticmethod
     def texts(out: str) -> list[str]:
