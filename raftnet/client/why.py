@@ -98,8 +98,8 @@ def reason_in(error: RaftnetError, address: str) -> str:
 
 
 def explain(look: Look, earlier: Look | None = None, has_run: bool = False) -> list[Finding]:
-    """What is wrong, the most important first; or that nothing stands still. `has_run`: the caller
-    has seen these nodes running, so no new cluster is advised."""
+    """Return the findings, the most important first, or one that says all is well. With `has_run`
+    the caller has seen these nodes running, so no new cluster is advised."""
     now = ClusterView(look)
     before = ClusterView(earlier) if earlier is not None else None
     if not look.answered:
