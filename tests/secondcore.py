@@ -11,7 +11,7 @@ import unittest
 from collections.abc import Iterator
 from typing import BinaryIO, NoReturn
 
-from tests import forks
+from tests.support import forks
 
 FOLDERS = ("architecture", "client", "machine", "raft", "simulation")     # of tests/
 

@@ -7,7 +7,7 @@ from raftnet.config import Config
 from raftnet.machine.machine import Machine
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
-from tests.replicas import Nodes, ReplicaCase
+from tests.support.replicas import Nodes, ReplicaCase
 
 
 class TestApplying(ReplicaCase):

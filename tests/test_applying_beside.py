@@ -10,7 +10,7 @@ from raftnet.node.ports import Task
 from raftnet.wire import commands, kvcommands, queuecommands, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.watches import WatchWhat, decode_watch_event, encode_watch
-from tests.replicas import Node, Nodes, ReplicaCase
+from tests.support.replicas import Node, Nodes, ReplicaCase
 
 SESSION = b"s" * 16
 

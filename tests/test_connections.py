@@ -5,9 +5,8 @@ import socket
 import unittest
 
 from raftnet.client import Client
-from tests import forks
-from tests.proxies import ProxiedCluster
-from tests.support import timelimits
+from tests.support import forks, timelimits
+from tests.support.proxies import ProxiedCluster
 from tests.support.steadyleader import STEADY_LEADER
 from tests.thorough import only_thorough
 from tools.processes import LocalCluster, free_ports, wait_until

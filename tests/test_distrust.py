@@ -22,7 +22,7 @@ from raftnet.raft.types import (
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.raftmessages import encode_message
-from tests.replicas import Node, Nodes
+from tests.support.replicas import Node, Nodes
 from tests.thorough import runs
 
 A, B, C, D = (f"127.0.0.1:{port}" for port in range(5001, 5005))

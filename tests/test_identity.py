@@ -13,7 +13,7 @@ from raftnet.wire import commands, joining, requests
 from raftnet.wire.commands import STATE_VERSION
 from raftnet.wire.frames import Kind
 from raftnet.wire.raftmessages import encode_message
-from tests.replicas import Node, Nodes, ReplicaCase
+from tests.support.replicas import Node, Nodes, ReplicaCase
 
 A, B, C, D, E, F = (f"127.0.0.1:{port}" for port in range(5001, 5007))
 

@@ -4,7 +4,7 @@ import shutil
 import unittest
 
 from raftnet.client import Client
-from tests import forks
+from tests.support import forks
 from tools.processes import LocalCluster, wait_until
 
 setUpModule = forks.instead_of_starts

@@ -7,7 +7,7 @@ from raftnet.wire import commands, kvcommands, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 from raftnet.wire.memory import MemoryUse, decode_memory_reply
-from tests.replicas import Node, Nodes, ReplicaCase
+from tests.support.replicas import Node, Nodes, ReplicaCase
 
 A, B, C = "a:1", "b:1", "c:1"
 SESSION = b"s" * 16

@@ -11,7 +11,7 @@ from raftnet.raft.types import Vote
 from raftnet.wire import joining
 from raftnet.wire.frames import Kind
 from raftnet.wire.raftmessages import encode_message
-from tests.replicas import Node, Nodes, ReplicaCase
+from tests.support.replicas import Node, Nodes, ReplicaCase
 from tests.test_identity import A, B, C, D, E, F, IdentityCase, members, voters
 
 

@@ -18,7 +18,7 @@ from unittest import mock
 from raftnet.client import Client
 from raftnet.config import RaftConfig
 from raftnet.server import command as nodecommand
-from tests import forks
+from tests.support import forks
 from tests.support.steadyleader import STEADY_LEADER
 from tools.processes import NODE_PROGRAM, ROOT, NodeProcess, free_ports, wait_until
 

@@ -7,7 +7,7 @@ from unittest import mock
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
 from tests.machine.test_work import count_bytecodes
-from tests.replicas import Nodes
+from tests.support.replicas import Nodes
 from tests.test_applying_beside import Later
 
 

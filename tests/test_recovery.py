@@ -10,7 +10,7 @@ from raftnet.storage.damage import read_healing
 from raftnet.storage.healing import open_store
 from raftnet.wire import joining, requests
 from raftnet.wire.frames import Kind
-from tests.replicas import Node, Nodes, ReplicaCase
+from tests.support.replicas import Node, Nodes, ReplicaCase
 
 A, B, C, D, E = FIVE = [f"127.0.0.1:{port}" for port in range(5001, 5006)]
 ELSEWHERE = "127.0.0.1:6001"

@@ -13,7 +13,7 @@ from raftnet.storage.worker import LOST
 from raftnet.wire import commands, joining, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import NO_CLUSTER
-from tests.replicas import STEP_MS, Nodes, ReplicaCase
+from tests.support.replicas import STEP_MS, Nodes, ReplicaCase
 
 A, B, C, D = (f"127.0.0.1:500{n}" for n in (1, 2, 3, 4))
 

@@ -20,7 +20,7 @@ from raftnet.storage.disk import Disk
 from raftnet.storage.snapshot import write_snapshot
 from raftnet.web.streams.source import Topic
 from raftnet.web.streams.streams import Streams, read_place
-from tests import forks
+from tests.support import forks
 from tests.web.nodes import NodesCase
 from tools.processes import HOST, LocalCluster, free_ports
 

@@ -14,8 +14,7 @@ from raftnet.errors import ErrorCode
 from raftnet.wire import commands, requests
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
-from tests import forks
-from tests.support import timelimits
+from tests.support import forks, timelimits
 from tests.support.steadyleader import STEADY_LEADER
 from tools.processes import LocalCluster, NodeProcess, free_ports, wait_until
 

@@ -10,7 +10,7 @@ from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.storage.currentfiles import CurrentFiles
 from raftnet.wire import commands, requests, snapshots
 from raftnet.wire.frames import Kind
-from tests.replicas import Nodes, ReplicaCase
+from tests.support.replicas import Nodes, ReplicaCase
 
 ADDRESSES = ("127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003")
 
@@ -91,7 +91,7 @@ class TestMaking(SnapshotCase):
     def test_what_came_while_one_was_made_counts(self):
         nodes = self.begin(small(log_bytes_min=2_000))
         held = []
-        with mock.patch("tests.replicas.make_snapshot",
+        with mock.patch("tests.support.replicas.make_snapshot",
                         lambda disk, config, order: held.append(order)), \
                 mock.patch.object(Snapshots, "made", lambda *_: None):
             self.pass_messages(nodes, 60)

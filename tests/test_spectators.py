@@ -8,7 +8,7 @@ from raftnet.node.watching import executed_text, heartbeat_text
 from raftnet.raft.membership import QuorumRule
 from raftnet.wire import commands, joining, requests
 from raftnet.wire.frames import Kind
-from tests.replicas import Nodes, ReplicaCase
+from tests.support.replicas import Nodes, ReplicaCase
 from tools.processes import LocalCluster
 
 A, B, C, D = (f"127.0.0.1:500{n}" for n in (1, 2, 3, 4))

@@ -21,7 +21,7 @@ from raftnet.wire.statistics import (
     decode_statistics_reply,
     encode_statistics,
 )
-from tests.replicas import STEP_MS, Node, Nodes, ReplicaCase
+from tests.support.replicas import STEP_MS, Node, Nodes, ReplicaCase
 from tests.test_applying_beside import Later
 from tests.wire.document import DOCUMENT
 

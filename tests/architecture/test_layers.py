@@ -301,7 +301,7 @@ class TestLayers(unittest.TestCase):
                 ("raftnet.client.client", "from raftnet.machine import machine"),
                 ("raftnet.client.calls.keys", "import asyncio"),
                 ("raftnet.storage.store", "from raftnet.node.replica import Replica"),
-                ("raftnet.storage.store", "from tests.replicas import Nodes"),
+                ("raftnet.storage.store", "from tests.support.replicas import Nodes"),
                 ("raftnet.wire.frames", "import numpy"),
                 ("tools.bench", "import yaml"),
                 ("tests.test_x", "import pytest"),

@@ -37,7 +37,7 @@ from raftnet.web.page.events import Events
 from raftnet.web.page.moment import moment_object
 from raftnet.web.page.rings import Rings
 from raftnet.web.page.sentences import finding_object
-from tests import forks
+from tests.support import forks
 
 setUpModule = forks.instead_of_starts
 

@@ -17,11 +17,10 @@ from raftnet.client import (
 )
 from raftnet.client.calls import locks
 from raftnet.wire.commands import Operation
-from tests import forks
 from tests.client import asyncface
 from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import FakeCluster
-from tests.support import timelimits
+from tests.support import forks, timelimits
 from tests.thorough import only_thorough
 from tools.processes import LocalCluster
 

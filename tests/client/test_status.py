@@ -9,7 +9,7 @@ from raftnet.storage.store import Store
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind
 from tests import test_snapshots
-from tests.replicas import Node, Nodes
+from tests.support.replicas import Node, Nodes
 from tests.test_snapshots import ADDRESSES
 
 

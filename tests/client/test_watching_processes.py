@@ -8,7 +8,7 @@ import sys
 import unittest
 
 from raftnet.client import Client
-from tests import forks
+from tests.support import forks
 from tools.processes import ROOT, LocalCluster
 
 setUpModule = forks.instead_of_starts

@@ -2,8 +2,8 @@
 
 import unittest
 
-from tests import forks
 from tests.crash.run import CrashRun
+from tests.support import forks
 from tests.thorough import only_thorough
 
 setUpModule = forks.instead_of_starts

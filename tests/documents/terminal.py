@@ -20,7 +20,7 @@ import sys
 import tempfile
 
 import raftnet.cli.commandline
-import raftnet.server.command  # noqa: F401  # so that forks have them (tests/forks.py)
+import raftnet.server.command  # noqa: F401  # so that forks have them (tests/support/forks.py)
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
 from tests.documents import addresses, blocks
@@ -176,7 +176,7 @@ class Terminal(contextlib.ExitStack):
         return done.returncode, came + "\n" * (came[-1:] not in ("", "\n"))
 
     def _words(self, command: str) -> list[str]:
-        """Without a shell where none is needed: that is quicker (tests/forks.py)."""
+        """Without a shell where none is needed: that is quicker (tests/support/forks.py)."""
         process, cluster = _PROCESS.search(command), _CLUSTER.match(command)
         if process:
             command = command.replace("PID", self._pid_of(process[1]))

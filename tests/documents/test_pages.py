@@ -4,10 +4,10 @@ import os
 import shutil
 import unittest
 
-from tests import forks
 from tests.documents import blocks
 from tests.documents.left_out import BLOCKS, DOCUMENTS, LONGER, is_among
 from tests.documents.terminal import Terminal
+from tests.support import forks
 from tools.processes import ROOT
 
 setUpModule = forks.instead_of_starts

@@ -7,7 +7,7 @@ from raftnet.wire import joining
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import ROLES
 from tests.documents.blocks import comes
-from tests.replicas import Node, Nodes, ReplicaCase
+from tests.support.replicas import Node, Nodes, ReplicaCase
 from tools.processes import ROOT
 
 A, B, C, D = (f"127.0.0.1:500{number}" for number in (1, 2, 3, 4))

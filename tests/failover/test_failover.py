@@ -3,10 +3,10 @@
 import unittest
 from unittest import mock
 
-from tests import forks
 from tests.failover import load, run
 from tests.failover.run import FailoverRun
 from tests.membership.nodes import patient_nodes
+from tests.support import forks
 from tests.thorough import only_thorough
 
 

@@ -2,9 +2,9 @@
 
 import unittest
 
-from tests import forks
 from tests.lasting import damage, failing
 from tests.lasting.failing import FailingRun, SlowRun
+from tests.support import forks
 from tests.thorough import only_thorough
 
 setUpModule = forks.instead_of_starts

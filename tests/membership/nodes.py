@@ -16,8 +16,8 @@ from unittest import mock
 from raftnet.client import Client
 from raftnet.localcluster import processes
 from raftnet.wire.requests import NodeStatus
-from tests import forks
 from tests.membership import patient_node
+from tests.support import forks
 from tools.processes import HOST, READY_S, LocalCluster, NodeProcess, free_ports, wait_until
 
 TIMEOUT_S = 60.0            # of one client's call, and of a node's STATUS

@@ -9,8 +9,8 @@ from raftnet.raft.membership import QuorumRule
 from raftnet.wire import frames, requests
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import Kind
-from tests import forks
 from tests.membership.nodes import ADDRESS, MembershipCase, empty, new_cluster
+from tests.support import forks
 from tests.thorough import only_thorough
 from tools.processes import READY_S, ROOT, NodeProcess, wait_until
 

@@ -2,8 +2,8 @@
 
 import unittest
 
-from tests import forks
 from tests.partitions.run import NEAR_PROFILE, PartitionRun
+from tests.support import forks
 from tests.thorough import only_thorough
 from tools.netem import unavailable
 

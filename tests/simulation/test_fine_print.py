@@ -7,7 +7,7 @@ from unittest import mock
 from raftnet.node.membership.phases import Phase
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
-from tests.replicas import Nodes, ReplicaCase
+from tests.support.replicas import Nodes, ReplicaCase
 from tools.simulation.cluster import SimulatedCluster
 
 A, B, C = "127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003"

@@ -5,7 +5,7 @@ import unittest
 from raftnet.node.state import Start
 from raftnet.wire import joining
 from raftnet.wire.frames import Kind
-from tests.replicas import Nodes, ReplicaCase
+from tests.support.replicas import Nodes, ReplicaCase
 from tools.simulation.cluster import Profile, SimulatedCluster
 from tools.simulation.memberfaults import MOVE_ALL
 

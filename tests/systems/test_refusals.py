@@ -21,7 +21,7 @@ from raftnet.errors import StorageError
 from raftnet.server import sockets
 from raftnet.storage import syncing
 from raftnet.storage.disk import Disk
-from tests import forks
+from tests.support import forks
 from tests.test_accepting import AcceptingCase
 from tools.processes import NODE_PROGRAM, LocalCluster, NodeProcess
 

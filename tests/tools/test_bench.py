@@ -13,7 +13,7 @@ from raftnet.client import Client
 from raftnet.client.session import ClientSession
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader
-from tests import forks
+from tests.support import forks
 from tests.support.timelimits import only_measured
 from tools import bench
 from tools.benchdelay import (

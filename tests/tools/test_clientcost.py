@@ -6,7 +6,7 @@ import json
 import unittest
 from unittest import mock
 
-from tests import forks
+from tests.support import forks
 from tests.thorough import only_thorough
 from tools import clientcost
 from tools.clientcostprobe import OPERATIONS

@@ -12,7 +12,7 @@ from unittest import mock
 
 from raftnet.errors import RaftnetError
 from raftnet.raft.entry import encode_entry
-from tests import forks
+from tests.support import forks
 from tests.thorough import only_thorough
 from tools.demo import LEADERS_MAX, NODES, Demo
 from tools.processes import ROOT

@@ -16,8 +16,7 @@ import unittest
 
 from raftnet.client.client import Client
 from raftnet.errors import MalformedError, RaftnetError
-from tests import forks
-from tests.support import timelimits
+from tests.support import forks, timelimits
 from tools.netem import Host, Network, unavailable
 from tools.processes import ROOT, LocalCluster, wait_until
 

@@ -17,9 +17,9 @@ from raftnet.wire import (commands, joining, kvcommands, queuecommands, queueres
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.raftmessages import encode_message
-from tests import forks
-from tools import decode as decode_tool
+from tests.support import forks
 from tools import encode
+from tools import decode as decode_tool
 from tools.frametext import StreamDecoder
 from tools.processes import ROOT
 

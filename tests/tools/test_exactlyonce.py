@@ -6,7 +6,7 @@ import sys
 import unittest
 from unittest import mock
 
-from tests import forks
+from tests.support import forks
 from tools import exactlyonce
 from tools.exactlyonce import ExactlyOnceRun, build_parser, check_arguments, judge
 

@@ -10,7 +10,7 @@ import unittest
 from unittest import mock
 
 from raftnet.errors import RaftnetError
-from tests import forks
+from tests.support import forks
 from tests.support.timelimits import only_measured
 from tools import httpbench, httpbenchrabbitmq
 from tools.httpbenchload import Asking, Load

@@ -14,10 +14,9 @@ from unittest import mock
 
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
-from tests import forks
-from tests.support import timelimits
 from raftnet.localcluster import command as localcluster, webprocess
 from raftnet.localcluster.processes import reserve_port
+from tests.support import forks, timelimits
 from tools.processes import HOST, ROOT, free_ports, wait_until
 
 setUpModule = forks.instead_of_starts

@@ -25,8 +25,8 @@ from raftnet.storage.snapshot import SNAPSHOT_NAME
 from raftnet.storage.store import Store
 from raftnet.wire import commands
 from raftnet.wire.requests import NO_SESSION, encode_request
-from tests import forks
 from tests.storage.building import logs_without_room
+from tests.support import forks
 from tools import decode
 from tools.filetext import log_lines
 from tools.messagelife import MessageLife, message_lines

@@ -13,7 +13,7 @@ import unittest
 from unittest import mock
 
 from raftnet.errors import RaftnetError
-from tests import forks
+from tests.support import forks
 from tests.tools.test_emulatednetwork import is_running
 from tools.netem import Console, Network, TrafficControl, count_text, fill, main, unavailable
 from tools.processes import ROOT, wait_until

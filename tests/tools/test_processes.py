@@ -15,7 +15,7 @@ from raftnet.errors import RaftnetError
 from raftnet.localcluster import processes
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import encode_frame
-from tests import forks
+from tests.support import forks
 from tests.support.steadyleader import STEADY_LEADER
 from tools import encode
 from tools.filetext import log_lines, meta_lines

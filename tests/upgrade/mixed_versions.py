@@ -18,11 +18,11 @@ import unittest
 
 from raftnet.client import Client
 from raftnet.localcluster.rollingrestart import Rolling
-from tests import forks
 from tests.crash.history import History
 from tests.crash.run import CLIENTS, Worker, check
 from tests.documents import blocks
 from tests.documents.terminal import Terminal
+from tests.support import forks
 from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, free_ports, wait_until
 

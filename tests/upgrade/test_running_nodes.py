@@ -14,8 +14,8 @@ import unittest
 from raftnet.client import Client, LeasedMessage
 from raftnet.localcluster.rollingrestart import is_caught_up
 from raftnet.wire.commands import STATE_VERSION
-from tests import forks
 from tests.crash.history import History, violations
+from tests.support import forks
 from tests.thorough import only_thorough
 from tests.upgrade import programs
 from tools.processes import ROOT, LocalCluster, NodeProcess, wait_until

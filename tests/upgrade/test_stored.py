@@ -27,7 +27,7 @@ from raftnet.web.page.rings import Rings
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import STATE_VERSION
 from raftnet.wire.queuecommands import Expired, Setting
-from tests import forks
+from tests.support import forks
 from tests.thorough import runs
 from tests.upgrade.programs import RELEASES, for_each_release
 from tests.upgrade.storing import ADDRESSES, SESSION, ask, listing, messages, plot_lines

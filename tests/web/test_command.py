@@ -12,7 +12,7 @@ from unittest import mock
 
 from raftnet.web.command import main
 from raftnet.web.http.server import HttpServer
-from tests import forks
+from tests.support import forks
 from tools.processes import HOST, ROOT, free_ports
 
 setUpModule = forks.instead_of_starts

@@ -6,7 +6,7 @@ import sys
 import unittest
 
 from raftnet.web.page.sentences import finding_object
-from tests import forks
+from tests.support import forks
 from tests.web.nodes import NodesCase
 from tools.processes import ROOT, LocalCluster
 

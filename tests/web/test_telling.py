@@ -11,7 +11,7 @@ from unittest import mock
 
 from raftnet.web.api.api import Api
 from raftnet.web.http.messages import Request
-from tests import forks
+from tests.support import forks
 from tests.thorough import runs
 from tests.web import exposition
 from tests.web.nodes import NodesCase, start_cluster

@@ -12,7 +12,7 @@ import unittest
 
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind, encode_frame
-from tests import forks
+from tests.support import forks
 from tests.wire.document import ROOT
 from tools.processes import LocalCluster
 

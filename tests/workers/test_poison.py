@@ -12,8 +12,7 @@ import unittest
 
 from raftnet.client import Client
 from raftnet.wire.queueresults import Reason
-from tests import forks
-from tests.support import timelimits
+from tests.support import forks, timelimits
 from tests.thorough import only_thorough
 from tests.workers.consumer import POISON
 from tools.processes import ROOT, LocalCluster, die_with_parent, wait_until

@@ -18,7 +18,7 @@ from raftnet.cli.output import Output
 from raftnet.client import Client
 from raftnet.errors import MalformedError, RefusedError, StateRefusedError
 from raftnet.wire.commands import Status
-from tests import forks
+from tests.support import forks
 from tools.processes import LocalCluster
 
 setUpModule = forks.instead_of_starts

@@ -17,7 +17,7 @@ from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire.address import parse_address
 from raftnet.zatt import DistributedDict
 from raftnet.zatt.messagepack import pack, unpack
-from tests import forks
+from tests.support import forks
 from tests.thorough import only_thorough
 from tests.tools.test_processes import is_alive
 from tests.zatt import PERSIST, recorded

@@ -8,7 +8,7 @@ import unittest
 from unittest import mock
 
 from raftnet.zatt import DistributedDict
-from tests import forks
+from tests.support import forks
 from tests.thorough import only_thorough
 from tests.zatt.nodes import ZattNode
 from tools.processes import HOST, ROOT, free_ports

@@ -6,7 +6,7 @@ import time
 import unittest
 from urllib.parse import urljoin
 
-from tests import forks
+from tests.support import forks
 from tests.web.api.asking import Answered, ApiCase
 from tools.processes import LocalCluster
 

@@ -8,7 +8,7 @@ from html.parser import HTMLParser
 from urllib.parse import quote
 
 from raftnet.web.page import files
-from tests import forks
+from tests.support import forks
 from tests.web.page.whole import Whole
 
 setUpModule = forks.instead_of_starts

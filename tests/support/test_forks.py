@@ -9,7 +9,7 @@ import textwrap
 import unittest
 from unittest import mock
 
-from tests import forks
+from tests.support import forks
 from tools.processes import ROOT
 
 setUpModule = forks.instead_of_starts
@@ -64,7 +64,7 @@ class ForkTest(unittest.TestCase):
 
     def test_a_fork_starts_nothing(self):
         """Modules of the tests are there already."""
-        code = "import sys; print('tests.test_forks' in sys.modules)"
+        code = "import sys; print('tests.support.test_forks' in sys.modules)"
         self.assertEqual(subprocess.run([sys.executable, "-c", code], capture_output=True,
                                         check=True).stdout, b"True\n")
 

@@ -5,7 +5,8 @@ import sys
 import unittest
 from unittest import mock
 
-from tests import forks, secondcore
+from tests import secondcore
+from tests.support import forks
 
 
 def _case(folder: str, **methods: object) -> unittest.TestSuite:
