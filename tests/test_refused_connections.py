@@ -10,8 +10,8 @@ from raftnet.wire import commands, requests
 from raftnet.wire.address import parse_address
 from raftnet.wire.commands import STATE_VERSION
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
+from tests.node.test_gateway import GatewayCase
 from tests.test_accepting import LIMIT_S, AcceptingCase
-from tests.test_gateway import GatewayCase
 
 
 class LoneLeaderCase(AcceptingCase):

@@ -8,9 +8,9 @@ from raftnet.client.why import explain
 from raftnet.storage.store import Store
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind
-from tests import test_snapshots
+from tests.node import test_snapshots
+from tests.node.test_snapshots import ADDRESSES
 from tests.support.replicas import Node, Nodes
-from tests.test_snapshots import ADDRESSES
 
 
 class StatusTest(test_snapshots.SnapshotCase):

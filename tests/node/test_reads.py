@@ -7,8 +7,8 @@ from unittest import mock
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
 from tests.machine.test_work import count_bytecodes
+from tests.node.test_applying_beside import Later
 from tests.support.replicas import Nodes
-from tests.test_applying_beside import Later
 
 
 class ForgottenTest(unittest.TestCase):

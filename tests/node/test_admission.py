@@ -8,7 +8,7 @@ from raftnet.raft.membership import MEMBERS_MAX
 from raftnet.wire import joining, requests
 from raftnet.wire.commands import STATE_VERSION
 from raftnet.wire.frames import Kind
-from tests.test_identity import A, B, C, D, E, IdentityCase, members, voters
+from tests.node.test_identity import A, B, C, D, E, IdentityCase, members, voters
 
 
 class TestChanges(IdentityCase):

@@ -21,8 +21,8 @@ from raftnet.wire.statistics import (
     decode_statistics_reply,
     encode_statistics,
 )
+from tests.node.test_applying_beside import Later
 from tests.support.replicas import STEP_MS, Node, Nodes, ReplicaCase
-from tests.test_applying_beside import Later
 from tests.wire.document import DOCUMENT
 
 A, B, C = "a:1", "b:1", "c:1"

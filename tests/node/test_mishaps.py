@@ -11,8 +11,8 @@ from raftnet.raft.types import Vote
 from raftnet.wire import joining
 from raftnet.wire.frames import Kind
 from raftnet.wire.raftmessages import encode_message
+from tests.node.test_identity import A, B, C, D, E, F, IdentityCase, members, voters
 from tests.support.replicas import Node, Nodes, ReplicaCase
-from tests.test_identity import A, B, C, D, E, F, IdentityCase, members, voters
 
 
 def cut(nodes: Nodes, one: str, *others: str) -> None:

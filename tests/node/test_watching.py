@@ -5,8 +5,8 @@ from raftnet.errors import ErrorCode
 from raftnet.wire import commands, kvcommands, queuecommands, requests, watches
 from raftnet.wire.frames import Kind
 from raftnet.wire.watches import EventType, WatchWhat, decode_watch_event
+from tests.node.test_snapshots import small
 from tests.support.replicas import Nodes, ReplicaCase
-from tests.test_snapshots import small
 
 A, B, C = (f"127.0.0.1:500{n}" for n in (1, 2, 3))
 KEY, PREFIX, QUEUE = WatchWhat

@@ -6,7 +6,7 @@ import unittest
 
 from raftnet.node.membership.phases import TRANSITIONS, Phase
 
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 
 class PhasesTest(unittest.TestCase):

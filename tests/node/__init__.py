@@ -1,0 +1,1 @@
+"""One node without sockets: Replicas in one process, and their parts."""
