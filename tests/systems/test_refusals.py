@@ -21,8 +21,8 @@ from raftnet.errors import StorageError
 from raftnet.server import sockets
 from raftnet.storage import syncing
 from raftnet.storage.disk import Disk
+from tests.server.test_accepting import AcceptingCase
 from tests.support import forks
-from tests.test_accepting import AcceptingCase
 from tools.processes import NODE_PROGRAM, LocalCluster, NodeProcess
 
 setUpModule = forks.instead_of_starts

@@ -19,7 +19,7 @@ from raftnet.wire.address import parse_address
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.requests import encode_request
 from raftnet.wire.watches import WatchWhat, encode_watch
-from tests.test_accepting import LIMIT_S, AcceptingCase
+from tests.server.test_accepting import LIMIT_S, AcceptingCase
 from tests.thorough import only_thorough
 from tools.netem import Host, Network, unavailable
 from tools.processes import wait_until

@@ -15,8 +15,8 @@ from raftnet.wire.address import parse_address
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.requests import NO_SESSION, decode_error, encode_request
 from raftnet.wire.statistics import Page, decode_statistics_reply, encode_statistics
-from tests.test_accepting import LIMIT_S
-from tests.test_refused_connections import LoneLeaderCase
+from tests.server.test_accepting import LIMIT_S
+from tests.server.test_refused_connections import LoneLeaderCase
 
 CLIENTS = 4
 STATUS = encode_frame(Kind.STATUS, 5, b"")

@@ -10,8 +10,8 @@ from raftnet.wire import commands
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from raftnet.wire.requests import NO_SESSION, decode_error, encode_read, encode_request
-from tests.test_accepting import LIMIT_S
-from tests.test_refused_connections import LoneLeaderCase
+from tests.server.test_accepting import LIMIT_S
+from tests.server.test_refused_connections import LoneLeaderCase
 from tests.thorough import only_thorough
 
 BOUND = 8 * MIB

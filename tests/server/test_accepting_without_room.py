@@ -6,7 +6,7 @@ import socket
 import unittest
 
 from raftnet.wire.address import parse_address
-from tests.test_accepting import LIMIT_S, AcceptingCase
+from tests.server.test_accepting import LIMIT_S, AcceptingCase
 
 
 class FailingListener:

@@ -11,7 +11,7 @@ from raftnet.wire.address import parse_address
 from raftnet.wire.commands import STATE_VERSION
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tests.node.test_gateway import GatewayCase
-from tests.test_accepting import LIMIT_S, AcceptingCase
+from tests.server.test_accepting import LIMIT_S, AcceptingCase
 
 
 class LoneLeaderCase(AcceptingCase):
