@@ -13,7 +13,7 @@ from typing import BinaryIO, NoReturn
 
 from tests.support import forks
 
-FOLDERS = ("architecture", "client", "machine", "raft", "simulation")     # of tests/
+FOLDERS = ("architecture", "cli", "client", "machine", "raft", "simulation")    # of tests/
 
 
 class OnTwoCores(unittest.TestSuite):

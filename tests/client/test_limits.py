@@ -9,9 +9,9 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.limits import limit_advice, limit_text
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.statistics import Limit
+from tests.cli.commandlines import CommandLineCase
+from tests.cli.test_stats import SESSIONS, answer
 from tests.client import test_why
-from tests.client.commandlines import CommandLineCase
-from tests.client.test_stats import SESSIONS, answer
 
 
 class MixedTest(CommandLineCase):

@@ -8,7 +8,8 @@ from raftnet.client import Client, MalformedError, NoAnswerError, receipts
 from raftnet.client.calls import queues
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Operation
-from tests.client import fakenode, test_commandline
+from tests.cli import test_commandline
+from tests.client import fakenode
 from tests.client.clustertime import ClusterTime
 
 

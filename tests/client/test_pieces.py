@@ -8,8 +8,8 @@ from raftnet.cli import kvactions
 from raftnet.client import Client
 from raftnet.client.calls.keys import KEYS_PAGE
 from raftnet.errors import NoAnswerError
+from tests.cli.commandlines import CommandLineCase
 from tests.client import fakenode
-from tests.client.commandlines import CommandLineCase
 from tests.thorough import only_thorough
 
 PIECE = 10_000          # messages that one request may take

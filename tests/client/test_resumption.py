@@ -12,7 +12,8 @@ from raftnet.client import Client
 from raftnet.client.session import request_checksum
 from raftnet.errors import MalformedError, NoAnswerError
 from raftnet.wire import commands
-from tests.client import fakenode, test_commandline
+from tests.cli import test_commandline
+from tests.client import fakenode
 from tests.thorough import only_thorough
 
 ROOT = test_commandline.ROOT

@@ -15,8 +15,8 @@ from unittest import mock
 from raftnet.client import Client, Description, MalformedError
 from raftnet.client.workers import functions, orphans
 from raftnet.wire.commands import Operation
+from tests.cli.commandlines import ROOT, CommandLineCase
 from tests.client.clustertime import ClusterTime
-from tests.client.commandlines import ROOT, CommandLineCase
 from tests.thorough import only_thorough
 from tests.workers import tasks
 from tools.processes import wait_until

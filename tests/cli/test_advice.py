@@ -4,7 +4,7 @@ import ast
 import re
 import unittest
 
-from tests.client.advised_commands import COVERED, PACKAGE, call_sites, trees
+from tests.cli.advised_commands import COVERED, PACKAGE, call_sites, trees
 
 
 class CoverageTest(unittest.TestCase):

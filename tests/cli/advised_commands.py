@@ -1,6 +1,6 @@
 """Every advised command is pasted into a shell, next to real nodes, and must do no harm.
 
-`python3 -m unittest tests.client.advised_commands`; .ci/run does that.
+`python3 -m unittest tests.cli.advised_commands`; .ci/run does that.
 
 A function that calls a `*_command` function of advice.py must be named by `@runs` on a test here
 (test_advice.py checks that). The test fails unless it runs a command from each of those calls.

@@ -6,7 +6,7 @@ import subprocess
 import sys
 import unittest
 
-from tests.client.commandlines import ROOT, CommandLineCase
+from tests.cli.commandlines import ROOT, CommandLineCase
 
 QUEUE_WARNING = "mqclient: -q/--queue was given more than once: using 'b', ignoring 'a'\n"
 

@@ -9,7 +9,7 @@ from raftnet.cli import memberactions
 from raftnet.cli.notation import split_arguments, split_line
 from raftnet.cli.parsers import build_parser
 from raftnet.errors import ErrorCode
-from tests.client.commandlines import CommandLineCase
+from tests.cli.commandlines import CommandLineCase
 from tests.client.fakenode import Refuse
 
 ONE, TWO = ["enqueue", "--", "1"], ["enqueue", "--", "2"]

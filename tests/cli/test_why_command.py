@@ -10,7 +10,7 @@ from raftnet.client import link
 from raftnet.client.clocks import clock
 from raftnet.client.clusterview import Look
 from raftnet.client.why import explain, look_around
-from tests.client import test_commandline
+from tests.cli import test_commandline
 from tests.client.fakenode import FakeCluster
 from tests.client.test_why import REFUSED, Play
 from tests.support import timelimits

@@ -13,7 +13,7 @@ from raftnet.client import Client, Condition, ConditionKind, StateRefusedError, 
 from raftnet.errors import ErrorCode, RaftnetError
 from raftnet.wire import commands
 from raftnet.wire.frames import Kind
-from tests.client import test_commandline
+from tests.cli import test_commandline
 from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import Refuse
 

@@ -14,7 +14,7 @@ from raftnet.cli.waitingline import WaitingLine
 from raftnet.errors import ErrorCode
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind
-from tests.client.commandlines import ROOT, CommandLineCase
+from tests.cli.commandlines import ROOT, CommandLineCase
 from tests.client.fakenode import Refuse
 
 

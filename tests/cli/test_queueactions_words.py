@@ -14,7 +14,8 @@ from raftnet.client.operations import check_status, reason_text
 from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.machine import settings
 from raftnet.wire.commands import Status
-from tests.client import fakenode, test_commandline
+from tests.cli import test_commandline
+from tests.client import fakenode
 from tests.wire.document import DOCUMENT
 
 

@@ -10,8 +10,8 @@ import unittest
 from pathlib import Path
 
 from raftnet import CLIENT_COMMAND
-from tests.client.commandlines import ROOT, CommandLineCase
-from tests.client.terminals import LIMIT_S, Typed
+from tests.cli.commandlines import ROOT, CommandLineCase
+from tests.cli.terminals import LIMIT_S, Typed
 from tests.thorough import runs
 
 KILL_LINE = "\x15"

@@ -16,7 +16,7 @@ from raftnet.wire.statistics import (
     decode_statistics,
     encode_statistics_reply,
 )
-from tests.client.commandlines import CommandLineCase
+from tests.cli.commandlines import CommandLineCase
 from tests.client.fakenode import FakeNode
 
 PAGE = 2            # queues in one answer

@@ -19,9 +19,9 @@ from raftnet.cli.lineplace import LinePlace, parse_line_place
 from raftnet.client import Client, Queue
 from raftnet.client.session import ClientSession, enqueue_encoder
 from raftnet.wire import requests
+from tests.cli.commandlines import CommandLineCase
+from tests.cli.terminals import Typed, wait_until_asleep
 from tests.client import fakenode
-from tests.client.commandlines import CommandLineCase
-from tests.client.terminals import Typed, wait_until_asleep
 from tests.thorough import only_thorough, runs
 
 

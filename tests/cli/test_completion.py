@@ -16,8 +16,8 @@ from raftnet.cli.completion import Names
 from raftnet.cli.text import columns, width
 from raftnet.client import Client
 from raftnet.input.suggestions import did_you_mean
+from tests.cli.commandlines import CommandLineCase
 from tests.client import fakenode
-from tests.client.commandlines import CommandLineCase
 
 PARSER = parsers.build_parser()
 

@@ -8,8 +8,8 @@ from raftnet.cli import lineinput
 from raftnet.cli.lineinput import read_lines
 from raftnet.cli.shell import split_line
 from raftnet.errors import ErrorCode, RefusedError
+from tests.cli.commandlines import CommandLineCase
 from tests.client import fakenode
-from tests.client.commandlines import CommandLineCase
 from tests.client.fakenode import Refuse
 
 LONG = bytes(1024 * 1024 + 1)

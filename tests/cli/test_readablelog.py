@@ -11,7 +11,7 @@ from raftnet.raft.entry import Entry, EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, QuorumRule, encode_membership
 from raftnet.wire import commands, kvcommands, queuecommands, requests
 from raftnet.wire.frames import Kind
-from tests.client.commandlines import CommandLineCase
+from tests.cli.commandlines import CommandLineCase
 
 SESSION, OTHER = b"s" * 16, b"o" * 16
 A, B = Member(1, "a:1", True), Member(2, "b:2", True)

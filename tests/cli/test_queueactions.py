@@ -15,7 +15,8 @@ from raftnet.wire import queuecommands
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.queueresults import Outcome
-from tests.client import fakenode, test_commandline
+from tests.cli import test_commandline
+from tests.client import fakenode
 from tests.client.clustertime import ClusterTime
 
 

@@ -5,7 +5,7 @@ from unittest import mock
 
 from raftnet.client.queue import Queue
 from raftnet.errors import NoAnswerError
-from tests.client.commandlines import CommandLineCase
+from tests.cli.commandlines import CommandLineCase
 
 HINT = ("mqclient: the dead-letter queue of jobs holds 1 message: show with "
         "`inspect -q jobs.dead`, retry with `redrive -q jobs.dead`\n")

@@ -5,7 +5,7 @@ import os
 import unittest
 from unittest import mock
 
-from tests.client.commandlines import CommandLineCase
+from tests.cli.commandlines import CommandLineCase
 
 
 class SlipsTest(CommandLineCase):
