@@ -22,8 +22,14 @@ from collections.abc import Iterator
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import RaftnetError
-from tools import clientcostprobe
-from tools.clientcostprobe import CLIENTS, FACES, OPERATIONS, PACKAGES, TASKS_MAX
+from tools.measure import clientcostprobe
+from tools.measure.clientcostprobe import (
+    CLIENTS,
+    FACES,
+    OPERATIONS,
+    PACKAGES,
+    TASKS_MAX,
+)
 from tools.processes import (
     HOST,
     LocalCluster,

@@ -18,7 +18,7 @@ import sys
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import RaftnetError
-from tools.countruns import (
+from tools.measure.countruns import (
     CHANGES,
     CLIENT_OPERATIONS,
     SERIES,
@@ -31,7 +31,7 @@ from tools.countruns import (
     count_system_calls,
     measure_cpu,
 )
-from tools.counttrace import NoTraceError
+from tools.measure.counttrace import NoTraceError
 from tools.processes import ROOT
 
 PAIRS = 3

@@ -23,8 +23,8 @@ from raftnet import VERSION
 from raftnet.cli import arguments as kinds
 from raftnet.errors import RaftnetError
 from raftnet.localcluster.webprocess import WebProcess
-from tools import httpbenchrabbitmq
-from tools.httpbenchload import Asking, Load, Measured
+from tools.measure import httpbenchrabbitmq
+from tools.measure.httpbenchload import Asking, Load, Measured
 from tools.processes import READY_S, LocalCluster, free_ports, port_is_taken, wait_until
 
 NODES = 3

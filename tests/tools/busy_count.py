@@ -10,8 +10,9 @@ from unittest import mock
 
 from tests.support import timelimits
 from tests.tools.test_count import SERIES
-from tools import count, countruns
-from tools.countsteps import MeasuredCluster
+from tools import count
+from tools.measure import countruns
+from tools.measure.countsteps import MeasuredCluster
 from tools.processes import ROOT
 
 

@@ -10,8 +10,9 @@ import unittest
 from unittest import mock
 
 from tests.support import timelimits
-from tools import bench, benchdelay
+from tools import bench
 from tools.emulatednetwork import unavailable
+from tools.measure import benchdelay
 
 MIB = 1024 * 1024
 

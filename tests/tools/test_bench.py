@@ -16,10 +16,10 @@ from raftnet.wire.frames import FrameReader
 from tests.support import forks
 from tests.support.timelimits import only_measured
 from tools import bench
-from tools.benchdelay import (
+from tools.measure.benchdelay import (
     CLIENTS, OUTSTANDING, choose_outstanding, parse_delays, send_buffer_rate, session_limit)
-from tools.benchload import Load, measure
-from tools.benchworks import WORKS
+from tools.measure.benchload import Load, measure
+from tools.measure.benchworks import WORKS
 from tools.processes import LocalCluster
 
 setUpModule = forks.instead_of_starts

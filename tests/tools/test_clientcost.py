@@ -9,7 +9,7 @@ from unittest import mock
 from tests.support import forks
 from tests.thorough import only_thorough
 from tools import clientcost
-from tools.clientcostprobe import OPERATIONS
+from tools.measure.clientcostprobe import OPERATIONS
 
 setUpModule = forks.instead_of_starts
 

@@ -18,9 +18,10 @@ from unittest import mock
 
 from raftnet.errors import RaftnetError
 from tests.thorough import only_thorough
-from tools import count, countruns
-from tools.countsteps import MeasuredCluster
-from tools.counttrace import NoTraceError, Trace, read_trace
+from tools import count
+from tools.measure import countruns
+from tools.measure.countsteps import MeasuredCluster
+from tools.measure.counttrace import NoTraceError, Trace, read_trace
 from tools.processes import ROOT, wait_until
 
 ENDS_S = 30.0

@@ -12,8 +12,9 @@ from unittest import mock
 from raftnet.errors import RaftnetError
 from tests.support import forks
 from tests.support.timelimits import only_measured
-from tools import httpbench, httpbenchrabbitmq
-from tools.httpbenchload import Asking, Load
+from tools import httpbench
+from tools.measure import httpbenchrabbitmq
+from tools.measure.httpbenchload import Asking, Load
 
 setUpModule = forks.instead_of_starts
 

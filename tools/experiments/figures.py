@@ -2,8 +2,8 @@
 
 from itertools import pairwise
 
-from tools.benchload import percentile
 from tools.experiments.load import Ack
+from tools.measure.benchload import percentile
 
 
 def of_window(acks: list[Ack], begin_s: float, end_s: float) -> dict[str, float]:

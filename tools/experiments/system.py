@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import ClassVar, NamedTuple
 
-from tools.benchload import cpu_s
+from tools.measure.benchload import cpu_s
 from tools.processes import NodeProcess, wait_until
 
 Write = tuple[bytes, bytes | None]      # key and value; None: the key is deleted

@@ -16,7 +16,7 @@ from typing import NamedTuple, Self
 
 from raftnet.errors import RaftnetError
 from raftnet.wire.address import parse_address
-from tools.benchload import cpu_s
+from tools.measure.benchload import cpu_s
 
 _ANSWER_WAIT_S = 10.0
 _READ_BYTES = 64 * 1024

@@ -18,7 +18,7 @@ from raftnet.errors import MalformedError, RaftnetError
 from raftnet.wire import commands, requests
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
-from tools import benchworks
+from tools.measure import benchworks
 
 _LEADER_WAIT_S = 15.0
 _NODE_WAIT_S = 1.0

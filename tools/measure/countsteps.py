@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from typing import Self
 
 from raftnet.errors import RaftnetError
-from tools.benchload import Load
+from tools.measure.benchload import Load
 from tools.processes import LocalCluster, NodeProcess
 
 PROBE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "countprobe.py")

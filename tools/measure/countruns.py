@@ -17,9 +17,9 @@ from typing import NamedTuple, TypeVar
 
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
-from tools.benchload import Load
-from tools.countsteps import LeaderChangedError, MeasuredCluster
-from tools.counttrace import NoTraceError, Trace
+from tools.measure.benchload import Load
+from tools.measure.countsteps import LeaderChangedError, MeasuredCluster
+from tools.measure.counttrace import NoTraceError, Trace
 from tools.processes import HOST, free_ports
 
 Figures = dict[str, float]
@@ -27,7 +27,7 @@ Result = TypeVar("Result")
 
 
 class Series(NamedTuple):
-    """Operations as tools/benchworks.py has them. In a round each client sends what it may at once,
+    """Operations as tools/measure/benchworks.py has them. In a round each client sends what it may at once,
     and the next one begins when all is answered."""
 
     name: str

@@ -13,7 +13,7 @@ import subprocess
 import time
 from collections import Counter
 
-from tools.countprobe import CONTROL_FD
+from tools.measure.countprobe import CONTROL_FD
 
 _ATTACH_S = 15.0
 _END_S = 15.0

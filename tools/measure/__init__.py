@@ -1,0 +1,1 @@
+"""The parts of bench.py, clientcost.py, count.py and httpbench.py."""
