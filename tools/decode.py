@@ -9,8 +9,8 @@
     python3 tools/decode.py meta PATH           term and vote, and whose directory it is
 
 Rules: reads only, so a running node's files may be looked at; damage is named with its offset and
-ends with exit status 1. The text of frames is in tools/frametext.py, of files in tools/filetext.py,
-of the state in tools/statetext.py and tools/messagelife.py.
+ends with exit status 1. The text of frames is in tools/decoding/frametext.py, of files in tools/decoding/filetext.py,
+of the state in tools/decoding/statetext.py and tools/decoding/messagelife.py.
 """
 
 import argparse
@@ -21,10 +21,10 @@ from collections.abc import Iterator
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import FrameError, RaftnetError
-from tools.filetext import log_lines, meta_lines
-from tools.frametext import StreamDecoder
-from tools.messagelife import message_lines
-from tools.statetext import snapshot_lines, state_lines
+from tools.decoding.filetext import log_lines, meta_lines
+from tools.decoding.frametext import StreamDecoder
+from tools.decoding.messagelife import message_lines
+from tools.decoding.statetext import snapshot_lines, state_lines
 
 DAMAGED, WRONG_ARGUMENTS, INTERRUPTED, PIPE_CLOSED = 1, 2, 130, 141
 READ_BYTES = 64 * 1024

@@ -19,8 +19,9 @@ from raftnet.storage.snapshot import write_snapshot
 from raftnet.storage.store import Store
 from raftnet.wire import commands, requests
 from tests.storage.building import logs_without_room
-from tools import decode, filetext
-from tools.filetext import last_membership, log_lines, meta_lines
+from tools import decode
+from tools.decoding import filetext
+from tools.decoding.filetext import last_membership, log_lines, meta_lines
 
 NODE_ID = 0x1122334455667788
 ADDRESS = "127.0.0.1:5001"

@@ -20,7 +20,7 @@ from raftnet.wire.raftmessages import encode_message
 from tests.support import forks
 from tools import encode
 from tools import decode as decode_tool
-from tools.frametext import StreamDecoder
+from tools.decoding.frametext import StreamDecoder
 from tools.processes import ROOT
 
 setUpModule = forks.instead_of_starts

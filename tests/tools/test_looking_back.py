@@ -28,11 +28,11 @@ from raftnet.wire.requests import NO_SESSION, encode_request
 from tests.storage.building import logs_without_room
 from tests.support import forks
 from tools import decode
-from tools.filetext import log_lines
-from tools.messagelife import MessageLife, message_lines
+from tools.decoding.filetext import log_lines
+from tools.decoding.messagelife import MessageLife, message_lines
+from tools.decoding.readonlydisk import Progress, ReadOnlyDisk
+from tools.decoding.statetext import snapshot_lines, state_lines
 from tools.processes import LocalCluster, wait_until
-from tools.readonlydisk import Progress, ReadOnlyDisk
-from tools.statetext import snapshot_lines, state_lines
 
 setUpModule = forks.instead_of_starts
 

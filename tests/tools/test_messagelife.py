@@ -13,10 +13,10 @@ from raftnet.wire.requests import NO_SESSION, encode_request
 from tests.machine.driver import A, B
 from tests.machine.histories import HistoryCase
 from tests.thorough import only_thorough
-from tools.messagelife import MessageLife
-from tools.messagespot import find
-from tools.messagetouches import touches
-from tools.readonlydisk import Progress
+from tools.decoding.messagelife import MessageLife
+from tools.decoding.messagespot import find
+from tools.decoding.messagetouches import touches
+from tools.decoding.readonlydisk import Progress
 
 
 class LifeCase(HistoryCase):

@@ -18,8 +18,8 @@ from raftnet.wire.frames import encode_frame
 from tests.support import forks
 from tests.support.steadyleader import STEADY_LEADER
 from tools import encode
-from tools.filetext import log_lines, meta_lines
-from tools.frametext import StreamDecoder
+from tools.decoding.filetext import log_lines, meta_lines
+from tools.decoding.frametext import StreamDecoder
 from tools.processes import (HOST, ROOT, LocalCluster, NodeProcess, check_digests, free_ports,
                              port_is_taken, wait_until)
 

@@ -26,7 +26,7 @@ from raftnet.client.link import ask_node
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import STATE_VERSION
 from raftnet.wire.frames import Kind
-from tools.filetext import log_lines
+from tools.decoding.filetext import log_lines
 from tools.processes import LocalCluster, NodeProcess, free_ports, wait_until
 
 # Nobody else is there. A node that has moved still looks for the others where they were.

@@ -22,11 +22,12 @@ from raftnet.node.snapshots.rebuild import Rebuilt, rebuild
 from raftnet.raft.entry import Entry
 from raftnet.wire.describe import describe_bytes, describe_name
 from raftnet.wire.queueresults import Event, Reason
-from tools.messagespot import IS_DELAYED, IS_LEASED, IS_READY, Spot, delivery, find, is_at, position
-from tools.messagetouches import (ACKED, CAME, EXTENDED, LEASED, NACKED, PURGED, REDRIVEN, TAKEN,
-                                  Touch, touches)
-from tools.readonlydisk import Progress, open_data
-from tools.statetext import applying, certainty_lines
+from tools.decoding.messagespot import (IS_DELAYED, IS_LEASED, IS_READY, Spot, delivery, find,
+                                        is_at, position)
+from tools.decoding.messagetouches import (ACKED, CAME, EXTENDED, LEASED, NACKED, PURGED, REDRIVEN,
+                                           TAKEN, Touch, touches)
+from tools.decoding.readonlydisk import Progress, open_data
+from tools.decoding.statetext import applying, certainty_lines
 
 WAITS, GONE, EXPIRED, DEAD, READY = "waits", "gone", "expired", "dead", "ready"
 INDENT = "    "

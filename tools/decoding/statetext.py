@@ -16,7 +16,7 @@ from raftnet.machine.describe import MESSAGES_SHOWN, describe_state
 from raftnet.node.snapshots.rebuild import Rebuilt, load_machine, rebuild
 from raftnet.raft.entry import Entry
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
-from tools.readonlydisk import Progress, open_data, open_snapshot
+from tools.decoding.readonlydisk import Progress, open_data, open_snapshot
 
 
 def state_lines(path: str, index: int, everything: bool) -> Iterator[str]:

@@ -23,7 +23,7 @@ from raftnet.storage.metafile import (IDENTITY_BYTES, IDENTITY_NAME, META_NAME, 
 from raftnet.storage.records import (HEADER_BYTES, PREFIX_BYTES, Read, decode_header, find_voucher,
                                      scan_records)
 from raftnet.storage.snapshot import SNAPSHOT_NAME, read_header
-from tools.readonlydisk import pread
+from tools.decoding.readonlydisk import pread
 
 INDENT = "    "
 _WRITING_S = 0.2            # a record that is being written is whole after this

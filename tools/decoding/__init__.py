@@ -1,0 +1,1 @@
+"""The parts of decode.py: frames, files and the replicated state as text."""
