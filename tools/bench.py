@@ -22,10 +22,10 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.cli import arguments as kinds
 from raftnet.errors import MalformedError, RaftnetError
-from tools.emulatednetwork import MTU_MAX, MTU_MIN
 from tools.measure.benchdelay import CLIENTS, MTU, OUTSTANDING, RUNS, measure_delays, parse_delays
 from tools.measure.benchload import measure
 from tools.measure.benchworks import WITHOUT_BATCH, WORKS
+from tools.network.emulatednetwork import MTU_MAX, MTU_MIN
 from tools.processes import LocalCluster
 
 

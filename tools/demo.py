@@ -26,15 +26,15 @@ from collections.abc import Callable
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.cli.arguments import path
-from raftnet.client.entries import entry_lines
 from raftnet.client import Client
+from raftnet.client.entries import entry_lines
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.wire.address import PORT_MAX, parse_address
 from raftnet.wire.requests import NodeStatus
-from tools.emulatednetwork import Network
-from tools.linkprofile import LinkProfile
 from tools.netem import count_text
+from tools.network.emulatednetwork import Network
+from tools.network.linkprofile import LinkProfile
 from tools.processes import (READY_S, ROOT, LocalCluster, NodeProcess, check_digests,
                              port_is_taken, wait_until)
 

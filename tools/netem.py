@@ -21,9 +21,9 @@ from collections.abc import Callable
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import MalformedError, RaftnetError
-from tools.emulatednetwork import (HOSTS_MAX, MTU_DEFAULT, MTU_MAX, MTU_MIN, Host, Network, enter,
-                                   unavailable)
-from tools.linkprofile import LinkProfile, check_times
+from tools.network.emulatednetwork import (HOSTS_MAX, MTU_DEFAULT, MTU_MAX, MTU_MIN, Host, Network,
+                                           enter, unavailable)
+from tools.network.linkprofile import LinkProfile, check_times
 from tools.processes import HOST_PORT, NODE_PROGRAM, STOP_S, die_with_parent
 
 __all__ = ["Host", "LinkProfile", "Network", "TrafficControl", "unavailable"]

@@ -69,7 +69,7 @@ _LIBC = ctypes.CDLL(None) if sys.platform == "linux" else None
 
 
 class Host(Protocol):
-    """Of an emulated network (tools/emulatednetwork.py)."""
+    """Of an emulated network (tools/network/emulatednetwork.py)."""
 
     network: Any
     address: str

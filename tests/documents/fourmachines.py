@@ -17,7 +17,7 @@ import unittest
 
 from tests.documents import blocks
 from tests.documents.blocks import Step
-from tools.emulatednetwork import Network, unavailable
+from tools.network.emulatednetwork import Network, unavailable
 from tools.processes import ROOT, wait_until
 
 PAGE = "raftnet/docs/machines.md"

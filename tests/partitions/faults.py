@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from tools.emulatednetwork import Host, Network
+from tools.network.emulatednetwork import Host, Network
 
 HOLD_S = 4.0                # how long a fault lasts, at least: several times a caller's limit
 FLAP_S = (0.2, 2.0)         # how long links stay cut, and stay whole

@@ -11,8 +11,8 @@ from unittest import mock
 
 from tests.support import timelimits
 from tools import bench
-from tools.emulatednetwork import unavailable
 from tools.measure import benchdelay
+from tools.network.emulatednetwork import unavailable
 
 MIB = 1024 * 1024
 

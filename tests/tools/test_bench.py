@@ -78,7 +78,7 @@ class ArgumentsTest(unittest.TestCase):
                 self.assertIn(complaint, lines[-1])
 
     def test_without_root_it_says_so_in_one_line(self):
-        with mock.patch("tools.emulatednetwork.unavailable", return_value="it needs root"):
+        with mock.patch("tools.network.emulatednetwork.unavailable", return_value="it needs root"):
             self.assertEqual(self.refuse("--local", "3", "--delay", "1ms"),
                              (1, ["bench.py: no emulated network here: it needs root"]))
 

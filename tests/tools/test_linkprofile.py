@@ -3,7 +3,7 @@
 import unittest
 
 from raftnet.errors import MalformedError
-from tools.linkprofile import LinkProfile
+from tools.network.linkprofile import LinkProfile
 from tools.simulation.network import NetworkProfile
 
 SEVERAL = "delay 1000ms 50ms reorder 8% corrupt 5% duplicate 2% 5% loss 5%"

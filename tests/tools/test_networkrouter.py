@@ -7,8 +7,8 @@ import time
 import unittest
 from unittest import mock
 
-from tools.linkprofile import LinkProfile
-from tools.networkrouter import COUNTS, Link, Router
+from tools.network.linkprofile import LinkProfile
+from tools.network.networkrouter import COUNTS, Link, Router
 
 PACKET = bytes(range(100))
 NOW = 1_000.0

@@ -8,8 +8,8 @@ from unittest import mock
 
 from raftnet.errors import MalformedError
 from tools import bench, demo, netem, simulate
-from tools.linkprofile import LinkProfile
 from tools.measure.benchdelay import parse_delays
+from tools.network.linkprofile import LinkProfile
 from tools.simulation.network import NetworkProfile
 
 REFUSED = ["delay 100", "latency 1.5", "delay 100ms 10", "delay 100ms 10 25%", "loss 1% delay 7"]

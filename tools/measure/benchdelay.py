@@ -22,9 +22,9 @@ from raftnet.client.session import (
     FRAME_COMMANDS_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_FRAMES_MAX, enqueue_encoder)
 from raftnet.errors import MalformedError
 from raftnet.wire import commands
-from tools.emulatednetwork import MTU_MAX, Network
-from tools.linkprofile import LIMIT_MAX, LinkProfile
 from tools.measure.benchload import cpu_s, measure
+from tools.network.emulatednetwork import MTU_MAX, Network
+from tools.network.linkprofile import LIMIT_MAX, LinkProfile
 from tools.processes import READY_S, LocalCluster
 
 RUNS = 3

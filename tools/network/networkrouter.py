@@ -21,9 +21,9 @@ import socket
 import sys
 import time
 
-sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))))
 
-from tools.linkprofile import LinkProfile
+from tools.network.linkprofile import LinkProfile
 
 COUNTS = ("packets", "bytes", "delivered", "lost", "duplicated", "reordered", "corrupted", "cut",
           "dropped", "waiting")

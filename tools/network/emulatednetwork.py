@@ -30,7 +30,7 @@ import threading
 from collections.abc import Iterable, Iterator
 
 from raftnet.errors import RaftnetError
-from tools.linkprofile import LinkProfile
+from tools.network.linkprofile import LinkProfile
 
 try:
     import fcntl

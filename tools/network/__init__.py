@@ -1,0 +1,1 @@
+"""The emulated network of netem.py: hosts, link profiles and the router process."""
