@@ -82,7 +82,7 @@ class GatewayConfig:
     """How client requests become batches."""
 
     batch_bytes_max: int = 1 * MIB          # an entry stops growing once it reaches this, in bytes
-                                            # or in work (machine/work.py)
+                                            # or in work (machine/cost.py)
     batch_frames_max: int = 5_000
     costly_work: int = 32 * KIB             # a request with more work lets others go first
     costly_shared_work: int = 64 * KIB      # of such requests in one entry, while others ask too,
@@ -92,7 +92,7 @@ class GatewayConfig:
     waiting_bytes_max: int = 64 * MIB       # requests not yet proposed; then BUSY
     deadline_grain_ms: int = 50             # replicated deadlines are coalesced to this
     apply_slice_ms: int = 10                # of committed entries in a turn; one is always begun
-    apply_work_max: int = 256 * KIB         # of one entry in a turn, as machine/work.py counts; the
+    apply_work_max: int = 256 * KIB         # of one entry in a turn, as machine/cost.py counts; the
                                             # rest is applied beside the loop
     steps_turn_max: int = 1_000             # in a turn, of what is done for very many at once
     held_turn_max: int = 500                # requests heard in a turn that were held before
@@ -125,7 +125,7 @@ class NetConfig:
     output_pause_bytes: int = 4 * MIB       # above it, nothing more is read from that client
     buffer_bytes_max: int = 128 * MIB       # of all clients: answers not taken, unfinished frames
     untaken_ms: int = 60_000                # a client that takes nothing of what waits for it
-    connections_max: int = 12_000           # clients, if so many files may be open; see places.py
+    connections_max: int = 12_000           # clients, if so many files may be open
     member_connections: int = 32            # places that are kept for other nodes
     guests_max: int = 64                    # who comes beyond these may ask for little
     guest_ms: int = 100                     # and keeps that place for so long at least

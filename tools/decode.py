@@ -9,8 +9,8 @@
     python3 tools/decode.py meta PATH           term and vote, and whose directory it is
 
 Rules: reads only, so a running node's files may be looked at; damage is named with its offset and
-ends with exit status 1. The text of frames is in tools/decoding/frametext.py, of files in tools/decoding/filetext.py,
-of the state in tools/decoding/statetext.py and tools/decoding/messagelife.py.
+ends with exit status 1. The text of frames is in decoding/frametext.py, of files in
+decoding/filetext.py, of the state in decoding/statetext.py and decoding/messagelife.py.
 """
 
 import argparse

@@ -27,9 +27,9 @@ from raftnet.localcluster.processes import (
 from raftnet.localcluster.webprocess import DEFAULT_PORT, WebProcess, choose_port
 from raftnet.raft.membership import QUORUM_RULE_NAMES
 from raftnet.storage.damage import readable_membership
+from raftnet.storage.defaultpaths import relative_path_warning
 from raftnet.storage.disk import Disk
 from raftnet.storage.metafile import IDENTITY_NAME
-from raftnet.storage.places import relative_path_warning
 from raftnet.wire.address import PORT_MAX
 
 _PROGRAM = CLUSTER_COMMAND.removeprefix("python3 tools/")

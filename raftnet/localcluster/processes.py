@@ -40,7 +40,7 @@ from raftnet.client.connection import clock
 from raftnet.client.link import ask_node
 from raftnet.errors import RaftnetError
 from raftnet.server.childprocess import python_command
-from raftnet.storage.places import PARENT_NAME, directory_name, installed_parent
+from raftnet.storage.defaultpaths import PARENT_NAME, directory_name, installed_parent
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import NodeStatus, decode_status

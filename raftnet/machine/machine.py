@@ -24,13 +24,13 @@ from zlib import crc32
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError
-from raftnet.machine import joined, keptleases, work
+from raftnet.machine import bulkenqueue, cost, keptleases
+from raftnet.machine.cost import Runs
 from raftnet.machine.executor import CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN, Executor
 from raftnet.machine.keptleases import Done
 from raftnet.machine.kv import Change
 from raftnet.machine.sessions import Session, Sessions
 from raftnet.machine.versions import hide_newer, hide_newer_operations
-from raftnet.machine.work import Runs
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.membership import decode_membership
 from raftnet.wire import commands, requests
@@ -56,7 +56,7 @@ _ENQUEUE_BYTE = bytes((Operation.ENQUEUE,))
 _ENQUEUE_WITH_BYTE = bytes((Operation.ENQUEUE_WITH,))
 _REQUEST_WORK = 100                         # of any, beside its commands
 _SIMPLE_WORK = 350                          # of a single simple command, all in all
-_SIMPLE = work.SIMPLE
+_SIMPLE = cost.SIMPLE
 _SHORT_BYTES = 1_000                        # too few for 257 commands, so that
 _COUNT_AT = REQUEST_HEAD_BYTES - 1          # ... the last byte of their number tells all
 _LARGE_BYTES = 300 * 1024                   # a larger request is counted before it is decoded
@@ -113,7 +113,7 @@ class Machine:
     def apply(self, entry: Entry, work_max: int | None = None) -> Applied | None:
         """Apply the next entry. Never raises for anything that a client can send.
 
-        None: what is left of it is more than `work_max` (work.py). Then call `go_on`, and this
+        None: what is left of it is more than `work_max` (cost.py). Then call `go_on`, and this
         again for the end. In between it is lent to who does.
 
         Raises RaftnetError, with nothing changed, at a membership whose state version this program
@@ -239,7 +239,7 @@ class Machine:
                     asked = _SIMPLE_WORK
                 else:
                     if work_max is not None and size > _LARGE_BYTES and (
-                            work.of_request(body, executor, work_max) > work_max):
+                            cost.of_request(body, executor, work_max) > work_max):
                         return rest
                     if body[_COMMAND_FROM:_COMMAND_FROM + 1] == _ENQUEUE_BYTE:
                         runs = commands.decode_enqueues(body, REQUEST_HEAD_BYTES,
@@ -264,12 +264,12 @@ class Machine:
     def _work_of(self, body: bytes, runs: tuple[Runs, int] | None, enough: int) -> int:
         """How much a request asks for that is no simple one; more than `enough` is not counted to
         the end."""
-        found = None if runs is None else work.of_runs(runs[0], self.executor)
+        found = None if runs is None else cost.of_runs(runs[0], self.executor)
         if found is None:
-            found = work.of_request(body, self.executor, enough)
+            found = cost.of_request(body, self.executor, enough)
         session = self.sessions.by_id.get(body[:SESSION_BYTES])
         if session is not None and session.waiting:
-            found += work.SERVED * session.waiting      # a CLOSE among them ends all that waits
+            found += cost.SERVED * session.waiting      # a CLOSE among them ends all that waits
         return found + _REQUEST_WORK
 
     def _apply_short(self, data: bytes, offset: int, stop: int) -> bytes | None:
@@ -457,11 +457,11 @@ class Machine:
         if runs is not None and runs[1] == count:
             first_id = executor.enqueue_runs(runs[0])
             if first_id is None and count > 1 and len(runs[0]) == 1:
-                first_id = joined.enqueue(executor, *runs[0][0])
+                first_id = bulkenqueue.enqueue(executor, *runs[0][0])
             if first_id is not None:
                 return requests.encode_reply_enqueued(first, count, first_id), False, None
         elif count > 1 and body.startswith(_ENQUEUE_WITH_BYTE, _COMMAND_FROM):
-            added = joined.enqueue_with(executor, body, REQUEST_HEAD_BYTES, count)
+            added = bulkenqueue.enqueue_with(executor, body, REQUEST_HEAD_BYTES, count)
             if added is not None:
                 return requests.encode_reply_results(first, added), False, None
         try:

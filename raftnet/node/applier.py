@@ -3,7 +3,7 @@
 Entries are applied in order, each once. A turn applies for a limited time only, as a node that
 applies sends nothing meanwhile. The next turn goes on with what is left.
 
-A single entry may hold work for seconds (machine/work.py). That is done in the background, while
+A single entry may hold work for seconds (machine/cost.py). That is done in the background, while
 the loop goes on: the node votes, stores entries, sends heartbeats and tells its status. Until it is
 done nobody else uses the machine: requests are held, reads and watches wait (`Machine.is_lent`).
 
@@ -18,13 +18,13 @@ from raftnet.machine.dismantle import give_back
 from raftnet.machine.machine import Machine
 from raftnet.node.membership.memberrequests import MembershipRequests
 from raftnet.node.ports import Task
+from raftnet.node.progresslog import executed_text
 from raftnet.node.raftevents import log_membership
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.recentchanges import Held
 from raftnet.node.serving.watches import Watches
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState
-from raftnet.node.watching import executed_text
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.membership import decode_membership
 from raftnet.raft.types import SnapshotMeta

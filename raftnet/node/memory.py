@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.node.actionlog import INFO, WARNING
-from raftnet.node.growth import grows
+from raftnet.node.memorygrowth import grows
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState

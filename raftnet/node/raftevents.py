@@ -1,12 +1,12 @@
 """What a node's Raft does, as lines of the action log.
 
 Messages get one line per kind and turn. Role, members and times get a line when they change. What
-is executed, and how the heartbeats go, is in watching.py.
+is executed, and how the heartbeats go, is in progresslog.py.
 """
 
 from raftnet.node.actionlog import DEBUG, WARNING
+from raftnet.node.progresslog import count_answering
 from raftnet.node.state import NodeState
-from raftnet.node.watching import count_answering
 from raftnet.raft.types import (
     Append, AppendReply, Heartbeat, HeartbeatReply, Message, Outgoing, PreVote, PreVoteReply, Role,
     TimeoutNow, Vote, VoteReply)

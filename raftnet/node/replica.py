@@ -21,6 +21,7 @@ from raftnet.node.membership.lifecycle import JOIN_RETRY_MS, Lifecycle
 from raftnet.node.membership.memberrequests import MembershipRequests
 from raftnet.node.memory import Measure, Memory
 from raftnet.node.ports import AskServer, Background, Disk, Foreground, Links
+from raftnet.node.progresslog import log_silence
 from raftnet.node.raftevents import log_received, log_sent, log_times
 from raftnet.node.serving.figures import Figures
 from raftnet.node.serving.gateway import Gateway
@@ -29,7 +30,6 @@ from raftnet.node.serving.reads import Reads
 from raftnet.node.serving.watches import Watches
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState, Start
-from raftnet.node.watching import log_silence
 from raftnet.raft.types import Append, Job, Snapshot
 from raftnet.storage.store import Store
 from raftnet.storage.worker import LOST

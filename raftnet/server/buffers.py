@@ -6,7 +6,7 @@ keep others from sending. Other nodes are not counted: clients can't take room f
 
 Rules: a frame that finds no room is answered with BUSY, and passed over as it comes. Small ones
 always find room, and the larger a frame is, the more it leaves to others. Who must end where there
-is too much is for upkeep.py to say.
+is too much is for idlecheck.py to say.
 """
 
 from typing import Generic, TypeVar

@@ -24,16 +24,16 @@ from raftnet.node.actionlog import FORMATS, LEVELS, WARNING, ActionLog
 from raftnet.node.snapshots.restore import restore
 from raftnet.node.state import Start
 from raftnet.raft.membership import QUORUM_RULE_NAMES
+from raftnet.server.clonecheck import runs_at
 from raftnet.server.configfile import read_settings
-from raftnet.server.handover import Foreign
+from raftnet.server.foreignprotocol import Foreign
 from raftnet.server.memory import limit_memory
-from raftnet.server.original import runs_at
 from raftnet.server.server import Server
+from raftnet.storage.defaultpaths import (PARENT_NAME, directory_name, installed_parent,
+                                          relative_path_warning)
 from raftnet.storage.disk import Disk
 from raftnet.storage.healing import open_store
 from raftnet.storage.metafile import IDENTITY_NAME
-from raftnet.storage.places import (PARENT_NAME, directory_name, installed_parent,
-                                    relative_path_warning)
 from raftnet.storage.store import Store
 from raftnet.wire.address import parse_address
 

@@ -57,7 +57,7 @@ class Connection:
         self.sent_bytes = 0             # in all; what the kernel has taken
         self.heard_ms = 0               # when a complete frame came; kept by the server
         self.arrived_bytes = 0          # of `sent_bytes`, known to have arrived; likewise
-        # upkeep.py: what had come and gone at its last look, and since when it is so much.
+        # idlecheck.py: what had come and gone at its last look, and since when it is so much.
         self.moved: tuple[str, int] | None = None
         self.moved_ms = 0
         self._loop = loop

@@ -1,7 +1,7 @@
 """Listener: the connections that others open: clients, peers, tools.
 
-- The number of connections is bounded, and members always find a place (places.py).
-- Whoever has vanished, or does not go on, is ended in time (upkeep.py).
+- The number of connections is bounded, and members always find a place (connectionlimit.py).
+- Whoever has vanished, or does not go on, is ended in time (idlecheck.py).
 - A damaged or unwelcome frame is answered with the reason, and only that connection ends.
 - A peer counts once it has shown this cluster's id. Of a node one process counts at a time, and its
   newest connection.
@@ -19,12 +19,12 @@ from raftnet.node.ports import ServerNumbers
 from raftnet.node.serving.gateway import ERROR_TEXT_MAX
 from raftnet.server.buffers import Buffers
 from raftnet.server.connection import Connection
-from raftnet.server.handover import Handover
+from raftnet.server.connectionlimit import ConnectionLimit
+from raftnet.server.foreignprotocol import ForeignProtocol
 from raftnet.server.host import Host
+from raftnet.server.idlecheck import ENDS_A_TURN, IdleCheck
 from raftnet.server.loop import READ, Loop
-from raftnet.server.places import Places
 from raftnet.server.sockets import bear_silence, keepalive_ms
-from raftnet.server.upkeep import ENDS_A_TURN, Upkeep
 from raftnet.wire import requests
 from raftnet.wire.address import check_address, format_address
 from raftnet.wire.durations import Durations
@@ -44,7 +44,7 @@ class Listener:
     with output, which the server flushes; `handover`: for those that speak another protocol."""
 
     def __init__(self, server: Host, loop: Loop, listeners: list[socket.socket],
-                 dirty: set[Connection], handover: Handover | None = None):
+                 dirty: set[Connection], handover: ForeignProtocol | None = None):
         self._server = server
         self._replica = server.replica
         self._actions = server.actions
@@ -56,9 +56,9 @@ class Listener:
         self._open: set[Connection] = set()
         # Refused, or closed by the other side: when they are closed at the latest.
         self._ends_at: dict[Connection, int] = {}
-        self._places = Places(self._config)
+        self._places = ConnectionLimit(self._config)
         self._buffers: Buffers[Connection] = Buffers(self._config.buffer_bytes_max)
-        self._upkeep = Upkeep(self._config, self._open, self._buffers, self._refuse_and_end)
+        self._upkeep = IdleCheck(self._config, self._open, self._buffers, self._refuse_and_end)
         self._paused_until_ms = 0       # 0: the listeners are watched
         self._told_no_room = False      # since there was room for all who came
         # By node id: just those that are open and have that `identity`; see `_disown`.
@@ -259,7 +259,7 @@ class Listener:
             replica.sign_of_life(connection.identity)
 
     def _guest_frames(self, connection: Connection, frames: list) -> None:
-        """As `frames`, from one that came when no client could be taken in (places.py). A node that
+        """As `frames`, from one that came when no client could be taken in. A node that
         does not lead answers nearly everything by naming the leader, so it answers guests too."""
         places, now_ms = self._places, self._server.now_ms()
         places.heard(connection, now_ms)

@@ -16,13 +16,13 @@ from raftnet.config import Config
 from raftnet.errors import (
     ErrorCode, FilesLostError, FrameError, MalformedError, RaftnetError, StorageError)
 from raftnet.node.actionlog import ERROR, WARNING, ActionLog
+from raftnet.node.progresslog import heartbeat_text
 from raftnet.node.replica import Replica
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.node.state import Start
-from raftnet.node.watching import heartbeat_text
 from raftnet.server.background import BackgroundThread
 from raftnet.server.connection import Connection
-from raftnet.server.handover import Foreign, Handover
+from raftnet.server.foreignprotocol import Foreign, ForeignProtocol
 from raftnet.server.listener import Listener
 from raftnet.server.loop import Loop
 from raftnet.server.memory import process_memory
@@ -30,7 +30,7 @@ from raftnet.server.peers import Peer, Peers
 from raftnet.server.ports import ServerDisk, ServerLinks
 from raftnet.server.snapshotprocess import SnapshotProcess
 from raftnet.server.sockets import listen, reachable_here
-from raftnet.storage.presence import Presence
+from raftnet.storage.filecheck import FileCheck
 from raftnet.storage.store import Store
 from raftnet.storage.worker import DiskWorker, Progress
 
@@ -59,7 +59,7 @@ class Server:
         self._hand_over_deadline_ms: int | None = None
         listeners = listen(bind or start.address, config.net.listen_backlog)
         self._peers = Peers(self, self._loop, config.net, self._dirty, self._dialled_frames)
-        self._presence = Presence(store)
+        self._presence = FileCheck(store)
         self._worker = DiskWorker(store, self._loop.wake, self._presence)
         self._snapshots = SnapshotProcess(
             self._loop, config, store.disk.directory,
@@ -75,7 +75,7 @@ class Server:
         self._loop.before_callbacks = self._elapse
         actions.state = self.replica.state.in_words
         actions.live = lambda: heartbeat_text(self.replica.state)
-        self._handover = None if foreign is None else Handover(
+        self._handover = None if foreign is None else ForeignProtocol(
             foreign, self._loop, actions, self.now_ms,
             lambda: [*map(reachable_here, self.listening()), start.address])
         self._listener = Listener(self, self._loop, listeners, self._dirty, self._handover)

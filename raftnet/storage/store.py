@@ -64,7 +64,7 @@ class Store:
         self.healing: Healing | None = opened.healing   # damaged files were set aside
         self._replayed: Replayed | None = opened.replayed
         # Held while the loop puts other files in the place of these: it does so to begin or to end
-        # a history, when the disk's thread has no work. See presence.py.
+        # a history, when the disk's thread has no work. See filecheck.py.
         self.exchanging = threading.Lock()
 
     @classmethod

@@ -10,7 +10,7 @@ loop hears of the end by `progress`. Between jobs a compaction goes on, a step a
 disk is tried again until there is room, together with what came meanwhile, since term and vote may
 become durable without room. Any other failure is final: `failure` is set, nothing more is written,
 and the process must end. Nothing counts as durable before it is sure that the files still have
-their names (presence.py); a look in the last tenth of a second is enough for that.
+their names (filecheck.py); a look in the last tenth of a second is enough for that.
 """
 
 import math
@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from raftnet.errors import DiskFullError, StorageError
 from raftnet.raft.types import HardState, Job
-from raftnet.storage.presence import Presence
+from raftnet.storage.filecheck import FileCheck
 from raftnet.storage.store import Store
 from raftnet.wire.durations import QUICK_S, Durations
 
@@ -55,7 +55,7 @@ class DiskWorker:
     one: so no reader sees a part of what has happened, and none relies on the order of writes. The
     loop takes it once a turn."""
 
-    def __init__(self, store: Store, wake: Callable[[], None], presence: Presence | None = None):
+    def __init__(self, store: Store, wake: Callable[[], None], presence: FileCheck | None = None):
         self._store = store
         self._presence = presence       # None: of files that nobody else can reach
         self._looking = False           # `look` was called, and the thread has not begun to

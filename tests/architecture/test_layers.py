@@ -35,7 +35,7 @@ _SHARED = {f"raftnet.node.{name}" for name in (
 # All of a node but replica.py, which holds the parts together: no part knows that.
 _NODE = ({f"raftnet.node.{name}" for name in (
     "state", "serving", "membership", "snapshots", "applier", "leadership", "messagecheck",
-    "raftevents", "watching", "memory", "growth")} | _SHARED | _MACHINE | _STORAGE)
+    "raftevents", "progresslog", "memory", "memorygrowth")} | _SHARED | _MACHINE | _STORAGE)
 _INPUT = {"raftnet.input", "raftnet.wire.address"} | _GROUND
 _SERVER = {"raftnet.server", "raftnet.input", "raftnet.node.replica"} | _NODE
 _CLIENT = {"raftnet.client", "raftnet.input", "raftnet.raft.entry", "raftnet.raft.membership",
@@ -70,12 +70,12 @@ FLOORS = {
     "raftnet.client": _CLIENT,
     "raftnet.cli": {"raftnet.cli"} | _CLIENT,
     "raftnet.cli.replayed": {"raftnet.machine"} | _CLIENT,
-    "raftnet.web": {"raftnet.web", "raftnet.server.descriptors", "raftnet.storage.places"}
+    "raftnet.web": {"raftnet.web", "raftnet.server.descriptors", "raftnet.storage.defaultpaths"}
                    | _CLIENT,
     "raftnet.zatt": {"raftnet.zatt"} | _CLIENT,
     "raftnet.zatt.settings": {"raftnet.server.configfile"} | _INPUT,
-    "raftnet.zatt.command": {"raftnet.zatt.settings", "raftnet.server", "raftnet.storage.places"}
-                             | _INPUT,
+    "raftnet.zatt.command": {"raftnet.zatt.settings", "raftnet.server",
+                             "raftnet.storage.defaultpaths"} | _INPUT,
     "raftnet.cli.zattactions": {"raftnet.cli", "raftnet.zatt"} | _CLIENT,
     "raftnet.web.http": {"raftnet.web.http"},       # knows nothing of raftnet
     "tools.simulation": {"tools.simulation", "raftnet.node.replica", "raftnet.client"} | _NODE,

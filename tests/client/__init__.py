@@ -1,3 +1,3 @@
-"""The library and mqclient against nodes that redirect, drop, refuse, lie, and fall silent at every
-point (fakenode.py), and against real ones.
+"""The library against nodes that redirect, drop, refuse, lie, and fall silent at every point
+(fakenode.py), and against real ones.
 """

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from raftnet.client import Client
 from raftnet.config import MachineConfig, NetConfig
 from raftnet.errors import ErrorCode, RaftnetError
-from raftnet.server.places import Places
+from raftnet.server.connectionlimit import ConnectionLimit
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.queueresults import decode_lease_result
 from tests.lasting.talk import Talk, refusals, request, results, waits
@@ -149,7 +149,7 @@ class LimitsRun:
         leader = cluster.leader()
         back, lost = (node for node in cluster.nodes if node is not leader)
         back.interrupt()
-        places = Places(NetConfig())        # as a node counts them, with the same limits
+        places = ConnectionLimit(NetConfig())        # as a node counts them, with the same limits
         self._held.append(Talk(leader.address, places.clients_max))
         late = Talk(leader.address)
         refused = self._heed(late.ask([request(commands.encode_enqueue(b"q", [b"hello"]))]))

@@ -26,7 +26,7 @@ from tools.processes import LocalCluster, NodeProcess
 _CREATED, _OK, _NOTHING, _STALE = 201, 200, 204, 410
 _QUEUE, _PAIRS = "jobs", "pairs"
 _LEASE_S = 3
-_HANDING_S = 30.0           # of the web process, for a `take` without a key (web/api/handover.py)
+_HANDING_S = 30.0           # of the web process, for a `take` without a key (web/api/delivery.py)
 _DRAIN_S = 60.0             # for emptying the queue, after the last lease has ended
 _BETWEEN_S = 1.0            # a killed process stays away so long, and then all run so long
 _WITHOUT_KEY = 0.25         # of all requests

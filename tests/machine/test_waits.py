@@ -2,8 +2,8 @@
 
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
-from tests.machine.test_work import count_bytecodes
 from tests.machine.driver import A, B, C, MachineCase
+from tests.machine.test_cost import count_bytecodes
 
 CLOCK = commands.encode_time()
 

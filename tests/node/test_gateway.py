@@ -10,7 +10,7 @@ from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
-from tests.machine.test_work import count_bytecodes
+from tests.machine.test_cost import count_bytecodes
 
 SESSION = b"s" * 16
 OTHER = b"t" * 16

@@ -6,7 +6,7 @@ from unittest import mock
 
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
-from tests.machine.test_work import count_bytecodes
+from tests.machine.test_cost import count_bytecodes
 from tests.node.test_applying_beside import Later
 from tests.support.replicas import Nodes
 

@@ -4,7 +4,7 @@ import signal
 import unittest
 
 from raftnet.errors import ErrorCode
-from raftnet.node.watching import executed_text, heartbeat_text
+from raftnet.node.progresslog import executed_text, heartbeat_text
 from raftnet.raft.membership import QuorumRule
 from raftnet.wire import commands, joining, requests
 from raftnet.wire.frames import Kind

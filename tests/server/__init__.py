@@ -1,1 +1,1 @@
-"""Sockets: connections, dialling, names, frames that come in pieces or damaged."""
+"""A node on real sockets: connections, dialling, limits, its command line and child processes."""

@@ -8,8 +8,8 @@ from unittest import mock
 
 from raftnet.config import Config, NetConfig
 from raftnet.errors import ErrorCode
-from raftnet.server.places import Places, allow_descriptors
-from raftnet.server.upkeep import ENDS_A_TURN
+from raftnet.server.connectionlimit import ConnectionLimit, allow_descriptors
+from raftnet.server.idlecheck import ENDS_A_TURN
 from raftnet.wire import commands
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import Kind, encode_frame
@@ -156,13 +156,13 @@ class FullNodeTest(LoneLeaderCase):
 class PlacesTest(unittest.TestCase):
     """How many there are."""
 
-    def places(self, soft: int, hard: int, refused_above: int = 1 << 40) -> Places:
+    def places(self, soft: int, hard: int, refused_above: int = 1 << 40) -> ConnectionLimit:
         def setrlimit(_, limits):
             if limits[0] > refused_above:
                 raise OSError(errno.EINVAL, "no")
         with mock.patch.object(resource, "getrlimit", return_value=(soft, hard)), \
                 mock.patch.object(resource, "setrlimit", setrlimit):
-            return Places(NetConfig())
+            return ConnectionLimit(NetConfig())
 
     def test_ten_thousand_clients_where_descriptors_allow_it(self):
         self.assertGreaterEqual(self.places(1_024, 1 << 20).clients_max, 10_000)

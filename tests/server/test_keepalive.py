@@ -9,7 +9,7 @@ from unittest import mock
 from raftnet.config import Config
 from raftnet.node.actionlog import ERROR, ActionLog
 from raftnet.node.state import Start
-from raftnet.server import upkeep
+from raftnet.server import idlecheck
 from raftnet.server.server import Server
 from raftnet.server.sockets import unanswered_ms
 from raftnet.storage.disk import Disk
@@ -74,7 +74,7 @@ class AskedTest(AcceptingCase):
         self.connection.flush()
         wait_until(lambda: unanswered_ms(self.connection.sock) is None, LIMIT_S, "it arrives")
         self.look()
-        with mock.patch.object(upkeep, "unanswered_ms") as asked:
+        with mock.patch.object(idlecheck, "unanswered_ms") as asked:
             self.look()
             asked.assert_not_called()
             self.connection.send_bytes(b"more")

@@ -27,7 +27,7 @@ Result = TypeVar("Result")
 
 
 class Series(NamedTuple):
-    """Operations as tools/measure/benchworks.py has them. In a round each client sends what it may at once,
+    """Operations as benchworks.py has them. In a round each client sends what it may at once,
     and the next one begins when all is answered."""
 
     name: str

@@ -1,6 +1,6 @@
 """CostlyRequests: admitted requests that let others go first, and when they may be proposed.
 
-They have much work (machine/work.py), or follow such a request of their session or client. They
+They have much work (machine/cost.py), or follow such a request of their session or client. They
 keep their order. No more of them is proposed than can be applied meanwhile. Times are those of the
 node's clock.
 """
@@ -9,7 +9,7 @@ from collections import deque
 from typing import Generic, TypeVar
 
 from raftnet.config import GatewayConfig
-from raftnet.machine import work
+from raftnet.machine.cost import OF_A_MS
 
 _LOOK_MS = 5                # between two looks whether the next ones may go
 _ABOUT_TO_BE_PROPOSED = -1
@@ -79,7 +79,7 @@ class CostlyRequests(Generic[Request]):
             _count_down(self.clients, client)
             costs += cost
         begins_ms = max(now_ms, self._from_ms) if self.index else now_ms
-        self.index, self._from_ms = _ABOUT_TO_BE_PROPOSED, begins_ms + costs // work.OF_A_MS
+        self.index, self._from_ms = _ABOUT_TO_BE_PROPOSED, begins_ms + costs // OF_A_MS
         return taken
 
     def proposed(self, index: int, now_ms: int) -> None:

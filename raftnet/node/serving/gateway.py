@@ -12,7 +12,7 @@ from itertools import islice
 
 from raftnet.config import MIB, GatewayConfig, WireConfig
 from raftnet.errors import ErrorCode
-from raftnet.machine import work
+from raftnet.machine.cost import SIMPLE, guess
 from raftnet.machine.machine import Applied, Machine
 from raftnet.node.serving.costly import CostlyRequests
 from raftnet.wire import commands
@@ -26,11 +26,11 @@ ERROR_TEXT_MAX = 1_000      # characters
 _REPLY = int(Kind.REPLY)
 _unpack_head = REQUEST.unpack_from
 _OPERATION_AT = REQUEST_HEAD_BYTES + 4      # of the first command, behind its length
-_INTERNAL_WORK = 250        # as machine/work.py counts
+_INTERNAL_WORK = 250        # as machine/cost.py counts
 _FEW_STEPS = 10
 # What is not looked into where it has no more bytes than that: it brings few messages.
 _SHORT_BYTES = 1_000
-_QUICK = frozenset((int(Operation.ENQUEUE), *work.SIMPLE))
+_QUICK = frozenset((int(Operation.ENQUEUE), *SIMPLE))
 
 # (client, request id, kind, body): a frame to send
 Answer = tuple[object, int, int, bytes]
@@ -260,7 +260,7 @@ class Gateway:
         self.waiting_bytes += size
         if size > _OPERATION_AT and (size > _SHORT_BYTES or body[_OPERATION_AT] not in _QUICK
                                      or self._machine.executor.configured):
-            costs = work.guess(body, self._machine.executor)
+            costs = guess(body, self._machine.executor)
             if costs - size > self._config.costly_work:
                 self._put_off(body, waiter, costs)
                 return

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from raftnet import VERSION
 from raftnet.errors import ErrorCode, MalformedError
-from raftnet.machine import work
+from raftnet.machine import cost
 from raftnet.machine.machine import Machine
 from raftnet.node.ports import Task
 from raftnet.node.raftevents import timing_text
@@ -232,7 +232,7 @@ class Reads:
         state = self._state
         if kind == Kind.READ:
             machine = state.machine
-            if work.of_read(what, machine.executor) > state.config.gateway.apply_work_max:
+            if cost.of_read(what, machine.executor) > state.config.gateway.apply_work_max:
                 self._read_beside(question)
                 return 0
             return self._answer_read(question, machine, *machine.read(what))

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.queue import AsyncQueue
-from raftnet.web.api.handover import Acks
+from raftnet.web.api.delivery import Acks
 from raftnet.web.api.routes import Route
 from raftnet.web.http.messages import JSON, Request
 from raftnet.web.metrics.scraper import Scraper

@@ -1,7 +1,7 @@
 """Messages out of a queue, and receipts.
 
 Rules: `take` without a key is a lease of the web process's own, until the answer has arrived
-(handover.py). With a key, the cluster keeps the reply, and the message is taken for good.
+(delivery.py). With a key, the cluster keeps the reply, and the message is taken for good.
 """
 
 from typing import Any
@@ -16,7 +16,7 @@ from raftnet.client.receipts import parse_receipt
 from raftnet.errors import NoAnswerError
 from raftnet.web.api import answers, cors
 from raftnet.web.api.call import Call
-from raftnet.web.api.handover import LEASE_S, Handover
+from raftnet.web.api.delivery import LEASE_S, Delivery
 from raftnet.web.api.parameters import COUNT, SECONDS, SHORT, WAIT, seconds, short, time
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import ANY_BYTES, as_json, listed
@@ -37,7 +37,7 @@ async def take(call: Call) -> Response:
     messages = await _leased(call, LEASE_S)
     response = _answer(call, messages, is_taken=True)
     if messages:
-        response.told = Handover(call.service.acks, messages).told
+        response.told = Delivery(call.service.acks, messages).told
     return response
 
 

@@ -21,7 +21,7 @@ from typing import BinaryIO, NamedTuple, Self
 
 import raftnet
 from raftnet import IS_CHECKOUT
-from raftnet.storage.places import PARENT_NAME, directory_name, installed_parent
+from raftnet.storage.defaultpaths import PARENT_NAME, directory_name, installed_parent
 
 try:
     import fcntl

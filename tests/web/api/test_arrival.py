@@ -9,7 +9,7 @@ import sys
 import unittest
 from unittest import mock
 
-from raftnet.web.api import handover
+from raftnet.web.api import delivery
 from raftnet.web.http.limits import Limits
 from raftnet.web.http.outgoing import Outgoing
 from tests.web.api.asking import LIMIT_S, ApiCase
@@ -66,7 +66,7 @@ class ArrivalCase(ApiCase):
 
     async def counts(self):
         """Return the numbers of ready and leased messages, as the API reports them."""
-        with mock.patch.object(handover, "_TCP_DELAY_S", 0.02, create=True):
+        with mock.patch.object(delivery, "_TCP_DELAY_S", 0.02, create=True):
             found = (await self.get("/queues/jobs", accept="application/json")).json
         return found["ready"], found["leased"]
 
@@ -130,7 +130,7 @@ class AcknowledgedTest(ArrivalCase):
         self.assertEqual(await self.counts(), (1, 0))
 
     async def test_other_connections_see_a_take_whose_acknowledgement_is_late(self):
-        self.enterContext(mock.patch.object(handover, "_TCP_DELAY_S", LIMIT_S, create=True))
+        self.enterContext(mock.patch.object(delivery, "_TCP_DELAY_S", LIMIT_S, create=True))
         await self.queue.configure(max_messages=1)
         accept_incoming(await self.request(is_deaf=True))
         listed, enqueued = await asyncio.gather(

@@ -9,7 +9,7 @@ from unittest import mock
 
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.errors import ErrorCode, NoAnswerError
-from raftnet.web.api import answers, handover
+from raftnet.web.api import answers, delivery
 from raftnet.web.http.messages import Problem, json_line
 from tests.client.fakenode import SILENT_AFTER, Refuse
 from tests.web.api.asking import LIMIT_S, ApiCase
@@ -121,7 +121,7 @@ class MessagesTest(ApiCase):
         async def read_slowly() -> None:
             """The clocks of the web process and of the cluster jump by a second at a time."""
             nonlocal skipped_s
-            while skipped_s < 2.5 * handover.LEASE_S:
+            while skipped_s < 2.5 * delivery.LEASE_S:
                 skipped_s += 1
                 with self.cluster.lock:
                     self.cluster._started -= 1

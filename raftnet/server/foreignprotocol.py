@@ -1,4 +1,4 @@
-"""Handover: connections in another protocol than raftnet's go to a process that knows it.
+"""Passes connections in another protocol than raftnet's to a process that speaks it.
 
 Rules: the loop looks at the first byte of a connection, without taking it, and at nothing more. The
 socket goes through a socket pair to the process, which answers by itself. The first such connection
@@ -37,7 +37,7 @@ class _Process(NamedTuple):
     pair: socket.socket             # our end
 
 
-class Handover:
+class ForeignProtocol:
     """`addresses` gives those at which this node can be reached from here."""
 
     def __init__(self, foreign: Foreign, loop: Loop, actions: ActionLog, now_ms: Callable[[], int],

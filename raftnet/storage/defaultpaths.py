@@ -1,4 +1,4 @@
-"""Places: where an installed node keeps its data directory when nobody names one.
+"""The default data directory of an installed node.
 
 From a checkout it is `raftnet-data` beside node.py. Somebody who changes from there to the
 installed program must not find an empty cluster, so a history in the current folder is used where

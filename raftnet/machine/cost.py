@@ -1,4 +1,4 @@
-"""Work: how much a request asks for, counted before it is done.
+"""The cost of a request: how much work it asks for, counted before it is executed.
 
 A few bytes may ask for much: to lease ten thousand messages, or to end as many leases. So a leader
 cuts its batches by work (node/serving/gateway.py), and a node applies beside its loop what takes

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any
 
-from raftnet.machine import work
+from raftnet.machine import cost
 from raftnet.wire import commands, kvcommands, queuecommands, requests, transactions
 from raftnet.wire.commands import Operation
 from raftnet.wire.queuecommands import Overflow, Setting
@@ -60,11 +60,11 @@ class WorkCase(MachineCase):
     def guess(self, *pieces: bytes) -> int:
         """What a request with these commands counts in a batch, beside its bytes."""
         body = body_of(*pieces)
-        return work.guess(body, self.machine.executor) - len(body)
+        return cost.guess(body, self.machine.executor) - len(body)
 
     def count(self, *pieces: bytes) -> int:
         """What it counts where it is applied."""
-        return work.of_request(body_of(*pieces), self.machine.executor, ENOUGH)
+        return cost.of_request(body_of(*pieces), self.machine.executor, ENOUGH)
 
 
 class TestGuess(WorkCase):
@@ -114,8 +114,8 @@ class TestGuess(WorkCase):
                         transactions.encode_transact([], [commands.encode_size(b"q")])):
             body = body_of(command)
             for end in range(len(body)):
-                self.assertGreaterEqual(work.guess(body[:end], self.machine.executor), end)
-                work.of_request(body[:end], self.machine.executor, ENOUGH)
+                self.assertGreaterEqual(cost.guess(body[:end], self.machine.executor), end)
+                cost.of_request(body[:end], self.machine.executor, ENOUGH)
 
     def test_lists_in_lists_go_no_deeper(self) -> None:
         command = commands.encode_size(b"q")
@@ -205,9 +205,9 @@ class TestCount(WorkCase):
     def test_it_ends_where_enough_is_found(self) -> None:
         body = body_of(*[kvcommands.encode_kv_put(b"k", b"v"), commands.encode_size(b"q")] * 5_000)
         executor = self.machine.executor
-        few = count_bytecodes(lambda: work.of_request(body, executor, 10_000))
+        few = count_bytecodes(lambda: cost.of_request(body, executor, 10_000))
         self.assertLess(few, 10_000)
-        self.assertGreater(work.of_request(body, executor, 10_000), 10_000)
+        self.assertGreater(cost.of_request(body, executor, 10_000), 10_000)
 
 
 if __name__ == "__main__":

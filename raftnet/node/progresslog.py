@@ -1,4 +1,4 @@
-"""What people see who watch a node: what it executes, who acknowledged that, who answers.
+"""Log lines about a node's progress: executed entries, acknowledgements and heartbeats.
 
 All are texts for the action log, built only where a line is written.
 """

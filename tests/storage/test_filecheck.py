@@ -8,9 +8,9 @@ import unittest
 from unittest import mock
 
 from raftnet.errors import FilesLostError, StorageError
-from raftnet.storage import presence
+from raftnet.storage import filecheck
 from raftnet.storage.disk import Disk
-from raftnet.storage.presence import Presence
+from raftnet.storage.filecheck import FileCheck
 from raftnet.storage.store import Job
 from raftnet.storage.worker import DiskWorker
 from tests.storage.building import (
@@ -41,9 +41,9 @@ class PresenceCase(unittest.TestCase):
         self.store = founded(self.disk)
         self.store.perform([job(entries(2, 30), 1)])
         self.compact(20, 10)
-        self.presence = Presence(self.store)
+        self.presence = FileCheck(self.store)
         self.clock_s = 1_000.0
-        clock = mock.patch.object(presence.time, "monotonic", lambda: self.clock_s)
+        clock = mock.patch.object(filecheck.time, "monotonic", lambda: self.clock_s)
         clock.start()
         self.addCleanup(clock.stop)
         self.look()

@@ -39,7 +39,7 @@ _LOG = logging.getLogger("raftnet")
 Messages = list[AsyncLeasedMessage]
 
 
-class Handover:
+class Delivery:
     """Of the messages of one answer."""
 
     def __init__(self, acks: "Acks", messages: Messages) -> None:

@@ -1,4 +1,4 @@
-"""Upkeep: about once a second a look at each connection that others have opened.
+"""A check, about once a second, of each connection that others have opened.
 
 It ends those whose machine has vanished, that began a frame and do not go on, or that take nothing
 of what waits for them. Where clients hold too much memory together, it ends the worst at once:
@@ -23,7 +23,7 @@ _STILL_MS = 2_000           # who holds memory, and moves nothing for so long, m
 _RANKED = 500               # of those that hold the most
 
 
-class Upkeep:
+class IdleCheck:
     """`connections`: those that are open; `buffers`: what they hold. `refuse(connection, code,
     text)` ends one with an ERROR."""
 

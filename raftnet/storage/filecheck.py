@@ -1,4 +1,4 @@
-"""Presence: whether the open files are still those that the next start will find.
+"""A check that the open files are still those that the next start will find.
 
 A cleaner of /tmp, `git clean` or a lost mount takes the data directory away under a running node,
 or a hand deletes or exchanges a file in it. Writes and syncs go on to succeed, on files that have
@@ -46,7 +46,7 @@ _FILE_ADVICE = (
     "start the node; else it comes back with what the others hold, or says what to do")
 
 
-class Presence:
+class FileCheck:
     """That of one Store on a real disk. The checks raise FilesLostError, one line that names what
     is gone and what to do, and StorageError where the disk does not say."""
 

@@ -1,4 +1,4 @@
-"""Original: does this data directory run already, where its node was before?
+"""A check that this data directory is not also running at its node's previous address.
 
 A machine that is cloned takes the directory with it. The copy would be the same node at another
 address, and the members would follow it. So a node that was moved asks at its old address first,

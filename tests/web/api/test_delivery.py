@@ -4,8 +4,8 @@ import asyncio
 import unittest
 from unittest import mock
 
-from raftnet.web.api import handover
-from raftnet.web.api.handover import Acks
+from raftnet.web.api import delivery
+from raftnet.web.api.delivery import Acks
 from tests.client import fakenode
 from tests.web.api.asking import LIMIT_S, ApiCase
 
@@ -30,7 +30,7 @@ class AcksTest(ApiCase):
         self.assertEqual([await self.take(count) for count in (1, 5)], [1, 1])
 
     async def test_no_command_has_too_many(self) -> None:
-        with mock.patch.object(handover, "_RECEIPTS_MAX", 2):
+        with mock.patch.object(delivery, "_RECEIPTS_MAX", 2):
             self.assertEqual([await self.take(count) for count in (4, 5)], [2, 3])
 
     async def test_a_lease_that_has_ended_harms_no_other(self) -> None:
@@ -46,7 +46,7 @@ class AcksTest(ApiCase):
         self.assertEqual((await queue.describe()).leased, 0)
 
     async def test_without_an_answer_it_is_sent_again(self) -> None:
-        self.enterContext(mock.patch.object(handover, "_AGAIN_S", 0.0))
+        self.enterContext(mock.patch.object(delivery, "_AGAIN_S", 0.0))
         queue, acks = self.client.queue("jobs"), Acks(self.client)
         for how in (fakenode.SILENT_BEFORE, fakenode.SILENT_AFTER):
             await queue.enqueue("a")
@@ -60,8 +60,8 @@ class AcksTest(ApiCase):
             self.assertEqual((await queue.describe()).leased, 0)
 
     async def test_a_lease_that_ended_during_an_outage_is_said(self) -> None:
-        self.enterContext(mock.patch.object(handover, "_AGAIN_S", 0.0))
-        self.enterContext(mock.patch.object(handover, "LEASE_S", 0.05))
+        self.enterContext(mock.patch.object(delivery, "_AGAIN_S", 0.0))
+        self.enterContext(mock.patch.object(delivery, "LEASE_S", 0.05))
         queue, acks = self.client.queue("jobs"), Acks(self.client)
         await queue.enqueue("a")
         taken = await queue.lease(30.0)
@@ -78,7 +78,7 @@ class AcksTest(ApiCase):
         await self.post("/queues/jobs", "b")
         self.node.script += [None, fakenode.SILENT_BEFORE]
         await self.post("/queues/jobs/take")
-        with mock.patch.object(handover, "_SETTLED_S", 0.01):
+        with mock.patch.object(delivery, "_SETTLED_S", 0.01):
             async with asyncio.timeout(LIMIT_S / 2):
                 self.assertEqual((await self.get("/queues")).body, b"jobs\t1\n")
         self.node.connections[-1].close()       # so it is sent again at once

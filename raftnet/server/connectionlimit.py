@@ -1,4 +1,4 @@
-"""Places: for whom a node has room among its connections.
+"""The limit on a node's connections, and who gets one when it is reached.
 
 There are so many places for clients, and some more that clients never get:
 
@@ -19,7 +19,7 @@ _OWN_DESCRIPTORS = 64           # files, listener, connections to peers
 _PART_KEPT = 4                  # of few places, a fourth is kept for members, and one for guests
 
 
-class Places:
+class ConnectionLimit:
     """Counts connections; the Listener opens and closes them."""
 
     def __init__(self, config: NetConfig):

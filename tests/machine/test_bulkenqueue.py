@@ -5,7 +5,7 @@ import unittest
 from unittest import mock
 
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.machine import joined
+from raftnet.machine import bulkenqueue
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.wire import commands, queuecommands, requests
@@ -88,14 +88,14 @@ class SameTest(unittest.TestCase):
 
     def tell(self, one, two, payload):
         """The second machine performs one command after the other."""
-        perform = joined._perform
+        perform = bulkenqueue._perform
 
         def noted(*arguments):
             self.tries.append(perform(*arguments))
             return self.tries[-1]
-        with mock.patch.object(joined, "_perform", noted):
+        with mock.patch.object(bulkenqueue, "_perform", noted):
             applied = apply(one, payload)
-        with mock.patch.object(joined, "_perform", lambda *arguments: None):
+        with mock.patch.object(bulkenqueue, "_perform", lambda *arguments: None):
             self.assertEqual(applied, apply(two, payload), payload)
         self.assertEqual(state_of(one), state_of(two), payload)
 
