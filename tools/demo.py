@@ -27,9 +27,9 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.cli.arguments import path
 from raftnet.client import Client
-from raftnet.client.entries import entry_lines
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.raft.entry import Entry, EntryKind
+from raftnet.report.entries import entry_lines
 from raftnet.wire.address import PORT_MAX, parse_address
 from raftnet.wire.requests import NodeStatus
 from tools.netem import count_text

@@ -20,10 +20,13 @@ from raftnet.cli import (actions, kvactions, memberactions, queueactions, statsa
 from raftnet.cli.arguments import mark_literals, means_stdin
 from raftnet.cli.lineinput import read_lines
 from raftnet.cli.parsers import add_commands
-from raftnet.client import operations, receipts
-from raftnet.client.numbers import encode_question
-from raftnet.client.settings import setting_value
-from raftnet.client.transactions import encode_list, split_document
+from raftnet.client.calls.transactions import encode_list
+from raftnet.client.transactions import split_document
+from raftnet.client.values import receipts
+from raftnet.client.values.checks import (COUNT_MAX, check_ids, check_request_bytes, key_name,
+                                          message_data, milliseconds, queue_name, short_text)
+from raftnet.client.values.settings import setting_value
+from raftnet.client.values.statistics import encode_question
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.wire import commands, kvcommands, queuecommands, requests
@@ -54,7 +57,7 @@ def encode(words: argparse.Namespace) -> tuple[int, bytes]:
     """(kind, body) of the parsed words; raises RaftnetError for what no request can hold."""
     kind, body = _ENCODERS[words.action](words)
     if kind == Kind.REQUEST:
-        operations.check_request_bytes(len(body) - requests.REQUEST_HEAD_BYTES)
+        check_request_bytes(len(body) - requests.REQUEST_HEAD_BYTES)
     return kind, body
 
 
@@ -70,14 +73,14 @@ def _say(text: str) -> None:
 
 
 def _enqueue(words: argparse.Namespace) -> tuple[int, bytes]:
-    queue = operations.queue_name(words.queue)
+    queue = queue_name(words.queue)
     if list(map(means_stdin, words.message)) == [True]:
         lines = [line for line in read_lines(
             sys.stdin.fileno(), say=None if words.raw else _say) if line is not None]
         if not lines:
             raise RaftnetError("there is no message: stdin is empty")
         return _request(words, [_enqueue_command(words, queue, [line]) for line in lines])
-    messages = [operations.message_data(message) for message in words.message]
+    messages = [message_data(message) for message in words.message]
     return _request(words, [_enqueue_command(words, queue, messages)])
 
 
@@ -88,23 +91,23 @@ def _enqueue_command(words: argparse.Namespace, queue: bytes, messages: list[byt
     if words.dedup is not None:
         if len(messages) > 1 or means_stdin(words.message[0]):
             raise MalformedError("--dedup is the id of one message, given as an argument")
-        dedup = [operations.short_text(words.dedup, "--dedup")]
+        dedup = [short_text(words.dedup, "--dedup")]
     return queuecommands.encode_enqueue_with(
-        queue, messages, words.priority, operations.milliseconds(words.delay, "--delay"),
-        operations.milliseconds(words.ttl, "--ttl"), dedup)
+        queue, messages, words.priority, milliseconds(words.delay, "--delay"),
+        milliseconds(words.ttl, "--ttl"), dedup)
 
 
 def _dequeue(words: argparse.Namespace) -> tuple[int, bytes]:
-    wait_ms = min(round(words.wait * 1000), operations.COUNT_MAX)
-    queue = operations.queue_name(words.queue)
+    wait_ms = min(round(words.wait * 1000), COUNT_MAX)
+    queue = queue_name(words.queue)
     count = words.count or MachineConfig().dequeue_count_max    # all: as many as one request may
     if words.lease is None:
         command = commands.encode_dequeue(queue, count, wait_ms)
     else:
         consumer = receipts.default_consumer() if words.consumer is None else words.consumer
         command = queuecommands.newest_form(queuecommands.encode_lease(
-            queue, operations.milliseconds(words.lease, "--lease"), count, wait_ms,
-            operations.short_text(consumer, "--consumer")))
+            queue, milliseconds(words.lease, "--lease"), count, wait_ms,
+            short_text(consumer, "--consumer")))
     return _request(words, [command], wait_ms > 0)
 
 
@@ -113,15 +116,15 @@ def _ack(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _nack(words: argparse.Namespace) -> tuple[int, bytes]:
-    delay_ms = None if words.backoff else operations.milliseconds(words.delay, "--delay")
+    delay_ms = None if words.backoff else milliseconds(words.delay, "--delay")
     return _request(words, [queuecommands.encode_nack(
         receipts.parse_receipts(words.receipt), delay_ms,
-        operations.short_text(words.reason, "--reason"))])
+        short_text(words.reason, "--reason"))])
 
 
 def _extend(words: argparse.Namespace) -> tuple[int, bytes]:
     return _request(words, [queuecommands.encode_extend(
-        receipts.parse_receipts(words.receipt), operations.milliseconds(words.lease, "--lease"))])
+        receipts.parse_receipts(words.receipt), milliseconds(words.lease, "--lease"))])
 
 
 def _configure(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -129,28 +132,28 @@ def _configure(words: argparse.Namespace) -> tuple[int, bytes]:
     if not settings:
         return _describe(words)
     values = dict(setting_value(name, value) for name, value in settings.items())
-    return _request(words, [queuecommands.encode_configure(operations.queue_name(words.queue),
+    return _request(words, [queuecommands.encode_configure(queue_name(words.queue),
                                                            values)])
 
 
 def _delete(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _request(words, [queuecommands.encode_delete_queue(operations.queue_name(words.queue))])
+    return _request(words, [queuecommands.encode_delete_queue(queue_name(words.queue))])
 
 
 def _purge(words: argparse.Namespace) -> tuple[int, bytes]:
-    what = operations.queue_name(words.queue), MachineConfig().purge_count_max
+    what = queue_name(words.queue), MachineConfig().purge_count_max
     return _request(words, [queuecommands.encode_purge_with(*what, True) if words.leased
                             else queuecommands.encode_purge(*what)])
 
 
 def _redrive(words: argparse.Namespace) -> tuple[int, bytes]:
-    limit = min(words.count or operations.COUNT_MAX, MachineConfig().redrive_count_max)
-    to = operations.queue_name(words.to) if words.to else b""
-    queue = operations.queue_name(words.queue)
+    limit = min(words.count or COUNT_MAX, MachineConfig().redrive_count_max)
+    to = queue_name(words.to) if words.to else b""
+    queue = queue_name(words.queue)
     return _request(words, [
         queuecommands.encode_redrive(queue, to, limit) if words.ids is None
         else queuecommands.encode_redrive_with(
-            queue, to, limit, ids=operations.check_ids(words.ids))])
+            queue, to, limit, ids=check_ids(words.ids))])
 
 
 def _put(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -170,17 +173,17 @@ def _cas(words: argparse.Namespace) -> tuple[int, bytes]:
 
 def _put_value(words: argparse.Namespace, value: str, condition: Condition) -> tuple[int, bytes]:
     return _request(words, [kvcommands.encode_kv_put(
-        operations.key_name(words.key), kvactions.value_given(value),
-        operations.milliseconds(words.ttl, "--ttl"), condition)])
+        key_name(words.key), kvactions.value_given(value),
+        milliseconds(words.ttl, "--ttl"), condition)])
 
 
 def _delete_key(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _request(words, [kvcommands.encode_kv_delete(operations.key_name(words.key))])
+    return _request(words, [kvcommands.encode_kv_delete(key_name(words.key))])
 
 
 def _delete_where(words: argparse.Namespace) -> tuple[int, bytes]:
     return _request(words, [kvcommands.encode_kv_delete(
-        operations.key_name(words.key), kvactions.condition_given(words))])
+        key_name(words.key), kvactions.condition_given(words))])
 
 
 def _execute(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -192,11 +195,11 @@ def _execute(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _peek(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _read(words, commands.encode_peek(operations.queue_name(words.queue), words.count))
+    return _read(words, commands.encode_peek(queue_name(words.queue), words.count))
 
 
 def _size(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _read(words, commands.encode_size(operations.queue_name(words.queue)))
+    return _read(words, commands.encode_size(queue_name(words.queue)))
 
 
 def _queues(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -205,25 +208,25 @@ def _queues(words: argparse.Namespace) -> tuple[int, bytes]:
 
 def _describe(words: argparse.Namespace) -> tuple[int, bytes]:
     return _read(words, queuecommands.newest_form(
-        queuecommands.encode_describe(operations.queue_name(words.queue))))
+        queuecommands.encode_describe(queue_name(words.queue))))
 
 
 def _leases(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _read(words, queuecommands.encode_leases(operations.queue_name(words.queue),
+    return _read(words, queuecommands.encode_leases(queue_name(words.queue),
                                                     words.count))
 
 
 def _inspect(words: argparse.Namespace) -> tuple[int, bytes]:
     return _read(words, queuecommands.newest_form(
-        queuecommands.encode_inspect(operations.queue_name(words.queue), words.count)))
+        queuecommands.encode_inspect(queue_name(words.queue), words.count)))
 
 
 def _get(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _read(words, kvcommands.encode_kv_get(operations.key_name(words.key)))
+    return _read(words, kvcommands.encode_kv_get(key_name(words.key)))
 
 
 def _list_keys(words: argparse.Namespace) -> tuple[int, bytes]:
-    prefix = operations.short_text(words.prefix, "PREFIX")
+    prefix = short_text(words.prefix, "PREFIX")
     return _read(words, kvcommands.encode_kv_list(prefix, limit=PAGE_LIMIT))
 
 
@@ -248,7 +251,7 @@ def _status(words: argparse.Namespace) -> tuple[int, bytes]:
 
 def _stats(words: argparse.Namespace) -> tuple[int, bytes]:
     return Kind.STATISTICS, encode_question(
-        words.count or operations.COUNT_MAX, words.order, words.prefix, words.find, words.backlog,
+        words.count or COUNT_MAX, words.order, words.prefix, words.find, words.backlog,
         None)
 
 

@@ -13,22 +13,23 @@ from collections.abc import Callable
 
 from raftnet.cli import queueactions
 from raftnet.cli.arguments import means_stdin
-from raftnet.client.entries import entry_commands, entry_lines
 from raftnet.cli.following import follow
 from raftnet.cli.lineactions import enqueue_lines
 from raftnet.cli.lineinput import read_all
 from raftnet.cli.lineplace import LinePlace
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.jsonforms import (
-    enqueued_object, listed_object, message_object, outcome_object)
-from raftnet.client.operations import message_data, to_bytes
-from raftnet.client.resume import is_of
-from raftnet.client.transactions import Enqueued, json_object, split_document
+from raftnet.client.core.resume import is_of
+from raftnet.client.transactions import json_object, split_document
+from raftnet.client.values.checks import message_data, to_bytes
+from raftnet.client.values.messages import Enqueued
 from raftnet.errors import MalformedError
 from raftnet.input.jsontext import read_json
 from raftnet.input.names import describe_name, is_padded
 from raftnet.raft.entry import EntryKind
+from raftnet.report.entries import entry_commands, entry_lines
+from raftnet.report.jsonforms import (
+    enqueued_object, listed_object, message_object, outcome_object)
 
 DONE, REFUSED, WRONG_ARGUMENTS, NOTHING_THERE, NO_ANSWER = 0, 1, 2, 3, 4
 # Messages given as arguments travel in requests cut by these two alone, so that --resume can build

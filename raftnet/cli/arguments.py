@@ -7,9 +7,10 @@ import argparse
 import sys
 
 from raftnet import CLIENT_NAME
-from raftnet.client.changes import is_node_id
-from raftnet.client.operations import COUNT_MAX, LIMIT_MEANING, bounded_milliseconds, reason_text
-from raftnet.client.receipts import format_receipt, parse_receipt
+from raftnet.client.admin.changes import is_node_id
+from raftnet.client.values.checks import COUNT_MAX, bounded_milliseconds, reason_text
+from raftnet.client.values.receipts import format_receipt, parse_receipt
+from raftnet.client.values.statuses import LIMIT_MEANING
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import INVISIBLE, QUOTES, read_address, read_addresses

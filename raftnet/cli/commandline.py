@@ -16,7 +16,7 @@ from raftnet.cli.notation import split_arguments, without_execute
 from raftnet.cli.output import Output
 from raftnet.cli.parsers import CommandParser, build_parser, commands_of
 from raftnet.cli.run import open_client, run, run_steps
-from raftnet.client.servers import default_servers
+from raftnet.client.core.endpoint import default_servers
 from raftnet.errors import MalformedError
 
 

@@ -10,9 +10,9 @@ import shlex
 from raftnet.cli import actions, queueactions
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.jsonforms import default_dead_letter
-from raftnet.client.operations import to_bytes
+from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RaftnetError
+from raftnet.report.jsonforms import default_dead_letter
 from raftnet.wire.queuecommands import Setting
 
 _ALWAYS = (queueactions.inspect, queueactions.describe, actions.size)

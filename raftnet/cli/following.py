@@ -16,10 +16,10 @@ from raftnet.cli.again import command_again
 from raftnet.cli.interrupts import INTERRUPTED, Interrupts
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.jsonforms import message_object
-from raftnet.client.operations import Message
+from raftnet.client.values.messages import Message
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
+from raftnet.report.jsonforms import message_object
 
 MOMENT_S = 0.001            # a wait that is over before anybody notices
 _SETTLE_S = 2.0             # after Ctrl-C, for the outcome of what it broke off

@@ -11,7 +11,7 @@ import threading
 from types import FrameType
 from typing import Any, Self
 
-from raftnet.client.connection import clock
+from raftnet.client.core.clocks import clock
 
 INTERRUPTED = 130           # what shells report for SIGINT
 _PATIENCE = 3

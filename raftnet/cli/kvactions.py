@@ -13,11 +13,11 @@ from raftnet.cli.lineinput import read_all
 from raftnet.cli.output import Output
 from raftnet.client.calls.keys import time_left_ms
 from raftnet.client.client import Client
-from raftnet.client.jsonforms import item_object, key_object
-from raftnet.client.operations import key_name, message_data, to_bytes
-from raftnet.client.units import seconds_text
+from raftnet.client.values.checks import key_name, message_data, to_bytes
+from raftnet.client.values.units import seconds_text
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError, StateRefusedError
+from raftnet.report.jsonforms import item_object, key_object
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind, KvItem
 

@@ -21,7 +21,7 @@ from raftnet.cli.linestream import OVER, LineStream, OpenLines, Outcome, ask_for
 from raftnet.cli.output import Output
 from raftnet.client.calls.enqueues import stream_encoder
 from raftnet.client.client import Client
-from raftnet.client.session import FRAME_COMMAND_BYTES_MAX, FRAME_COMMANDS_MAX
+from raftnet.client.core.session import FRAME_COMMAND_BYTES_MAX, FRAME_COMMANDS_MAX
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
 

@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from raftnet.cli.interrupts import Interrupts
+from raftnet.client.blocking.stream import _reply_ids
 from raftnet.client.client import Client
-from raftnet.client.connection import clock
-from raftnet.client.session import Refusal
-from raftnet.client.stream import _reply_ids
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.session import Refusal
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import frames, requests
 from raftnet.wire.frames import Kind
@@ -116,7 +116,7 @@ def ask_for_lines(client: Client, lines: OpenLines, late: bool,
 
 
 class _EarlierRequest:
-    """An exchange (client/link.py): a request of a session that another process began."""
+    """An exchange (client/blocking/link.py): a request of a session that another process began."""
 
     known = False           # whether it was not executed
     resume = None

@@ -9,13 +9,13 @@ import time
 
 from raftnet.cli import membertable
 from raftnet.cli.output import Output
-from raftnet.client import statusview, why as reasons
-from raftnet.client.backup import HeldSnapshot
-from raftnet.client.changes import Changed
+from raftnet.client.admin.backup import HeldSnapshot
+from raftnet.client.admin.changes import Changed
 from raftnet.client.client import Client
-from raftnet.client.clocks import clock
-from raftnet.client.clusterview import ClusterView, Look
+from raftnet.client.core.clocks import clock
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
+from raftnet.report import statusview, why as reasons
+from raftnet.report.clusterview import ClusterView, Look
 from raftnet.wire.requests import NodeStatus
 
 DONE, REFUSED, NO_ANSWER = 0, 1, 4

@@ -14,8 +14,9 @@ from typing import BinaryIO, TextIO
 
 from raftnet import CLIENT_NAME
 from raftnet.cli.text import columns, one_line
-from raftnet.client.jsonforms import message_object
-from raftnet.client.operations import Message, to_bytes
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.messages import Message
+from raftnet.report.jsonforms import message_object
 from raftnet.wire.describe import describe_name
 
 

@@ -10,7 +10,7 @@ from raftnet.cli import (
 from raftnet.cli.again import PROGRAM
 from raftnet.cli.queueparsers import QUEUE, QUEUE_NEEDED, add_kv_commands, add_queue_commands
 from raftnet.cli.text import one_line
-from raftnet.client.servers import SERVERS_DEFAULT, SERVERS_VARIABLE
+from raftnet.client.core.endpoint import SERVERS_DEFAULT, SERVERS_VARIABLE
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
 

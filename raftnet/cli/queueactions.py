@@ -7,18 +7,19 @@ from collections.abc import Callable, Iterator
 
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.jsonforms import (
-    default_dead_letter, description_object, inspected_object, lease_object, leased_object,
-    reason_name, receipt_objects, settings_object)
-from raftnet.client.operations import (
-    STALE_MEANING, Message, check_receipt_count, to_bytes)
 from raftnet.client.queue import Moved, Queue
-from raftnet.client.receipts import format_receipt
-from raftnet.client.settings import NAMES, WORDS, setting_value
-from raftnet.client.textrows import description_rows, setting_rows
-from raftnet.client.units import seconds_text
+from raftnet.client.values.checks import check_receipt_count, to_bytes
+from raftnet.client.values.messages import Message
+from raftnet.client.values.receipts import format_receipt
+from raftnet.client.values.settings import NAMES, WORDS, setting_value
+from raftnet.client.values.statuses import STALE_MEANING
+from raftnet.client.values.units import seconds_text
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
+from raftnet.report.jsonforms import (
+    default_dead_letter, description_object, inspected_object, lease_object, leased_object,
+    reason_name, receipt_objects, settings_object)
+from raftnet.report.textrows import description_rows, setting_rows
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Event, Inspected, Outcome
 

@@ -9,7 +9,7 @@ import argparse
 
 from raftnet.cli import actions, arguments, kvactions, lineplace, queueactions
 from raftnet.cli.following import Unsaid
-from raftnet.client.settings import WORDS
+from raftnet.client.values.settings import WORDS
 from raftnet.wire.kvcommands import ConditionKind
 
 QUEUE, QUEUE_NEEDED = 1, 2

@@ -1,4 +1,4 @@
-"""The log for people: `request_log`. What `log` prints for scripts is in client/entries.py.
+"""The log for people: `request_log`. What `log` prints for scripts is in report/entries.py.
 
 Rules: a line for each command, with its result where that is known; of a membership, what it
 changes. What only ends a client's session or lets time pass has no line. Each text is one printable
@@ -8,10 +8,10 @@ line.
 from collections.abc import Iterator
 
 from raftnet.cli.replayed import Done
-from raftnet.client.entries import describe_member, entry_commands
 from raftnet.errors import MalformedError
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.membership import Membership, decode_membership
+from raftnet.report.entries import describe_member, entry_commands
 from raftnet.wire import commands, queueresults, transactions
 from raftnet.wire.commands import Operation, Status
 from raftnet.wire.describe import (

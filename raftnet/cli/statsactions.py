@@ -12,10 +12,10 @@ from raftnet.cli import arguments as kinds
 from raftnet.cli.output import Output
 from raftnet.cli.text import columns
 from raftnet.client.client import Client
-from raftnet.client.jsonforms import text_object
-from raftnet.client.numbers import ORDERS
-from raftnet.client.operations import COUNT_MAX
-from raftnet.client.statusview import duration
+from raftnet.client.values.checks import COUNT_MAX
+from raftnet.client.values.statistics import ORDERS
+from raftnet.report.jsonforms import text_object
+from raftnet.report.statusview import duration
 from raftnet.wire.describe import describe_name
 from raftnet.wire.durations import EDGES_MS
 from raftnet.wire.statistics import (

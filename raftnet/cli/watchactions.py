@@ -9,9 +9,10 @@ import argparse
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.output import Output
-from raftnet.client import operations, watching
+from raftnet.client import watching
 from raftnet.client.client import Client
-from raftnet.client.jsonforms import watched_object
+from raftnet.client.values.checks import key_name, queue_name, short_text
+from raftnet.report.jsonforms import watched_object
 
 _DONE = 0
 _WHATS = {"key": watching.KEY, "prefix": watching.PREFIX, "queue": watching.QUEUE}
@@ -46,8 +47,8 @@ def add_commands(command) -> None:
 def name_of(what: str, name: str) -> bytes:
     """What is watched, as bytes; raises MalformedError."""
     if what == "queue":
-        return operations.queue_name(name)
-    return operations.key_name(name) if what == "key" else operations.short_text(name, "a prefix")
+        return queue_name(name)
+    return key_name(name) if what == "key" else short_text(name, "a prefix")
 
 
 def what_of(what: str) -> int:

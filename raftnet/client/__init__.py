@@ -36,16 +36,15 @@ change with any version.
 
 from typing import TYPE_CHECKING
 
-from raftnet.client.backup import HeldSnapshot
-from raftnet.client.changes import Changed
+from raftnet.client.admin.backup import HeldSnapshot
+from raftnet.client.admin.changes import Changed
 from raftnet.client.client import Client
 from raftnet.client.consumer import Consumer
 from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
-from raftnet.client.operations import KeyItem, Message, QueueSize
 from raftnet.client.queue import Moved, Queue
-from raftnet.client.receipts import AsyncLeasedMessage, LeasedMessage, Receipt
-from raftnet.client.transactions import Enqueued, Purged
+from raftnet.client.values.messages import Enqueued, KeyItem, Message, Purged, QueueSize
+from raftnet.client.values.receipts import AsyncLeasedMessage, LeasedMessage, Receipt
 from raftnet.client.watching import Watching
 from raftnet.errors import (DiskFullError, ErrorCode, LockError, MalformedError, NoAnswerError,
                             RaftnetError, RefusedError, StateRefusedError, StorageError)

@@ -1,26 +1,26 @@
 """`Client`, the blocking face of the client library; its queues are in queue.py.
 
-Rules: it is thin. What the calls ask and give is defined in calls/, without I/O, and performer.py
-performs it. Loops, locks and pools have files of their own.
+Rules: it is thin. What the calls ask and give is defined in calls/, without I/O, and
+blocking/runner.py performs it. Loops, locks and pools have files of their own.
 """
 
 from collections.abc import Callable, Iterator
 
 from raftnet.client import watching
-from raftnet.client.backup import Backups, HeldSnapshot
-from raftnet.client.calls import cluster, keys, leases, lists, queues
-from raftnet.client.changes import Changed, Changes, Progress
+from raftnet.client.admin.backup import Backups, HeldSnapshot
+from raftnet.client.admin.changes import Changed, Changes, Progress
+from raftnet.client.blocking.runner import Performer
+from raftnet.client.calls import cluster, execute, keys, leases, queues
+from raftnet.client.core.endpoint import default_servers
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.resume import Resumed
 from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
-from raftnet.client.nodes import Nodes
-from raftnet.client.operations import KeyItem
-from raftnet.client.payloads import json_data
-from raftnet.client.performer import Performer
 from raftnet.client.queue import Queue
-from raftnet.client.receipts import Receipts
-from raftnet.client.resume import Resumed
-from raftnet.client.servers import default_servers
-from raftnet.client.times import Time
+from raftnet.client.values.messages import KeyItem
+from raftnet.client.values.payloads import json_data
+from raftnet.client.values.receipts import Receipts
+from raftnet.client.values.times import Time
 from raftnet.client.watching import Watching
 from raftnet.raft.entry import Entry
 from raftnet.wire.kvcommands import NO_CONDITION, Condition
@@ -123,7 +123,7 @@ class Client(Performer):
         tuple of Outcome, a version (put, delete), KeyItem (get), how many (purge); None for an
         absent key. Raises MalformedError for a list that is none, and StateRefusedError, with
         nothing done, where a condition does not hold, a receipt is stale, or a queue is full."""
-        return self._perform(lists.execute(self._known, operations_, when))
+        return self._perform(execute.execute(self._known, operations_, when))
 
     # --- leased messages
 

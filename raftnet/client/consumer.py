@@ -10,15 +10,15 @@ import contextlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from raftnet.client import connection
+from raftnet.client.blocking.repeating import Repeating, Wakeup
+from raftnet.client.blocking.stopping import END_S, Stop
 from raftnet.client.calls import leases
 from raftnet.client.calls.consuming import FULL_WAIT_S, Consuming
 from raftnet.client.calls.steps import Operation
-from raftnet.client.logs import warn
-from raftnet.client.receipts import LeasedMessage
-from raftnet.client.repeating import Repeating, Wakeup
-from raftnet.client.stopping import END_S, Stop
-from raftnet.client.times import Time
+from raftnet.client.core import forks
+from raftnet.client.core.logs import warn
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.values.times import Time
 from raftnet.errors import RaftnetError
 from raftnet.wire.queueresults import Outcome
 
@@ -63,13 +63,13 @@ class _LeaseKeeper:
         self._client = client
         self._held = consuming.held
         self._pool = client._pool           # closing the client replaces it
-        self._forks = connection.forks
+        self._forks = forks.count
         self._has_left = False
         self._thread = Repeating(self._extend, consuming.extend_every_s, "raftnet leases")
 
     def leave(self) -> None:
         """Give back what the loop still holds, and end once the program has settled the rest."""
-        if self._forks != connection.forks:
+        if self._forks != forks.count:
             return
         command = self._held.leave()
         self._has_left, self._held.on_change = True, self._end_if_done

@@ -1,17 +1,17 @@
 """Lock and Leadership: a right that one program has at a time, for a blocking client. Their rules
-are in ownership.py. A thread renews them."""
+are in lockstate.py. A thread renews them."""
 
 import contextlib
 import threading
 from typing import Any, Self
 
-from raftnet.client import connection
+from raftnet.client.blocking.repeating import Repeating
+from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls.locks import Hold
-from raftnet.client.clocks import clock
-from raftnet.client.ownership import FREES, Ownership
-from raftnet.client.repeating import Repeating
-from raftnet.client.stopping import END_S
-from raftnet.client.times import Time
+from raftnet.client.core import forks
+from raftnet.client.core.clocks import clock
+from raftnet.client.lockstate import FREES, Ownership
+from raftnet.client.values.times import Time
 from raftnet.errors import RaftnetError
 
 
@@ -44,7 +44,7 @@ class Lock(Ownership):
     def release(self) -> None:
         """Let others have it. Where nobody answers, they get it when its time is over."""
         renewing, self._renewing = self._renewing, None
-        if renewing is not None and self._forks == connection.forks:
+        if renewing is not None and self._forks == forks.count:
             renewing.end()
             with contextlib.suppress(RaftnetError):
                 self._client._perform_within(self._hold.release(), END_S)
@@ -55,7 +55,7 @@ class Lock(Ownership):
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        held = self.held or self._forks != connection.forks
+        held = self.held or self._forks != forks.count
         self.release()
         if not held and error is None:
             self._tell_loss()

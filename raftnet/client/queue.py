@@ -2,15 +2,15 @@
 
 from collections.abc import Callable, Iterable, Iterator
 
-from raftnet.client import operations
+from raftnet.client.blocking.stream import Stream
 from raftnet.client.calls import dequeues, enqueues, leases, queues
 from raftnet.client.calls.queues import Moved
 from raftnet.client.consumer import Consumer
-from raftnet.client.operations import Message, QueueSize
-from raftnet.client.payloads import json_data, json_list
-from raftnet.client.receipts import LeasedMessage
-from raftnet.client.stream import Stream
-from raftnet.client.times import Time
+from raftnet.client.values.checks import queue_name
+from raftnet.client.values.messages import Message, QueueSize
+from raftnet.client.values.payloads import json_data, json_list
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.values.times import Time
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire.queueresults import Description, Inspected, LeaseUnderWay
@@ -35,7 +35,7 @@ class Queue:
     def __init__(self, client, name: str):
         self.name = name
         self._client = client
-        self._name = operations.queue_name(name)
+        self._name = queue_name(name)
         self._known = client._known
         self._perform = client._perform
 

@@ -23,11 +23,13 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from typing import NamedTuple
 
-from raftnet.client.clocks import clock
-from raftnet.client.link import Link, Read
-from raftnet.client.operations import check_status, key_name, queue_name, short_text
-from raftnet.client.session import Refusal
-from raftnet.client.times import Time, to_seconds
+from raftnet.client.blocking.link import Link
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.exchange import Read
+from raftnet.client.core.session import Refusal
+from raftnet.client.values.checks import key_name, queue_name, short_text
+from raftnet.client.values.statuses import check_status
+from raftnet.client.values.times import Time, to_seconds
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.wire import frames, kvcommands, requests
 from raftnet.wire.commands import Status

@@ -36,8 +36,8 @@ from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 from raftnet import IS_CHECKOUT, NODE_COMMAND
-from raftnet.client.connection import clock
-from raftnet.client.link import ask_node
+from raftnet.client.blocking.link import ask_node
+from raftnet.client.core.clocks import clock
 from raftnet.errors import RaftnetError
 from raftnet.server.childprocess import python_command
 from raftnet.storage.defaultpaths import PARENT_NAME, directory_name, installed_parent

@@ -19,7 +19,11 @@ from typing import NoReturn
 
 from raftnet import IS_CHECKOUT, VERSION, WEB_COMMAND
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.servers import SERVERS_DEFAULT, SERVERS_VARIABLE, default_servers
+from raftnet.client.core.endpoint import (
+    SERVERS_DEFAULT,
+    SERVERS_VARIABLE,
+    default_servers,
+)
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import is_loopback, read_address, read_addresses
 from raftnet.input.paths import read_path

@@ -24,9 +24,9 @@ from typing import Any
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.aio.once import OnceClient, reply_of
+from raftnet.client.aio.idempotent import OnceClient, reply_of
 from raftnet.client.calls.steps import Command, result_of
-from raftnet.client.clocks import clock, session_clock
+from raftnet.client.core.clocks import clock, session_clock
 from raftnet.errors import (
     ErrorCode,
     MalformedError,

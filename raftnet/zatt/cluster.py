@@ -10,9 +10,9 @@ import errno
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
+from raftnet.client.blocking.link import ask_node
 from raftnet.client.client import Client
-from raftnet.client.clocks import clock
-from raftnet.client.link import ask_node
+from raftnet.client.core.clocks import clock
 from raftnet.errors import (
     ErrorCode,
     MalformedError,

@@ -40,6 +40,7 @@ _INPUT = {"raftnet.input", "raftnet.wire.address"} | _GROUND
 _SERVER = {"raftnet.server", "raftnet.input", "raftnet.node.replica"} | _NODE
 _CLIENT = {"raftnet.client", "raftnet.input", "raftnet.raft.entry", "raftnet.raft.membership",
            "raftnet.storage.syncing"} | _WIRE
+_REPORT = {"raftnet.report"} | _CLIENT
 FLOORS = {
     "raftnet": set(),
     "raftnet.errors": set(),
@@ -68,10 +69,11 @@ FLOORS = {
                          "raftnet.cli"},
     "raftnet.makesnapshot": {"raftnet.server.snapshotchild"},
     "raftnet.client": _CLIENT,
-    "raftnet.cli": {"raftnet.cli"} | _CLIENT,
-    "raftnet.cli.replayed": {"raftnet.machine"} | _CLIENT,
+    "raftnet.report": _REPORT,
+    "raftnet.cli": {"raftnet.cli"} | _REPORT,
+    "raftnet.cli.replayed": {"raftnet.machine"} | _REPORT,
     "raftnet.web": {"raftnet.web", "raftnet.server.descriptors", "raftnet.storage.defaultpaths"}
-                   | _CLIENT,
+                   | _REPORT,
     "raftnet.zatt": {"raftnet.zatt"} | _CLIENT,
     "raftnet.zatt.settings": {"raftnet.server.configfile"} | _INPUT,
     "raftnet.zatt.command": {"raftnet.zatt.settings", "raftnet.server",
@@ -266,7 +268,7 @@ class TestLayers(unittest.TestCase):
             if module and module not in found:
                 found.add(module)
                 waiting += [module.rpartition(".")[0], *self.imported.get(module, ())]
-        self.assertIn("raftnet.client.link", found)
+        self.assertIn("raftnet.client.blocking.link", found)
         self.assertEqual({name for name in found if "asyncio" in name or ".aio" in name}, set())
 
     def test_lengths_and_left_overs(self):

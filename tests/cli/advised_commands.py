@@ -22,8 +22,8 @@ from pathlib import Path
 from unittest import mock
 
 from raftnet.cli.commandline import main
-from raftnet.client import Client, advice, why
-from raftnet.client.clusterview import ClusterView
+from raftnet.client import Client
+from raftnet.client.values import advice
 from raftnet.localcluster.processes import (
     ROOT,
     LocalCluster,
@@ -32,6 +32,8 @@ from raftnet.localcluster.processes import (
     reserve_port,
     wait_until,
 )
+from raftnet.report import why
+from raftnet.report.clusterview import ClusterView
 from raftnet.web.observer.sight import Moment, Sight
 from raftnet.web.page.events import Events
 from raftnet.web.page.moment import moment_object
@@ -51,7 +53,8 @@ COVERED: set[str] = set()
 def trees() -> dict[str, ast.Module]:
     """Return the parsed modules that talk to operators, by path within the package."""
     return {path.relative_to(PACKAGE).as_posix(): ast.parse(path.read_text("utf-8"))
-            for folder in ("client", "cli", "web") for path in (PACKAGE / folder).rglob("*.py")}
+            for folder in ("client", "report", "cli", "web")
+            for path in (PACKAGE / folder).rglob("*.py")}
 
 
 @functools.cache
@@ -167,7 +170,7 @@ class PastingCase(unittest.TestCase):
 class FoundingTest(PastingCase):
     """No node runs."""
 
-    @runs("client/why.py:_nobody")
+    @runs("report/why.py:_nobody")
     def test_a_cluster_on_this_machine(self):
         def three_ports():
             (first,) = free_ports(1)
@@ -178,7 +181,7 @@ class FoundingTest(PastingCase):
         self.paste(self.advised(servers, "nobody_answers"), __nodes="--no-web --nodes")
         self.wait_for_members(servers)
 
-    @runs("client/why.py:_nobody")
+    @runs("report/why.py:_nobody")
     def test_a_node_on_each_machine(self):
         servers = [self.free_address() for _ in range(3)]
         command = self.advised(servers, "nobody_answers")
@@ -222,7 +225,7 @@ class GrowingTest(PastingCase):
         self.assert_grown()
         self.assertEqual(files(), before)
 
-    @runs("client/findings.py:tolerance", "web/page/moment.py:moment_object")
+    @runs("report/findings.py:tolerance", "web/page/moment.py:moment_object")
     def test_too_few_voters(self):
         command = self.advised(self.servers, "tolerates_nothing")
         sight = Sight(Moment(0, 0), why.look_around(self.servers, WAIT_S), None, {}, None, {})
@@ -231,8 +234,8 @@ class GrowingTest(PastingCase):
         self.paste(command, NEW_ADDRESS=self.new)
         self.assert_grown()
 
-    @runs("client/findings.py:target_not_reached", "client/statusview.py:target_text",
-          "client/changes.py:_ask_newcomer")
+    @runs("report/findings.py:target_not_reached", "client/admin/progress.py:target_text",
+          "client/admin/changes.py:_ask_newcomer")
     def test_a_wanted_node_that_does_not_run(self):
         refusal = self.say(self.servers, "add", self.new)
         self.say(self.servers, "members", "--no-wait", "--set", f"{self.servers[0]},{self.new}")
@@ -241,20 +244,20 @@ class GrowingTest(PastingCase):
         self.paste(command)
         self.assert_grown()
 
-    @runs("client/changes.py:_ask_newcomer")
+    @runs("client/admin/changes.py:_ask_newcomer")
     def test_a_learner_that_does_not_run(self):
         self.paste(self.command_in(self.say(self.servers, "add", "--learner", self.new)))
         wait_until(lambda: port_is_taken(self.new), WAIT_S, "the learner listens")
         self.say(self.servers, "add", "--learner", self.new)
         self.assert_grown()
 
-    @runs("client/changes.py:_replace_it")
+    @runs("client/admin/changes.py:_replace_it")
     def test_a_node_with_data_of_its_own(self):
         node = self.start_other()
         self.say([self.new], "enqueue", "its own")
         self.replace(node, self.command_in(self.say(self.servers, "add", self.new)))
 
-    @runs("client/findings.py:outsiders")
+    @runs("report/findings.py:outsiders")
     def test_a_node_that_is_added_removed_and_brought_back(self):
         node = self.start_other("--join", self.free_address())
         servers = [*self.servers, self.new]

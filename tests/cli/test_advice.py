@@ -32,7 +32,7 @@ class CoverageTest(unittest.TestCase):
             if spelled.search(text) or client.search(text):
                 found.add(path.name)
         # parsers.py has the help texts; run.py says what `raftnet cluster` is for.
-        self.assertEqual(found, {"client/advice.py", "cli/parsers.py", "cli/run.py"})
+        self.assertEqual(found, {"client/values/advice.py", "cli/parsers.py", "cli/run.py"})
 
 
 if __name__ == "__main__":

@@ -14,12 +14,12 @@ from pathlib import Path
 from raftnet.cli.parsers import build_parser
 from raftnet.cli.shell import split_line
 from raftnet.client import Client
-from raftnet.client.entries import entry_lines
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, encode_membership
+from raftnet.report.entries import entry_lines
 from raftnet.wire.commands import STATE_VERSION
 from tests.cli.commandlines import CommandLineCase
 from tests.client import fakenode

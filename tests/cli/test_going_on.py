@@ -17,7 +17,7 @@ from zlib import crc32
 from raftnet.cli import following, linestream
 from raftnet.cli.lineplace import LinePlace, parse_line_place
 from raftnet.client import Client, Queue
-from raftnet.client.session import ClientSession, enqueue_encoder
+from raftnet.client.core.session import ClientSession, enqueue_encoder
 from raftnet.wire import requests
 from tests.cli.commandlines import CommandLineCase
 from tests.cli.terminals import Typed, wait_until_asleep
@@ -189,7 +189,7 @@ class Following(GoingOn):
             with self.subTest(more):
                 self.fill(self.all)
                 self.leader.script += [None, fakenode.DEAF] + [fakenode.SILENT_BEFORE] * 99
-                with mock.patch("raftnet.client.session.RESEND_S", 0.1):
+                with mock.patch("raftnet.client.core.session.RESEND_S", 0.1):
                     status, out, err = self.run_words("--timeout", "0.1", "dequeue", "--follow",
                                                       "--wait", "0.1", *more)
                 self.assertEqual((status, len(out.split())), (4, 100))
@@ -228,7 +228,7 @@ class Following(GoingOn):
 
     def test_ctrl_c_before_a_resumed_request_keeps_its_token(self):
         self.leader.script += [fakenode.DEAF] + [fakenode.SILENT_BEFORE] * 99
-        with mock.patch("raftnet.client.session.RESEND_S", 0.1):
+        with mock.patch("raftnet.client.core.session.RESEND_S", 0.1):
             status, out, err = self.run_words("--timeout", "0.1", "dequeue", "--follow",
                                               "--wait", "0.1")
         self.assertEqual((status, out), (4, ""))

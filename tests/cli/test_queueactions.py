@@ -9,7 +9,7 @@ from unittest import mock
 from raftnet.cli import parsers
 from raftnet.client import Client
 from raftnet.client.calls import queues
-from raftnet.client.receipts import default_consumer
+from raftnet.client.values.receipts import default_consumer
 from raftnet.errors import MalformedError, StateRefusedError
 from raftnet.wire import queuecommands
 from raftnet.wire.commands import Status

@@ -10,7 +10,8 @@ import unittest
 from raftnet.cli import parsers
 from raftnet.cli.queueactions import default_dead_letter
 from raftnet.client import Client
-from raftnet.client.operations import check_status, reason_text
+from raftnet.client.values.checks import reason_text
+from raftnet.client.values.statuses import check_status
 from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.machine import settings
 from raftnet.wire.commands import Status

@@ -6,10 +6,10 @@ import unittest
 from unittest import mock
 
 from raftnet.cli import memberactions
-from raftnet.client import link
-from raftnet.client.clocks import clock
-from raftnet.client.clusterview import Look
-from raftnet.client.why import explain, look_around
+from raftnet.client.blocking import link
+from raftnet.client.core.clocks import clock
+from raftnet.report.clusterview import Look
+from raftnet.report.why import explain, look_around
 from tests.cli import test_commandline
 from tests.client.fakenode import FakeCluster
 from tests.client.test_why import REFUSED, Play

@@ -27,9 +27,9 @@ from raftnet.client import (
     AsyncLock,
     AsyncQueue,
     AsyncWatching,
-    connection,
     watching,
 )
+from raftnet.client.core import forks
 from raftnet.client.watching import KEY, PREFIX, QUEUE
 
 LIMIT_S = 20.0
@@ -47,8 +47,8 @@ class _Loop(threading.local):
 
     def run(self, work: Callable[[], Awaitable[Any]]) -> Any:
         """What it gives, awaited by this thread's task."""
-        if _Loop.loop is None or _Loop.forks != connection.forks:
-            _Loop.loop, _Loop.forks = asyncio.new_event_loop(), connection.forks
+        if _Loop.loop is None or _Loop.forks != forks.count:
+            _Loop.loop, _Loop.forks = asyncio.new_event_loop(), forks.count
             threading.Thread(target=_Loop.loop.run_forever, daemon=True).start()
         loop = _Loop.loop
         if self.its is not loop:

@@ -32,7 +32,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 from zlib import crc32
 
-from raftnet.client.clocks import clock
+from raftnet.client.core.clocks import clock
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine

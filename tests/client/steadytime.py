@@ -19,8 +19,8 @@ import time
 from collections.abc import Callable, Iterator
 from unittest import mock
 
-from raftnet.client import clocks
-from raftnet.client.connection import Connection
+from raftnet.client.blocking.connection import Connection
+from raftnet.client.core import clocks
 
 _LOOK_S = 0.01
 _GAP_S = 0.02               # so much of a gap is counted

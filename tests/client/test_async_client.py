@@ -7,16 +7,11 @@ import warnings
 from collections.abc import Awaitable, Callable
 from unittest import mock
 
-from raftnet.client import (
-    AsyncClient,
-    MalformedError,
-    NoAnswerError,
-    RefusedError,
-    timeouts,
-)
+from raftnet.client import AsyncClient, MalformedError, NoAnswerError, RefusedError
 from raftnet.client import client as clients
-from raftnet.client.aio import lane as lanes
-from raftnet.client.aio import spares, watching
+from raftnet.client.aio import cancelled, watching
+from raftnet.client.aio import slots as lanes
+from raftnet.client.core import timeouts
 from raftnet.errors import ErrorCode
 from raftnet.wire import commands, requests, watches
 from raftnet.wire.frames import Kind
@@ -34,7 +29,8 @@ class AsyncCase(unittest.IsolatedAsyncioTestCase):
         self.cluster = FakeCluster()
         self.addCleanup(self.cluster.close)
         self.leader, self.follower = self.cluster.node(), self.cluster.node()
-        for module, name, seconds in ((spares, "SPARE_S", 0.05), (timeouts, "QUIET_S_MIN", 0.1),
+        for module, name, seconds in ((cancelled, "SPARE_S", 0.05),
+                                      (timeouts, "QUIET_S_MIN", 0.1),
                                       (timeouts, "ANSWER_S_MIN", 0.1)):
             self.enterContext(mock.patch.object(module, name, seconds))
 
@@ -96,7 +92,7 @@ class CancelledTest(AsyncCase):
     """No message is lost."""
 
     async def test_the_next_dequeue_has_the_place_and_the_message(self) -> None:
-        self.enterContext(mock.patch.object(spares, "SPARE_S", LIMIT_S))
+        self.enterContext(mock.patch.object(cancelled, "SPARE_S", LIMIT_S))
         for take in (lambda: self.queue.dequeue(wait_s=30), self.queue.dequeue,
                      lambda: self.queue.dequeue_many(9)):
             await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)))
@@ -108,7 +104,7 @@ class CancelledTest(AsyncCase):
         self.assertEqual(self.cluster.waits(), [])
 
     async def test_a_loop_with_a_time_limit_asks_once(self) -> None:
-        self.enterContext(mock.patch.object(spares, "SPARE_S", LIMIT_S))
+        self.enterContext(mock.patch.object(cancelled, "SPARE_S", LIMIT_S))
 
         async def take() -> str:
             while True:
@@ -157,14 +153,14 @@ class CancelledTest(AsyncCase):
         self.assertEqual((again.text, again.deliveries), ("a", 2))
 
     async def test_the_answer_came_in_the_same_moment(self) -> None:
-        self.enterContext(mock.patch.object(spares, "SPARE_S", LIMIT_S))
+        self.enterContext(mock.patch.object(cancelled, "SPARE_S", LIMIT_S))
         task = await self.waiting(self.queue.dequeue(wait_s=20))
-        answered = spares.Line._answered
+        answered = cancelled.Line._answered
 
-        def and_cancelled(line: spares.Line, lane: object) -> None:
+        def and_cancelled(line: cancelled.Line, lane: object) -> None:
             answered(line, lane)
             task.cancel()
-        with mock.patch.object(spares.Line, "_answered", and_cancelled):
+        with mock.patch.object(cancelled.Line, "_answered", and_cancelled):
             self.cluster.apply(_enqueue(b"a"))
             with self.assertRaises(asyncio.CancelledError):
                 await task

@@ -14,7 +14,7 @@ from raftnet.client import (
     LockError,
     NoAnswerError,
 )
-from raftnet.client.aio import spares
+from raftnet.client.aio import cancelled
 from raftnet.errors import ErrorCode
 from tests.client.fakenode import Refuse
 from tests.client.test_async_client import LIMIT_S, AsyncCase
@@ -107,12 +107,12 @@ class LeavingTest(AsyncCase):
         await self.queue.purge()
         await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a")
         put_back = asyncio.Event()
-        begin = spares.Line.begin
+        begin = cancelled.Line.begin
 
-        def slowly(line: spares.Line, *args: object, **kwargs: object) -> asyncio.Future:
+        def slowly(line: cancelled.Line, *args: object, **kwargs: object) -> asyncio.Future:
             put_back.set()
             return begin(line, *args, **kwargs)
-        with mock.patch.object(spares.Line, "begin", slowly):
+        with mock.patch.object(cancelled.Line, "begin", slowly):
             await asyncio.wait_for(put_back.wait(), LIMIT_S)
         await self.client.close()
         self.assertEqual((self.left(), self.told), (["a"], []))

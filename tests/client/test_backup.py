@@ -15,13 +15,16 @@ import time
 import unittest
 from unittest import mock
 
-from raftnet.client import Client, backup, link, partialfile, timeouts
-from raftnet.client.backup import PART_BYTES, PARTS_IN_FLIGHT, Transfer
-from raftnet.client.partialfile import PartialFile
+from raftnet.client import Client
+from raftnet.client.admin import backup, partialfile
+from raftnet.client.admin.backup import PART_BYTES, PARTS_IN_FLIGHT, Transfer
+from raftnet.client.admin.partialfile import PartialFile
+from raftnet.client.blocking import link
+from raftnet.client.core import timeouts
 from raftnet.errors import (DiskFullError, ErrorCode, MalformedError, NoAnswerError, RefusedError,
                             StorageError)
-from raftnet.wire import requests
 from raftnet.storage.snapshot import MAGIC as SNAPSHOT_MAGIC
+from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.snapshots import (Part, Taken, decode_read_snapshot, encode_snapshot_part,
                                     encode_snapshot_taken)

@@ -9,15 +9,15 @@ from raftnet.client.calls import (
     dequeues,
     enqueues,
     keys,
-    known,
     leases,
     queues,
+    state,
 )
 from raftnet.client.calls.heldleases import HeldLeases
-from raftnet.client.calls.known import Known, Shared
+from raftnet.client.calls.state import Known, Shared
 from raftnet.client.calls.steps import Command, Items, Question, result_of
-from raftnet.client.nodes import Nodes
-from raftnet.client.receipts import LeasedMessage
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.values.receipts import LeasedMessage
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, kvcommands, queueresults, requests
@@ -119,10 +119,10 @@ class NewestFormsTest(CallsCase):
     def test_the_older_form_then_and_for_a_while(self) -> None:
         none = Status.EMPTY, b""
         now = [1000.0]
-        with mock.patch.object(known, "clock", lambda: now[0]):
+        with mock.patch.object(state, "clock", lambda: now[0]):
             self.lease(TOO_OLD, none)
             self.lease(none)
-            now[0] += known.NEWEST_AGAIN_S
+            now[0] += state.NEWEST_AGAIN_S
             self.lease(none)
         self.assertEqual(self.codes(), [Operation.LEASE_WITH, Operation.LEASE, Operation.LEASE,
                                         Operation.LEASE_WITH])

@@ -4,7 +4,7 @@ import json
 import unittest
 from unittest import mock
 
-from raftnet.client import changes
+from raftnet.client.admin import changes
 from raftnet.client.client import Client
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import joining, requests

@@ -12,11 +12,12 @@ from unittest import mock
 
 from raftnet.client import Client, QueueSize
 from raftnet.client import client as clients
-from raftnet.client import link as links
-from raftnet.client import clocks, pool, timeouts
-from raftnet.client import session as sessions
 from raftnet.client.aio import pulse
+from raftnet.client.blocking import pool
+from raftnet.client.blocking import link as links
 from raftnet.client.calls import dequeues, queues
+from raftnet.client.core import clocks, timeouts
+from raftnet.client.core import session as sessions
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.machine.closedsessions import ROW

@@ -17,10 +17,10 @@ from raftnet.client import (
     NoAnswerError,
     Outcome,
     consumer,
-    stopping,
 )
+from raftnet.client.blocking import stopping
 from raftnet.client.calls import consuming
-from raftnet.client.receipts import reason_of
+from raftnet.client.values.receipts import reason_of
 from raftnet.errors import ErrorCode
 from raftnet.wire.commands import Operation
 from tests.client import fakenode

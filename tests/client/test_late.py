@@ -5,7 +5,8 @@ import unittest
 from unittest import mock
 
 from raftnet.cli.arguments import resumed
-from raftnet.client import Client, NoAnswerError, clocks
+from raftnet.client import Client, NoAnswerError
+from raftnet.client.core import clocks
 from tests.client import fakenode
 from tests.client.fakenode import FakeCluster
 from tests.client.test_client import unused_address
@@ -22,7 +23,7 @@ class LateTest(unittest.TestCase):
     def enqueue(self, resume=None, minutes: float = 0.0) -> int:
         """So much later."""
         later = time.time() + 60 * minutes
-        with mock.patch("raftnet.client.resume.time.time", lambda: later), \
+        with mock.patch("raftnet.client.core.resume.time.time", lambda: later), \
                 Client([self.node.address], 0.3, resume=resume) as client:
             try:
                 return client.queue().enqueue("x")

@@ -4,7 +4,7 @@ import unittest
 from unittest import mock
 
 from raftnet.cli import memberactions
-from raftnet.client.why import explain, look_around
+from raftnet.report.why import explain, look_around
 from raftnet.wire.frames import Kind
 from raftnet.wire.limits import limit_advice, limit_text
 from raftnet.wire.memory import MemoryUse, encode_memory_reply

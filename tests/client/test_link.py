@@ -8,13 +8,12 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client
-from raftnet.client import connection as connections
-from raftnet.client import leadersearch
-from raftnet.client import link as links
-from raftnet.client import timeouts
-from raftnet.client.aio import line
-from raftnet.client.clocks import clock, session_clock
-from raftnet.client.connection import Connection
+from raftnet.client.aio import link as line
+from raftnet.client.blocking import connection as connections
+from raftnet.client.blocking import link as links
+from raftnet.client.blocking.connection import Connection
+from raftnet.client.core import leadersearch, timeouts
+from raftnet.client.core.clocks import clock, session_clock
 from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame

@@ -13,7 +13,7 @@ from raftnet.client import (
     LockError,
     MalformedError,
     StateRefusedError,
-    ownership,
+    lockstate,
 )
 from raftnet.client.calls import locks
 from raftnet.wire.commands import Operation
@@ -59,7 +59,7 @@ class KeysTest(unittest.TestCase):
         self.assertEqual(numbers, sorted(set(numbers)))
         self.assertIsNone(self.client.kv_get("one"))
 
-    @mock.patch.object(ownership, "RENEWALS", 1_000)
+    @mock.patch.object(lockstate, "RENEWALS", 1_000)
     def test_it_is_kept_for_longer_than_its_time_and_told_when_lost(self) -> None:
         cluster = FakeCluster()
         self.addCleanup(cluster.close)
@@ -120,7 +120,7 @@ class KeysTest(unittest.TestCase):
 
         self.enterContext(mock.patch.object(locks, "keys", mock.Mock(
             put=slow_put, delete=locks.keys.delete)))
-        for module in (locks, ownership):
+        for module in (locks, lockstate):
             self.enterContext(mock.patch.object(module, "clock", lambda: passed[0]))
         return self.enterContext(Client([address]))
 

@@ -33,8 +33,9 @@ def names_of_the_library() -> dict[str, object]:
     found = {}
     for package in ("raftnet.client", "raftnet.wire", "raftnet.raft.entry"):
         module = importlib.import_module(package)
-        names = [found.name for found in pkgutil.iter_modules(getattr(module, "__path__", []))]
-        for module in [module] + [importlib.import_module(f"{package}.{name}") for name in names]:
+        below = pkgutil.walk_packages(getattr(module, "__path__", []), f"{package}.")
+        names = [each.name for each in below if ".workers" not in each.name]    # it has its help
+        for module in [module, *map(importlib.import_module, names)]:
             found |= {name: value for name, value in vars(module).items()
                       if inspect.isclass(value) and value.__module__ == module.__name__}
     return found | {name: value for name, value in vars(errors).items() if inspect.isclass(value)}

@@ -4,8 +4,9 @@ import json
 import unittest
 from unittest import mock
 
-from raftnet.client import Client, MalformedError, NoAnswerError, receipts
+from raftnet.client import Client, MalformedError, NoAnswerError
 from raftnet.client.calls import queues
+from raftnet.client.values import receipts
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Operation
 from tests.cli import test_commandline

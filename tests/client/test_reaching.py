@@ -3,7 +3,9 @@
 import unittest
 from unittest import mock
 
-from raftnet.client import Client, NoAnswerError, leadersearch, link
+from raftnet.client import Client, NoAnswerError
+from raftnet.client.blocking import link
+from raftnet.client.core import leadersearch
 from raftnet.errors import ErrorCode
 from tests.client import steadytime
 from tests.client.fakenode import FakeCluster, Refuse

@@ -2,8 +2,8 @@
 
 import unittest
 
-from raftnet.client.receipts import (default_consumer, format_receipt, parse_receipt,
-                                     parse_receipts)
+from raftnet.client.values.receipts import (default_consumer, format_receipt, parse_receipt,
+                                            parse_receipts)
 from raftnet.errors import MalformedError
 
 U64 = 2 ** 64 - 1

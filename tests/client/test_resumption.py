@@ -9,7 +9,7 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client
-from raftnet.client.session import request_checksum
+from raftnet.client.core.session import request_checksum
 from raftnet.errors import MalformedError, NoAnswerError
 from raftnet.wire import commands
 from tests.cli import test_commandline

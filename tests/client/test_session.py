@@ -3,8 +3,8 @@
 import time
 import unittest
 
-from raftnet.client import session as sessions
-from raftnet.client.session import ClientSession, enqueue_encoder
+from raftnet.client.core import session as sessions
+from raftnet.client.core.session import ClientSession, enqueue_encoder
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import FrameReader, Kind

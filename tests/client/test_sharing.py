@@ -13,7 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 from raftnet import errors
-from raftnet.client import Client, NoAnswerError, leadersearch
+from raftnet.client import Client, NoAnswerError
+from raftnet.client.core import leadersearch
 from raftnet.client.watching import PREFIX, watch
 from tests.client.fakenode import FakeCluster
 from tests.thorough import only_thorough, runs

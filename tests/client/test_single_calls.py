@@ -4,9 +4,11 @@ import signal
 import unittest
 from unittest import mock
 
-from raftnet.client import Client, link, timeouts
-from raftnet.client.connection import Connection
-from raftnet.client.link import Link
+from raftnet.client import Client
+from raftnet.client.blocking import link
+from raftnet.client.blocking.connection import Connection
+from raftnet.client.blocking.link import Link
+from raftnet.client.core import timeouts
 from raftnet.errors import ErrorCode, NoAnswerError, StateRefusedError
 from tests.client import fakenode
 from tests.client.fakenode import FakeCluster, Refuse

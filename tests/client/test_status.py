@@ -3,8 +3,8 @@ makes of it: on replicas in one process, and through the bytes of the frame."""
 
 import unittest
 
-from raftnet.client.clusterview import Look
-from raftnet.client.why import explain
+from raftnet.report.clusterview import Look
+from raftnet.report.why import explain
 from raftnet.storage.store import Store
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind

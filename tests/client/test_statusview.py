@@ -3,7 +3,8 @@
 import unittest
 from unittest import mock
 
-from raftnet.client import statusview
+from raftnet.client.admin.progress import held_text, share_text
+from raftnet.report import statusview
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
 
 
@@ -99,7 +100,7 @@ class StatusViewTest(unittest.TestCase):
                          [(0, 0), (40 * 10**6, 112 * 10**6)])
         self.assertIn("h:2 is behind the log and is being sent the snapshot: 40.0 of 112.0 MB",
                       statusview.changes_lines(leader))
-        self.assertIn("being sent the snapshot", statusview.held_text(leader.members[1], leader))
+        self.assertIn("being sent the snapshot", held_text(leader.members[1], leader))
         leader.members[1].snapshot_bytes = 112 * 10**6
         self.assertIn("has all 112.0 MB of the snapshot, and is verifying it",
                       statusview.changes_lines(leader)[1])
@@ -112,7 +113,7 @@ class StatusViewTest(unittest.TestCase):
         for part, whole, text in ((0, 9_000, "0 bytes of 9.0 kB"), (1, 2, "1 of 2 bytes"),
                                   (999_000, 10**6, "999.0 kB of 1.0 MB"),
                                   (10**9, 2 * 10**9, "1.0 of 2.0 GB")):
-            self.assertEqual(statusview.share_text(part, whole), text)
+            self.assertEqual(share_text(part, whole), text)
 
     def test_a_node_that_heals(self):
         node = NodeStatus(bytes(16), 9, 1, "joining", 0, 0, 0, 0, 0, 0, 0, False, 0, "h:1", "",

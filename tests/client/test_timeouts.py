@@ -3,7 +3,7 @@
 import unittest
 
 from raftnet.client import Client
-from raftnet.client.timeouts import (
+from raftnet.client.core.timeouts import (
     ANSWER_S_MIN, CALL_S, DIAL_S_MIN, EXTRA_S_MAX, QUIET_S_MIN, ROUND_TRIPS, SAMPLES_TRUSTED,
     TIMEOUT_S_MAX, Timeouts)
 

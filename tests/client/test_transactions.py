@@ -2,8 +2,9 @@
 
 import unittest
 
-from raftnet.client.operations import check_status
-from raftnet.client.transactions import decode_outcomes, encode_list, split_document
+from raftnet.client.calls.transactions import decode_outcomes, encode_list
+from raftnet.client.transactions import split_document
+from raftnet.client.values.statuses import check_status
 from raftnet.errors import MalformedError, RefusedError, StateRefusedError
 from raftnet.wire import commands, kvcommands, queueresults, transactions
 from raftnet.wire.commands import Operation, Status

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from raftnet.cli import watchactions
-from raftnet.client.timeouts import Timeouts
+from raftnet.client.core.timeouts import Timeouts
 from raftnet.client.watching import GONE, KEY, PREFIX, QUEUE, Event, Watching
 from raftnet.errors import ErrorCode
 from raftnet.wire import kvcommands, requests, watches

@@ -3,10 +3,10 @@
 import copy
 import unittest
 
-from raftnet.client.clusterview import Look
-from raftnet.client.statusview import duration
-from raftnet.client.why import explain
 from raftnet.raft.membership import QuorumRule
+from raftnet.report.clusterview import Look
+from raftnet.report.statusview import duration
+from raftnet.report.why import explain
 from raftnet.wire.memory import MemoryUse
 from raftnet.wire.requests import MemberStatus, NodeStatus
 

@@ -14,7 +14,8 @@ import threading
 from typing import NamedTuple
 
 from raftnet.client import Client
-from raftnet.client.connection import Connection, clock
+from raftnet.client.blocking.connection import Connection
+from raftnet.client.core.clocks import clock
 from raftnet.errors import FrameError
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status

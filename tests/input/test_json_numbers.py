@@ -2,7 +2,8 @@
 
 import unittest
 
-from raftnet.client.transactions import encode_list, json_object, split_document
+from raftnet.client.calls.transactions import encode_list
+from raftnet.client.transactions import json_object, split_document
 from raftnet.errors import MalformedError
 from raftnet.input.jsontext import read_json
 

@@ -9,7 +9,8 @@ import threading
 import time
 from dataclasses import dataclass, field
 
-from raftnet.client.connection import Connection, clock
+from raftnet.client.blocking.connection import Connection
+from raftnet.client.core.clocks import clock
 from raftnet.errors import RaftnetError
 from raftnet.wire.frames import Kind, encode_frame
 

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 
 from raftnet.client import Client
-from raftnet.client.receipts import LeasedMessage
+from raftnet.client.values.receipts import LeasedMessage
 from tests.lasting.measures import MIB, Pinger, cpu_seconds, rss_bytes
 from tests.support import timelimits
 from tools.processes import LocalCluster, NodeProcess, wait_until

@@ -5,7 +5,7 @@ import socket
 import time
 from collections.abc import Iterable, Iterator
 
-from raftnet.client.operations import LIMIT_MEANING
+from raftnet.client.values.statuses import LIMIT_MEANING
 from raftnet.errors import ErrorCode, RaftnetError
 from raftnet.server.connectionlimit import allow_descriptors
 from raftnet.wire import queuecommands, requests

@@ -16,15 +16,16 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from raftnet.client import Client
-from raftnet.client.connection import Connection, clock
+from raftnet.client.blocking.connection import Connection
+from raftnet.client.core.clocks import clock
 from raftnet.errors import FrameError, NoAnswerError
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind, encode_frame
 from tests.crash.history import Enqueue, History
 from tests.crash.run import QUEUE
-from tests.failover.load import QUEUE as NUMBERED
 from tests.failover.load import Bounds, Known
+from tests.failover.load import QUEUE as NUMBERED
 
 LIMIT_S = 1.5               # of each call; faults last several times as long
 PATIENT_S = 20.0            # a call that can reach a quorum finds the leader within this time

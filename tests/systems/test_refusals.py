@@ -16,7 +16,7 @@ from unittest import mock
 from raftnet.cli.lineinput import read_lines
 from raftnet.cli.output import Output
 from raftnet.client import Client
-from raftnet.client.partialfile import PartialFile
+from raftnet.client.admin.partialfile import PartialFile
 from raftnet.errors import StorageError
 from raftnet.server import sockets
 from raftnet.storage import syncing

@@ -10,7 +10,7 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client
-from raftnet.client.session import ClientSession
+from raftnet.client.core.session import ClientSession
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader
 from tests.support import forks

@@ -21,8 +21,8 @@ import urllib.request
 import zipfile
 
 from raftnet.client import Client, HeldSnapshot, NoAnswerError, Overflow
-from raftnet.client.connection import clock
-from raftnet.client.link import ask_node
+from raftnet.client.blocking.link import ask_node
+from raftnet.client.core.clocks import clock
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import STATE_VERSION
 from raftnet.wire.frames import Kind

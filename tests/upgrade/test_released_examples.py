@@ -11,7 +11,7 @@ from unittest import mock
 
 from raftnet.client import Client
 from raftnet.client.calls import dequeues
-from raftnet.client.clocks import clock
+from raftnet.client.core.clocks import clock
 from tests.client.fakenode import FakeCluster
 from tests.documents import blocks
 

@@ -6,7 +6,7 @@ import unittest
 from collections import Counter
 from unittest import mock
 
-from raftnet.client.aio.wire import Wire
+from raftnet.client.aio.connection import Wire
 from raftnet.web.observer import asking, observer
 from raftnet.web.observer.observer import Observer
 from raftnet.wire.frames import Kind

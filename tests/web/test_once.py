@@ -8,7 +8,7 @@ from typing import Any
 from unittest import mock
 
 from raftnet.client import AsyncClient
-from raftnet.client.aio import once as commands_once
+from raftnet.client.aio import idempotent as commands_once
 from raftnet.errors import ErrorCode
 from raftnet.web import once
 from raftnet.web.api.api import Api

@@ -12,8 +12,8 @@ import math
 import re
 import unittest
 
-from raftnet.client import session as client_session
-from raftnet.client.pool import SESSION_IDLE_S
+from raftnet.client.blocking.pool import SESSION_IDLE_S
+from raftnet.client.core import session as client_session
 from raftnet.config import (GatewayConfig, MachineConfig, MemoryConfig, NetConfig, RaftConfig,
                             SnapshotConfig, WireConfig)
 from raftnet.errors import ERROR_MEANING, ErrorCode
@@ -26,8 +26,8 @@ from raftnet.machine.snapshot.state import LAYOUT_VERSION, PIECE_ITEMS_MAX
 from raftnet.node.membership.bootstrap import Founders
 from raftnet.node.serving import reads
 from raftnet.raft import membership as memberships
-from raftnet.raft.entry import HEADER_BYTES as ENTRY_HEADER_BYTES
 from raftnet.raft.entry import PAYLOAD_BYTES_MAX, EntryKind, decode_entry, encode_entry
+from raftnet.raft.entry import HEADER_BYTES as ENTRY_HEADER_BYTES
 from raftnet.raft.membership import QuorumRule, decode_membership, quorum
 from raftnet.storage import metafile, records, snapshot
 from raftnet.wire import (address, commands, durations, frames, joining, kvcommands, limits,

@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from typing import BinaryIO
 from zlib import crc32
 
-from raftnet.client.entries import entry_lines
 from raftnet.errors import CorruptFileError
 from raftnet.raft.entry import EntryKind
 from raftnet.raft.membership import Membership, decode_membership
+from raftnet.report.entries import entry_lines
 from raftnet.storage.logfile import LOG_NAME
 from raftnet.storage.metafile import (IDENTITY_BYTES, IDENTITY_NAME, META_NAME, SLOT_BYTES,
                                       SLOT_OFFSETS, Identity, decode_identity, decode_slot)

@@ -6,11 +6,11 @@ a FrameError with the offset. Line: `offset KIND id request-id: fields`.
 
 from collections.abc import Iterator
 
-from raftnet.client.entries import entry_lines
 from raftnet.errors import ERROR_MEANING, FrameError, MalformedError
 from raftnet.raft.describe import describe_entries
 from raftnet.raft.entry import Entry, decode_entries
 from raftnet.raft.membership import QUORUM_RULE_NAMES
+from raftnet.report.entries import entry_lines
 from raftnet.wire import (commands, joining, kvcommands, memory, queuecommands, queueresults,
                           requests, snapshots, statistics, watches)
 from raftnet.wire.commands import Operation, Status

@@ -10,11 +10,11 @@ Elsewhere: rebuilding (raftnet/node/snapshots/rebuild.py), the state's own lines
 
 from collections.abc import Iterator
 
-from raftnet.client.entries import describe_membership
 from raftnet.config import Config
 from raftnet.machine.describe import MESSAGES_SHOWN, describe_state
 from raftnet.node.snapshots.rebuild import Rebuilt, load_machine, rebuild
 from raftnet.raft.entry import Entry
+from raftnet.report.entries import describe_membership
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 from tools.decoding.readonlydisk import Progress, open_data, open_snapshot
 

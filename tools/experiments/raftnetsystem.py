@@ -6,8 +6,9 @@ from typing import ClassVar
 
 from raftnet import VERSION
 from raftnet.client import Client
-from raftnet.client.connection import Connection, clock
-from raftnet.client.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession
+from raftnet.client.blocking.connection import Connection
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession
 from raftnet.errors import FrameError, MalformedError, RaftnetError
 from raftnet.wire import commands, kvcommands, requests
 from raftnet.wire.commands import Status

@@ -18,7 +18,7 @@ import statistics
 import time
 from collections.abc import Iterator
 
-from raftnet.client.session import (
+from raftnet.client.core.session import (
     FRAME_COMMANDS_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_FRAMES_MAX, enqueue_encoder)
 from raftnet.errors import MalformedError
 from raftnet.wire import commands

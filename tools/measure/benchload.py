@@ -13,7 +13,7 @@ import socket
 import time
 from collections import deque
 
-from raftnet.client.session import RETRY_HERE, ClientSession
+from raftnet.client.core.session import RETRY_HERE, ClientSession
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.wire import commands, requests
 from raftnet.wire.address import parse_address

@@ -11,7 +11,7 @@ import struct
 from collections import deque
 
 from raftnet.client import Client
-from raftnet.client.session import enqueue_encoder
+from raftnet.client.core.session import enqueue_encoder
 from raftnet.wire import commands, kvcommands, queuecommands, requests, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind

@@ -10,7 +10,7 @@ Subclasses: client.py (plain messages), workers.py (leases, keys, transactions).
 
 import itertools
 
-from raftnet.client.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession, Refusal
+from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession, Refusal
 from raftnet.errors import MalformedError
 from raftnet.wire import requests
 from raftnet.wire.frames import LENGTH_COUNTS_FROM, Kind, encode_frame

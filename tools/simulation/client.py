@@ -8,7 +8,7 @@ judges it. How it asks is in caller.py. All chance is the scheduler's.
 
 from collections import deque
 
-from raftnet.client.session import Refusal
+from raftnet.client.core.session import Refusal
 from raftnet.errors import ErrorCode
 from raftnet.wire import commands
 from raftnet.wire.commands import Status

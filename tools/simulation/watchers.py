@@ -7,7 +7,7 @@ which judges it. All chance is the scheduler's.
 Frames on its connection come once and in order, as on a real one: what is lost is sent again.
 """
 
-from raftnet.client.session import RETRY_ELSEWHERE, RETRY_HERE
+from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE
 from raftnet.errors import ErrorCode
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind, encode_frame

@@ -1,7 +1,7 @@
 """The asyncio face of the client library: AsyncClient (client.py) and AsyncQueue (queue.py).
 
 What the calls ask and give is defined in client/calls, and where the leader is looked for in
-client/leadersearch.py, for both faces. Here is how it travels:
+client/core/leadersearch.py, for both faces. Here is how it travels:
 
 - line.py: the connection that all calls of a client share, and what one call has of it, a Lane;
 - wire.py: a connection to one node; pulse.py: whether that lives;

@@ -12,16 +12,17 @@ import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Self
 
-from raftnet.client import client, connection
-from raftnet.client.aio.lane import Lane
-from raftnet.client.aio.line import Line
+from raftnet.client import client
+from raftnet.client.aio.cancelled import Spares
+from raftnet.client.aio.connection import IdleWires, ask_node
+from raftnet.client.aio.link import Line
 from raftnet.client.aio.locks import AsyncLeadership, AsyncLock
 from raftnet.client.aio.methods import absent, awaited, in_thread, iterated
 from raftnet.client.aio.queue import AsyncQueue
-from raftnet.client.aio.spares import Spares
+from raftnet.client.aio.slots import Lane
 from raftnet.client.aio.watching import AsyncWatching
-from raftnet.client.aio.wire import IdleWires, ask_node
-from raftnet.client.calls.known import Known, Shared
+from raftnet.client.base import Face
+from raftnet.client.calls.state import Known, Shared
 from raftnet.client.calls.steps import (
     Command,
     Given,
@@ -31,14 +32,14 @@ from raftnet.client.calls.steps import (
     result_of,
 )
 from raftnet.client.client import Client
-from raftnet.client.clocks import session_clock
-from raftnet.client.face import Face
-from raftnet.client.link import Read
-from raftnet.client.nodes import Nodes
-from raftnet.client.receipts import AsyncLeasedMessage
-from raftnet.client.resume import Resumed
-from raftnet.client.servers import default_servers
-from raftnet.client.times import Time
+from raftnet.client.core import forks
+from raftnet.client.core.clocks import session_clock
+from raftnet.client.core.endpoint import default_servers
+from raftnet.client.core.exchange import Read
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.resume import Resumed
+from raftnet.client.values.receipts import AsyncLeasedMessage
+from raftnet.client.values.times import Time
 from raftnet.client.watching import named
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 from raftnet.wire import commands
@@ -118,7 +119,7 @@ class AsyncClient(Face):
 
     def __del__(self) -> None:
         spares = self.__dict__.get("_spares")
-        if spares is not None and spares.line.forks == connection.forks:
+        if spares is not None and spares.line.forks == forks.count:
             with contextlib.suppress(RuntimeError):     # the loop is closed
                 spares.line.loop.call_soon_threadsafe(spares.close)
 
@@ -242,7 +243,7 @@ class AsyncClient(Face):
         """With the line of this event loop."""
         spares = self._spares
         if (spares is None or spares.line.loop is not asyncio.get_running_loop()
-                or spares.line.forks != connection.forks):
+                or spares.line.forks != forks.count):
             return self._begin_here(spares)
         return spares
 

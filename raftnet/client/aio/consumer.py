@@ -12,13 +12,13 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Any, Self, cast
 
-from raftnet.client import connection
 from raftnet.client.calls import leases
 from raftnet.client.calls.consuming import FULL_WAIT_S, Consuming
 from raftnet.client.calls.steps import Command, Items
-from raftnet.client.logs import warn
-from raftnet.client.receipts import AsyncLeasedMessage
-from raftnet.client.times import Time
+from raftnet.client.core import forks
+from raftnet.client.core.logs import warn
+from raftnet.client.values.receipts import AsyncLeasedMessage
+from raftnet.client.values.times import Time
 from raftnet.errors import NoAnswerError, RaftnetError
 
 if TYPE_CHECKING:
@@ -144,7 +144,7 @@ class _Messages:
 
     def __del__(self) -> None:
         keeper = self.__dict__.get("_keeper")       # none, where that is refused
-        if keeper is None or keeper.spares.line.forks != connection.forks:
+        if keeper is None or keeper.spares.line.forks != forks.count:
             return
         try:
             is_here = asyncio.get_running_loop() is keeper.spares.line.loop

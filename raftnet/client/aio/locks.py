@@ -1,16 +1,16 @@
 """AsyncLock and AsyncLeadership: a right that one program has at a time, for an AsyncClient. Their
-rules are in client/ownership.py. A task renews them."""
+rules are in client/lockstate.py. A task renews them."""
 
 import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Self
 
-from raftnet.client import connection
-from raftnet.client.aio.spares import Spares
+from raftnet.client.aio.cancelled import Spares
 from raftnet.client.calls.locks import Hold
-from raftnet.client.clocks import clock
-from raftnet.client.ownership import FREES, Ownership
-from raftnet.client.times import Time
+from raftnet.client.core import forks
+from raftnet.client.core.clocks import clock
+from raftnet.client.lockstate import FREES, Ownership
+from raftnet.client.values.times import Time
 from raftnet.errors import RaftnetError
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ class AsyncLock(Ownership):
         """Let others have it, also where this call is cancelled. Where nobody answers, they get it
         when its time is over."""
         renewing, self._renewing = self._renewing, None
-        if renewing is None or self._forks != connection.forks:
+        if renewing is None or self._forks != forks.count:
             return
         renewing.end()
         try:
@@ -70,7 +70,7 @@ class AsyncLock(Ownership):
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
-        held = self.held or self._forks != connection.forks
+        held = self.held or self._forks != forks.count
         await self.release()
         if not held and error is None:
             self._tell_loss()

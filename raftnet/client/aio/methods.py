@@ -21,7 +21,7 @@ from typing import (
     overload,
 )
 
-from raftnet.client.changes import Progress
+from raftnet.client.admin.changes import Progress
 from raftnet.client.client import Client
 
 Parameters = ParamSpec("Parameters")

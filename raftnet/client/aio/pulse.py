@@ -7,12 +7,12 @@ what was sent before it is known to the node, and waits there. Times are those o
 
 from collections.abc import Callable
 
-from raftnet.client import link
-from raftnet.client.aio.wire import Wire
-from raftnet.client.clocks import clock, session_clock
-from raftnet.client.link import PROBE
-from raftnet.client.nodes import Nodes
-from raftnet.client.timeouts import QUIET_S_MAX
+from raftnet.client.aio.connection import Wire
+from raftnet.client.blocking import link
+from raftnet.client.blocking.link import PROBE
+from raftnet.client.core.clocks import clock, session_clock
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.timeouts import QUIET_S_MAX
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind
 

@@ -3,15 +3,15 @@
 from collections.abc import AsyncIterable, AsyncIterator, Iterable
 from typing import TYPE_CHECKING
 
-from raftnet.client import operations
 from raftnet.client.aio.consumer import AsyncConsumer
 from raftnet.client.aio.methods import absent, awaited, iterated
 from raftnet.client.aio.stream import Stream
 from raftnet.client.calls import enqueues
-from raftnet.client.calls.known import Known
+from raftnet.client.calls.state import Known
 from raftnet.client.queue import Queue
-from raftnet.client.receipts import AsyncLeasedMessage
-from raftnet.client.times import Time
+from raftnet.client.values.checks import queue_name
+from raftnet.client.values.receipts import AsyncLeasedMessage
+from raftnet.client.values.times import Time
 from raftnet.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class AsyncQueue:
     def __init__(self, client: "AsyncClient", name: str) -> None:
         self.name = name
         self._client = client
-        self._name = operations.queue_name(name)
+        self._name = queue_name(name)
         self._perform = client._perform
 
     @property

@@ -1,4 +1,4 @@
-"""A stream of messages into one queue, pipelined, as client/stream.py has it.
+"""A stream of messages into one queue, pipelined, as client/blocking/stream.py has it.
 
 Rules: a stream has a lane of its own while it lasts. The task that iterates over it may call the
 client between two ids, and so may what gives the messages: what the stream was given before is then
@@ -9,8 +9,8 @@ import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from raftnet.client import operations
-from raftnet.client.stream import _reply_ids
+from raftnet.client.blocking.stream import _reply_ids
+from raftnet.client.values.checks import message_data
 from raftnet.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ class Stream:
         try:
             async for message in _each(messages):
                 if message is not None:
-                    session.submit(encode(operations.message_data(message)))
+                    session.submit(encode(message_data(message)))
                     if not session.full:
                         continue
                     self._push()

@@ -12,13 +12,13 @@ import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Self
 
-from raftnet.client import connection
-from raftnet.client.aio.line import Line
-from raftnet.client.clocks import clock
-from raftnet.client.link import Read
-from raftnet.client.operations import check_status
-from raftnet.client.session import Refusal
-from raftnet.client.times import Time, to_seconds
+from raftnet.client.aio.link import Line
+from raftnet.client.core import forks
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.exchange import Read
+from raftnet.client.core.session import Refusal
+from raftnet.client.values.statuses import check_status
+from raftnet.client.values.times import Time, to_seconds
 from raftnet.client.watching import OUTAGE_S, Event, Outages, WatchExchange
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire import frames, requests
@@ -90,7 +90,7 @@ class AsyncWatching(Outages):
         self.close()
 
     def __del__(self) -> None:
-        if not self.__dict__.get("_is_closed", True) and self._line.forks == connection.forks:
+        if not self.__dict__.get("_is_closed", True) and self._line.forks == forks.count:
             with contextlib.suppress(RuntimeError):     # the loop is closed
                 self._line.loop.call_soon_threadsafe(_end, self._exchange, self._own)
 

@@ -12,7 +12,7 @@ gives one of these (steps.py):
   or is thrown its error, and returns its own result. `yield from` includes another generator;
 - a generator that also yields Items, where the user takes results as they come.
 
-An operation that looks at what the client knows, or changes it, takes its Known (known.py).
+An operation that looks at what the client knows, or changes it, takes its Known (state.py).
 
 To perform one: `_perform` of either client for a result, `_iterate` for Items. Both are a loop
 around `_send` (a Command) and `_ask` (a Question), which are the only I/O. A new method whose body

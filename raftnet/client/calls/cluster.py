@@ -1,8 +1,8 @@
 """The cluster: its nodes, its members, its log."""
 
-from raftnet.client import numbers
-from raftnet.client.calls.known import Known
+from raftnet.client.calls.state import Known
 from raftnet.client.calls.steps import Given, Items, Question, Steps
+from raftnet.client.values.statistics import encode_question, in_words
 from raftnet.errors import RefusedError
 from raftnet.raft.entry import Entry, decode_entries
 from raftnet.wire import requests
@@ -40,14 +40,14 @@ def statistics(address: str | None, queues: int, order: str, prefix: str | bytes
                part: str | bytes, has_ready: bool,
                after: QueueStatistics | None) -> Steps[Statistics]:
     """Of that node, or of the leader."""
-    question = numbers.encode_question(queues, order, prefix, part, has_ready, after)
+    question = encode_question(queues, order, prefix, part, has_ready, after)
     if address is None:
         address = (yield leader_status()).address
     try:
         return (yield Question(Kind.STATISTICS, question, Kind.STATISTICS_REPLY,
                                lambda _, body: decode_statistics_reply(body), address))
     except RefusedError as error:
-        raise numbers.in_words(error, address) from error
+        raise in_words(error, address) from error
 
 
 def log(from_index: int, limit: int | None, local: str | None) -> Given:

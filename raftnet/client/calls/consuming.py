@@ -15,17 +15,17 @@ from typing import Any
 
 from raftnet.client.calls import dequeues, leases
 from raftnet.client.calls.heldleases import HeldLeases
-from raftnet.client.calls.known import Known
+from raftnet.client.calls.state import Known
 from raftnet.client.calls.steps import Given, Items, Operation, Steps
-from raftnet.client.clocks import clock
-from raftnet.client.operations import (
+from raftnet.client.core.clocks import clock
+from raftnet.client.values.checks import (
     bounded_count,
     bounded_milliseconds,
     milliseconds,
     short_text,
 )
-from raftnet.client.receipts import LeasedMessage
-from raftnet.client.times import Time
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.values.times import Time
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire.queueresults import Outcome
 

@@ -6,13 +6,13 @@
 import functools
 from collections.abc import Callable
 
-from raftnet.client import operations
-from raftnet.client.calls.known import Known
 from raftnet.client.calls.queues import size
+from raftnet.client.calls.state import Known
 from raftnet.client.calls.steps import Command, Given, Items, Steps, in_newest_form
-from raftnet.client.clocks import clock
-from raftnet.client.operations import Message
-from raftnet.client.times import Time, to_seconds
+from raftnet.client.core.clocks import clock
+from raftnet.client.values.checks import COUNT_MAX, check_count
+from raftnet.client.values.messages import Message, read_messages
+from raftnet.client.values.times import Time, to_seconds
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.wire import commands
@@ -48,7 +48,7 @@ def dequeue(queue: bytes, wait_s: Time) -> Steps[Message | None]:
 
 
 def _read_one(status: int, payload: bytes) -> _Found:
-    found = operations.read_messages(status, payload)
+    found = read_messages(status, payload)
     if len(found) > 1:
         raise MalformedError(f"{len(found)} messages, and 1 was asked for")
     return None if status == Status.CANCELLED else found
@@ -56,12 +56,12 @@ def _read_one(status: int, payload: bytes) -> _Found:
 
 def dequeue_many(queue: bytes, count: int, wait_s: Time) -> Steps[list[Message]]:
     """Up to `count` messages by one request."""
-    return _dequeue(queue, operations.check_count(count), wait_s, count)
+    return _dequeue(queue, check_count(count), wait_s, count)
 
 
 def dequeue_once(queue: bytes, count: int, wait_s: float) -> Command[list[Message]]:
     """The same, [] whatever ended the wait, which is WAIT_PIECE_S at most."""
-    return Command(_encode(queue, count, round(wait_s * 1000)), operations.read_messages, wait_s)
+    return Command(_encode(queue, count, round(wait_s * 1000)), read_messages, wait_s)
 
 
 def dequeue_pieces(queue: bytes, count: int | None, wait_s: Time) -> Given:
@@ -71,7 +71,7 @@ def dequeue_pieces(queue: bytes, count: int | None, wait_s: Time) -> Given:
 
 def _dequeue(queue: bytes, count: int, wait_s: Time, wanted: int) -> Steps[list[Message]]:
     return take(functools.partial(_encode, queue, count), _encode(queue, wanted, 0),
-                operations.read_messages, count, wait_s)
+                read_messages, count, wait_s)
 
 
 def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[int, bytes], list],
@@ -114,10 +114,10 @@ def pieces(queue: bytes, take_some: Take, count: int | None, wait_s: Time) -> Gi
     if count is None:
         left = max((yield size(queue)).messages, _PIECE)
     else:
-        left = operations.check_count(count)
+        left = check_count(count)
     while left:
         asked = min(left, _PIECE)
-        found = yield from take_some(asked, wait_s, operations.COUNT_MAX if takes_all else left)
+        found = yield from take_some(asked, wait_s, COUNT_MAX if takes_all else left)
         if found:
             yield Items([found])
         size_found = sum([len(message.data) + _COUNTED_BYTES for message in found])

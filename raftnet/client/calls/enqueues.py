@@ -3,12 +3,12 @@
 import functools
 from collections.abc import Callable
 
-from raftnet.client import operations
 from raftnet.client.calls.steps import OPERATION_AT, Command, Steps, read_id
-from raftnet.client.operations import milliseconds
-from raftnet.client.session import enqueue_encoder
-from raftnet.client.times import Time
-from raftnet.client.transactions import Enqueued, check_dedup_ids, check_priority
+from raftnet.client.calls.transactions import check_dedup_ids, check_priority
+from raftnet.client.core.session import enqueue_encoder
+from raftnet.client.values.checks import check_request_bytes, message_data, milliseconds
+from raftnet.client.values.messages import Enqueued, read_ids
+from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError
 from raftnet.wire import commands, queuecommands, queueresults
 from raftnet.wire.commands import Operation
@@ -19,7 +19,7 @@ _encoder = functools.lru_cache(enqueue_encoder)     # single calls in a loop hav
 def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: Time, ttl_s: Time,
             dedup: str | bytes | None) -> Command[int]:
     """One message; gives its id."""
-    data = operations.message_data(message)
+    data = message_data(message)
     if _is_plain(priority, delay_s, ttl_s) and dedup is None:
         return Command(_encoder(queue)(data), read_id)
     command = encode_enqueue(queue, [data], priority, delay_s, ttl_s,
@@ -37,7 +37,7 @@ def enqueue_batch(queue: bytes, messages: list[str | bytes], priority: int, dela
     count = len(messages)
     if command[OPERATION_AT] == Operation.ENQUEUE:
         return (yield Command(command,
-                              lambda _, payload: list(operations.read_ids(payload, count))))
+                              lambda _, payload: list(read_ids(payload, count))))
     return (yield Command(command, lambda _, payload: _read_enqueued(payload, count)))
 
 
@@ -45,7 +45,7 @@ def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
                    delay_s: Time = 0.0, ttl_s: Time = 0.0,
                    dedup: list[str | bytes] | None = None) -> bytes:
     """The command: a plain ENQUEUE where that does it, else an ENQUEUE_WITH."""
-    data = [operations.message_data(message) for message in messages]
+    data = [message_data(message) for message in messages]
     is_plain = _is_plain(priority, delay_s, ttl_s)
     ids = check_dedup_ids(dedup, len(data))
     if is_plain and ids is None:
@@ -53,7 +53,7 @@ def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
     else:
         command = queuecommands.encode_enqueue_with(
             queue, data, priority, milliseconds(delay_s, "delay"), milliseconds(ttl_s, "ttl"), ids)
-    operations.check_request_bytes(len(command))
+    check_request_bytes(len(command))
     return command
 
 

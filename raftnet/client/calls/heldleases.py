@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from raftnet.client.calls import leases
 from raftnet.client.calls.steps import Command
-from raftnet.client.receipts import LeasedMessage
+from raftnet.client.values.receipts import LeasedMessage
 from raftnet.config import MachineConfig
 from raftnet.wire.queueresults import Outcome
 

@@ -1,11 +1,16 @@
 """Keys and their values."""
 
-from raftnet.client import operations
 from raftnet.client.calls.cluster import read_log
 from raftnet.client.calls.steps import Command, Given, Items, Question, Steps, read
-from raftnet.client.operations import KeyItem, key_name
-from raftnet.client.times import Time
-from raftnet.client.transactions import ABSENT, key_condition
+from raftnet.client.calls.transactions import ABSENT, key_condition
+from raftnet.client.values.checks import (
+    key_name,
+    message_data,
+    milliseconds,
+    short_text,
+)
+from raftnet.client.values.messages import KeyItem
+from raftnet.client.values.times import Time
 from raftnet.raft.entry import EntryKind
 from raftnet.wire import kvcommands, requests
 from raftnet.wire.commands import Status, batch_stamp
@@ -28,7 +33,7 @@ def put(key: str | bytes, value: str | bytes, ttl_s: Time,
     if condition.__class__ is not Condition:
         condition = key_condition(condition, name)
     command = kvcommands.encode_kv_put(
-        name, operations.message_data(value, "value"), operations.milliseconds(ttl_s, "ttl"),
+        name, message_data(value, "value"), milliseconds(ttl_s, "ttl"),
         condition)
     return Command(command, _read_version)
 
@@ -36,7 +41,7 @@ def put(key: str | bytes, value: str | bytes, ttl_s: Time,
 def cas(key: str | bytes, old: str | bytes | None, new: str | bytes, ttl_s: Time) -> Command[int]:
     """Set it where its value is `old`, or where it is absent (None); gives its new version."""
     condition = ABSENT if old is None else Condition(ConditionKind.EQUALS,
-                                                     operations.message_data(old, "value"))
+                                                     message_data(old, "value"))
     return put(key, new, ttl_s, condition)
 
 
@@ -48,7 +53,7 @@ def delete(key: str | bytes, condition: Condition | dict) -> Command[int | None]
 
 def pages(prefix: str | bytes, local: str | None) -> Given:
     """(key, version, value) of every key that begins so: Items, a page at a time."""
-    prefix, after, more = operations.short_text(prefix, "prefix"), b"", True
+    prefix, after, more = short_text(prefix, "prefix"), b"", True
     while more:
         more, items = yield page(prefix, after, KEYS_PAGE, local)
         if items:

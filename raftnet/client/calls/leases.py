@@ -2,12 +2,17 @@
 
 import functools
 
-from raftnet.client import operations
 from raftnet.client.calls import dequeues
-from raftnet.client.calls.known import Known
+from raftnet.client.calls.state import Known
 from raftnet.client.calls.steps import Command, Given, Steps, in_newest_form
-from raftnet.client.operations import milliseconds
-from raftnet.client.receipts import (
+from raftnet.client.values.checks import (
+    check_count,
+    check_request_bytes,
+    milliseconds,
+    reason_text,
+    short_text,
+)
+from raftnet.client.values.receipts import (
     LeasedMessage,
     Receipts,
     as_messages,
@@ -17,7 +22,7 @@ from raftnet.client.receipts import (
     parse_receipts,
     read_leased,
 )
-from raftnet.client.times import Time, to_seconds
+from raftnet.client.values.times import Time, to_seconds
 from raftnet.errors import MalformedError
 from raftnet.wire import queuecommands, queueresults
 from raftnet.wire.queueresults import Outcome
@@ -28,7 +33,7 @@ _Leasing = Steps[list[LeasedMessage]]       # made once, not in each call
 def lease(known: Known, queue: bytes, lease_s: Time, count: int, wait_s: Time,
           consumer: str | None) -> Steps[list[LeasedMessage]]:
     """Up to `count` messages by one request."""
-    operations.check_count(count)
+    check_count(count)
     return _taking(known, queue, lease_s, consumer)(count, wait_s, count)
 
 
@@ -74,7 +79,7 @@ def _taking(known: Known, queue: bytes, lease_s: Time, consumer: str | None) -> 
 
 
 def _consumer(name: str | None) -> bytes:
-    return default_consumer().encode() if name is None else operations.short_text(name, "consumer")
+    return default_consumer().encode() if name is None else short_text(name, "consumer")
 
 
 def ack_of_program(known: Known, receipts: Receipts) -> Command[list[Outcome]]:
@@ -104,7 +109,7 @@ def nack(receipts: Receipts, delay_s: Time | None,
     """The messages are to come back."""
     delay_ms = None if delay_s is None else milliseconds(delay_s, "delay")
     pairs = parse_receipts(receipts)
-    return _settle(queuecommands.encode_nack(pairs, delay_ms, operations.reason_text(reason)),
+    return _settle(queuecommands.encode_nack(pairs, delay_ms, reason_text(reason)),
                    receipts)
 
 
@@ -117,7 +122,7 @@ def extend(receipts: Receipts, lease_s: Time) -> Command[list[Outcome]]:
 
 def _settle(command: bytes, receipts: Receipts,
             ends: bool = True) -> Command[list[Outcome]]:
-    operations.check_request_bytes(len(command))
+    check_request_bytes(len(command))
     return Command(command, functools.partial(_read_outcomes, receipts, ends))
 
 

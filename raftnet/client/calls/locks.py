@@ -11,9 +11,9 @@ import contextlib
 
 from raftnet.client.calls import keys
 from raftnet.client.calls.steps import Command, Steps
-from raftnet.client.clocks import clock
-from raftnet.client.operations import bounded_milliseconds
-from raftnet.client.transactions import ABSENT
+from raftnet.client.calls.transactions import ABSENT
+from raftnet.client.core.clocks import clock
+from raftnet.client.values.checks import bounded_milliseconds
 from raftnet.errors import LockError, MalformedError, StateRefusedError
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind

@@ -3,11 +3,12 @@
 from collections.abc import Callable, Iterable, Sequence
 from typing import Self
 
-from raftnet.client import operations
-from raftnet.client.calls.known import Known
+from raftnet.client.calls.state import Known
 from raftnet.client.calls.steps import Command, Question, Steps, in_newest_form, read
-from raftnet.client.operations import Message, QueueSize, check_ids
-from raftnet.client.settings import Settings, setting_value, setting_values
+from raftnet.client.values.checks import check_count, check_ids, queue_name
+from raftnet.client.values.messages import Message, QueueSize, read_messages
+from raftnet.client.values.settings import Settings, setting_value, setting_values
+from raftnet.client.values.statuses import TOO_OLD_MEANING
 from raftnet.config import MachineConfig
 from raftnet.errors import (
     ErrorCode,
@@ -84,8 +85,8 @@ def _is_listed(queue: bytes, local: str | None) -> Question[bool]:
 
 def peek(queue: bytes, count: int, local: str | None) -> Question[list[Message]]:
     """The first messages."""
-    return read(commands.encode_peek(queue, operations.check_count(count)),
-                operations.read_messages, local)
+    return read(commands.encode_peek(queue, check_count(count)),
+                read_messages, local)
 
 
 def size(queue: bytes, local: str | None = None) -> Question[QueueSize]:
@@ -118,7 +119,7 @@ def _with_names(found: Description) -> Description:
 def leases(known: Known, queue: bytes, limit: int,
            local: str | None) -> Steps[tuple[int, list[LeaseUnderWay]]]:
     """(replicated time now in ms, the oldest deliveries under way)."""
-    return _look_now(known, queuecommands.encode_leases(queue, operations.check_count(limit)),
+    return _look_now(known, queuecommands.encode_leases(queue, check_count(limit)),
                      _read_leases, local)
 
 
@@ -129,7 +130,7 @@ def _read_leases(status: int, payload: bytes) -> tuple[int, list[LeaseUnderWay]]
 def inspect(known: Known, queue: bytes, limit: int,
             local: str | None) -> Steps[tuple[int, list[Inspected]]]:
     """(replicated time now in ms, the first messages with what is known of them)."""
-    return _look_now(known, queuecommands.encode_inspect(queue, operations.check_count(limit)),
+    return _look_now(known, queuecommands.encode_inspect(queue, check_count(limit)),
                      _read_inspected, local)
 
 
@@ -172,7 +173,7 @@ def configure(queue: bytes, settings: dict[str, int | float | str]) -> Steps[Non
             raise
         # a setting that a node does not know is malformed to it
         raise RefusedError(ErrorCode.UNKNOWN_KIND, f"{', '.join(newer)}: "
-                           f"{operations.TOO_OLD_MEANING}") from error
+                           f"{TOO_OLD_MEANING}") from error
 
 
 def delete(queue: bytes) -> Command[bool]:
@@ -201,7 +202,7 @@ def purge(known: Known, queue: bytes, leased: bool) -> Steps[Moved]:
 def redrive(known: Known, queue: bytes, to: str, limit: int | None,
             ids: Iterable[int] | None) -> Steps[Moved]:
     """Send dead letters to the queue `to`, or each back to where it came from."""
-    target = operations.queue_name(to) if to else b""
+    target = queue_name(to) if to else b""
     if ids is not None:
         return (yield from _redrive_chosen(known, queue, target, check_ids(ids)))
     moved = yield from _in_pieces(

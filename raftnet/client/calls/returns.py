@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from raftnet.client.calls import enqueues, leases
 from raftnet.client.calls.steps import OPERATION_AT, Command
-from raftnet.client.receipts import read_leased
+from raftnet.client.values.receipts import read_leased
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire import commands
 from raftnet.wire.commands import Operation, Status

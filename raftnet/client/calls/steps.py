@@ -7,8 +7,8 @@ fit. Errors of a request are thrown into the generator that yielded it.
 from collections.abc import Callable, Generator, Iterable
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from raftnet.client.calls.known import Known
-from raftnet.client.operations import check_status
+from raftnet.client.calls.state import Known
+from raftnet.client.values.statuses import check_status
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Operation as Code

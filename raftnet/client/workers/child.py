@@ -19,7 +19,7 @@ from multiprocessing import connection
 from typing import NamedTuple
 
 from raftnet.client.client import Client
-from raftnet.client.receipts import LeasedMessage, reason_of
+from raftnet.client.values.receipts import LeasedMessage, reason_of
 from raftnet.client.workers.functions import Function, unpack
 from raftnet.errors import MalformedError
 

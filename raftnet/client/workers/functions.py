@@ -14,7 +14,7 @@ from collections.abc import Callable
 from types import ModuleType
 from typing import Any
 
-from raftnet.client.receipts import reason_of
+from raftnet.client.values.receipts import reason_of
 from raftnet.errors import MalformedError
 
 Function = Callable[[Any], Any]

@@ -12,13 +12,13 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from raftnet.client.blocking.stopping import Stop
 from raftnet.client.calls import leases
 from raftnet.client.calls.steps import Operation
-from raftnet.client.clocks import clock
 from raftnet.client.consumer import Consumer
-from raftnet.client.logs import warn
-from raftnet.client.receipts import LeasedMessage
-from raftnet.client.stopping import Stop
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.logs import warn
+from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers.child import SIGNALS, Result
 from raftnet.client.workers.process import (
     WorkerDiedError,

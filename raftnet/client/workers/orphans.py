@@ -8,7 +8,7 @@ once, and any other one only when nobody has asked for it in a while.
 import os
 from collections.abc import Collection
 
-from raftnet.client.clocks import clock
+from raftnet.client.core.clocks import clock
 
 _PATIENCE_S = 10.0
 _LOOK = getattr(os, "WEXITED", 0) | getattr(os, "WNOHANG", 0) | getattr(os, "WNOWAIT", 0)

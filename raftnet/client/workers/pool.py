@@ -6,11 +6,11 @@ import queue
 import signal
 from typing import TYPE_CHECKING
 
-from raftnet.client.clocks import clock
+from raftnet.client.blocking.stopping import END_S, Stop
 from raftnet.client.consumer import Consumer
-from raftnet.client.logs import tell
-from raftnet.client.stopping import END_S, Stop
-from raftnet.client.times import FORMS, Time, to_seconds
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.logs import tell
+from raftnet.client.values.times import FORMS, Time, to_seconds
 from raftnet.client.workers.functions import Function, pack
 from raftnet.client.workers.minder import READY, Ending, Minder
 from raftnet.client.workers.orphans import Orphans

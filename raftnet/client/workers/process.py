@@ -11,7 +11,7 @@ import threading
 from multiprocessing import connection
 from typing import Any
 
-from raftnet.client.receipts import LeasedMessage
+from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers import child
 from raftnet.client.workers.child import Result
 from raftnet.errors import MalformedError, RaftnetError

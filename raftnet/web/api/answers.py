@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, S
 from typing import Any
 from urllib.parse import quote_from_bytes
 
-from raftnet.client.operations import Message
+from raftnet.client.values.messages import Message
 from raftnet.errors import RaftnetError
 from raftnet.web.api.problems import problem_of
 from raftnet.web.http.messages import BYTES, JSON, TEXT, Response, json_line

@@ -6,14 +6,11 @@ Rules: `take` without a key is a lease of the web process's own, until the answe
 
 from typing import Any
 
-from raftnet.client.jsonforms import leased_object, message_object, receipt_objects
-from raftnet.client.operations import (
-    STALE_MEANING,
-    check_receipt_count,
-    reason_text,
-)
-from raftnet.client.receipts import parse_receipt
+from raftnet.client.values.checks import check_receipt_count, reason_text
+from raftnet.client.values.receipts import parse_receipt
+from raftnet.client.values.statuses import STALE_MEANING
 from raftnet.errors import NoAnswerError
+from raftnet.report.jsonforms import leased_object, message_object, receipt_objects
 from raftnet.web.api import answers, cors
 from raftnet.web.api.call import Call
 from raftnet.web.api.delivery import LEASE_S, Delivery

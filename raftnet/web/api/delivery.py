@@ -20,8 +20,8 @@ import logging
 from collections.abc import Awaitable, Callable, Coroutine
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.operations import STALE_MEANING
-from raftnet.client.receipts import AsyncLeasedMessage
+from raftnet.client.values.receipts import AsyncLeasedMessage
+from raftnet.client.values.statuses import STALE_MEANING
 from raftnet.config import MachineConfig
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.queueresults import Outcome

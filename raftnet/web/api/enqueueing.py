@@ -8,9 +8,8 @@ from hashlib import sha256
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.aio.stream import Stream
 from raftnet.client.calls.enqueues import encode_enqueue
-from raftnet.client.jsonforms import enqueued_object
-from raftnet.client.operations import check_request_bytes
-from raftnet.client.transactions import Enqueued
+from raftnet.client.values.checks import check_request_bytes
+from raftnet.client.values.messages import Enqueued
 from raftnet.config import WireConfig
 from raftnet.errors import (
     ErrorCode,
@@ -19,6 +18,7 @@ from raftnet.errors import (
     RefusedError,
     StateRefusedError,
 )
+from raftnet.report.jsonforms import enqueued_object
 from raftnet.web.api import answers
 from raftnet.web.api.bodies import read_lines
 from raftnet.web.api.call import Call

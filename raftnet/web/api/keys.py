@@ -6,11 +6,12 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Any, NamedTuple
 
 from raftnet.client.calls import keys as calls
-from raftnet.client.jsonforms import item_object, key_object
-from raftnet.client.operations import U64_MAX, KeyItem, key_name
-from raftnet.client.transactions import ABSENT
+from raftnet.client.calls.transactions import ABSENT
+from raftnet.client.values.checks import U64_MAX, key_name
+from raftnet.client.values.messages import KeyItem
 from raftnet.client.watching import GONE, PUT
 from raftnet.errors import RaftnetError
+from raftnet.report.jsonforms import item_object, key_object
 from raftnet.web.api import answers, nodes
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import AFTER, PREFIX, TTL, WAIT, number, numbers

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from raftnet.client.jsonforms import outcome_object
-from raftnet.client.operations import Message
 from raftnet.client.transactions import split_document
+from raftnet.client.values.messages import Message
+from raftnet.report.jsonforms import outcome_object
 from raftnet.web.api import answers, cors
 from raftnet.web.api.bodies import JSON_BYTES_MAX, read_document
 from raftnet.web.api.call import Call

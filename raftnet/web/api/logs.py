@@ -8,10 +8,10 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Any
 
-from raftnet.client.entries import entry_commands
 from raftnet.errors import MalformedError
 from raftnet.input.quantities import read_whole
 from raftnet.raft.entry import Entry, EntryKind
+from raftnet.report.entries import entry_commands
 from raftnet.web.api import answers, nodes
 from raftnet.web.api.call import Call
 from raftnet.web.api.routes import Answer, Parameter, Route

@@ -5,8 +5,8 @@ Rule: what nodes tell comes from the observer, which asks them no more often tha
 
 from collections.abc import AsyncGenerator, Iterator
 
-from raftnet.client.statusview import status_lines
 from raftnet.errors import MalformedError
+from raftnet.report.statusview import status_lines
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.routes import Answer, Parameter, Route

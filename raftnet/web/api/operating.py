@@ -1,7 +1,7 @@
 """What operators do: dead letters sent back; members taken in and removed, the leadership handed
 over, snapshots made."""
 
-from raftnet.client.operations import U64_MAX
+from raftnet.client.values.checks import U64_MAX
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_address
 from raftnet.input.quantities import read_whole

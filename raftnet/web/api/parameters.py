@@ -4,8 +4,9 @@ the limits of the library."""
 from collections.abc import Callable
 from typing import Any
 
-from raftnet.client.operations import LIMIT_MEANING, short_text
-from raftnet.client.transactions import check_priority
+from raftnet.client.calls.transactions import check_priority
+from raftnet.client.values.checks import short_text
+from raftnet.client.values.statuses import LIMIT_MEANING
 from raftnet.config import MachineConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.input.quantities import read_time, read_whole

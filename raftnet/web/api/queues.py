@@ -4,19 +4,19 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Any
 
 from raftnet.client.calls import queues as calls
-from raftnet.client.jsonforms import (
+from raftnet.client.transactions import JsonObject
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.settings import setting_value
+from raftnet.config import WireConfig
+from raftnet.errors import MalformedError
+from raftnet.report.jsonforms import (
     description_object,
     listed_object,
     message_object,
     settings_object,
     text_object,
 )
-from raftnet.client.operations import to_bytes
-from raftnet.client.settings import setting_value
-from raftnet.client.textrows import description_rows
-from raftnet.client.transactions import JsonObject
-from raftnet.config import WireConfig
-from raftnet.errors import MalformedError
+from raftnet.report.textrows import description_rows
 from raftnet.web.api import answers
 from raftnet.web.api.bodies import JSON_BYTES_MAX, read_document
 from raftnet.web.api.call import Call

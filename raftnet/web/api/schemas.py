@@ -1,10 +1,10 @@
-"""What answers look like, as OpenAPI says it: JSON Schema of the forms in client/jsonforms.py."""
+"""What answers look like, as OpenAPI says it: JSON Schema of the forms in report/jsonforms.py."""
 
 from collections.abc import Mapping
 from typing import Any
 
-from raftnet.client.operations import U64_MAX
-from raftnet.client.settings import WORDS
+from raftnet.client.values.checks import U64_MAX
+from raftnet.client.values.settings import WORDS
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.web.api.routes import Schema
 from raftnet.wire.queuecommands import Setting

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from raftnet.client.why import memory_of
+from raftnet.report.why import memory_of
 from raftnet.web.metrics import process
 from raftnet.web.metrics.format import (
     COUNTER,

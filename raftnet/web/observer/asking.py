@@ -9,11 +9,11 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-from raftnet.client import why
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.aio.wire import IdleWires, ask_node
-from raftnet.client.clusterview import ClusterView, Look
+from raftnet.client.aio.connection import IdleWires, ask_node
 from raftnet.errors import RaftnetError
+from raftnet.report import why
+from raftnet.report.clusterview import ClusterView, Look
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.statistics import Statistics

@@ -24,13 +24,13 @@ from collections.abc import AsyncIterator
 from math import inf
 from typing import NamedTuple
 
-from raftnet.client import why
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.clocks import clock
-from raftnet.client.clusterview import ClusterView, Look
-from raftnet.client.jsonforms import Object
-from raftnet.client.numbers import BY_NAME
+from raftnet.client.core.clocks import clock
+from raftnet.client.values.statistics import BY_NAME
 from raftnet.errors import NoAnswerError
+from raftnet.report import why
+from raftnet.report.clusterview import ClusterView, Look
+from raftnet.report.jsonforms import Object
 from raftnet.web.observer.asking import Asking
 from raftnet.web.observer.past import APART_S, Counted, Past
 from raftnet.web.observer.sight import Moment, Sight, queues_object

@@ -26,10 +26,10 @@ known is null. A name that is no UTF-8 is in queue_base64 too.
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from raftnet.client import why
-from raftnet.client.clusterview import ClusterView, Finding, Look
-from raftnet.client.jsonforms import Object, text_object
-from raftnet.client.statusview import members_object, status_object
+from raftnet.report import why
+from raftnet.report.clusterview import ClusterView, Finding, Look
+from raftnet.report.jsonforms import Object, text_object
+from raftnet.report.statusview import members_object, status_object
 from raftnet.web.http.messages import json_line
 from raftnet.web.observer.past import Counted
 from raftnet.wire.statistics import Statistics

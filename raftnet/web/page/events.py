@@ -6,8 +6,8 @@ says since when it leads, and when it heard the old one last.
 
 from typing import Any
 
-from raftnet.client.clusterview import ClusterView
-from raftnet.client.statusview import duration
+from raftnet.report.clusterview import ClusterView
+from raftnet.report.statusview import duration
 from raftnet.web.observer.sight import Sight
 from raftnet.web.page.rings import Rings
 from raftnet.wire.requests import MemberStatus, NodeStatus

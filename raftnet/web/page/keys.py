@@ -5,8 +5,8 @@ import codecs
 from typing import Any
 
 from raftnet.client.calls import keys as calls
-from raftnet.client.jsonforms import printable
 from raftnet.config import WireConfig
+from raftnet.report.jsonforms import printable
 from raftnet.web.page.queues import path_of
 from raftnet.web.page.stream import Stream
 

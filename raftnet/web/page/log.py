@@ -8,9 +8,9 @@ import asyncio
 from collections import Counter
 from typing import Any
 
-from raftnet.client.entries import entry_commands
 from raftnet.errors import RaftnetError
 from raftnet.raft.entry import Entry, EntryKind
+from raftnet.report.entries import entry_commands
 from raftnet.web.http.messages import Problem
 from raftnet.web.page.stream import Stream
 

@@ -3,9 +3,9 @@ and short texts; what a view shows beside it, the view asks for."""
 
 from typing import Any
 
-from raftnet.client.advice import NEW_ADDRESS, new_node_command
-from raftnet.client.clusterview import Finding
-from raftnet.client.findings import may_fail
+from raftnet.client.values.advice import NEW_ADDRESS, new_node_command
+from raftnet.report.clusterview import Finding
+from raftnet.report.findings import may_fail
 from raftnet.web.observer.sight import Sight
 from raftnet.web.page.events import Events
 from raftnet.web.page.files import version

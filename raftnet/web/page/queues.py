@@ -6,10 +6,10 @@ import time
 from typing import Any
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
-from raftnet.client.jsonforms import default_dead_letter, printable, settings_object
-from raftnet.client.operations import to_bytes
-from raftnet.client.receipts import format_receipt
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.receipts import format_receipt
 from raftnet.errors import MalformedError
+from raftnet.report.jsonforms import default_dead_letter, printable, settings_object
 from raftnet.web.page.rings import ALL, POINTS, STEPS, Point
 from raftnet.web.page.stream import Stream
 from raftnet.wire.queuecommands import Setting

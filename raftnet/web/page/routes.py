@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from raftnet.client.numbers import ORDERS
+from raftnet.client.values.statistics import ORDERS
 from raftnet.errors import MalformedError
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call

@@ -1,8 +1,8 @@
 """Findings of `why` for the page: a short sentence that stays the same while nothing changes, then
 what to do, with the commands by themselves, to be copied."""
 
-from raftnet.client.advice import COMMAND
-from raftnet.client.clusterview import Finding
+from raftnet.client.values.advice import COMMAND
+from raftnet.report.clusterview import Finding
 
 _WELL, _SOON, _NOW = "well", "soon", "now"
 _HEADLINES = {

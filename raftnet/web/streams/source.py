@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.watching import AsyncWatching
-from raftnet.client.clocks import clock
-from raftnet.client.jsonforms import watched_object
+from raftnet.client.core.clocks import clock
 from raftnet.client.watching import QUEUE, Event
 from raftnet.errors import RaftnetError
+from raftnet.report.jsonforms import watched_object
 from raftnet.web.http.messages import json_line
 
 HELD_BYTES = 1024 * 1024        # of events, and one more

@@ -13,9 +13,9 @@ import re
 from collections.abc import AsyncIterator
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.jsonforms import watched_object
 from raftnet.client.watching import KEY, PUT, QUEUE, Event
 from raftnet.errors import MalformedError
+from raftnet.report.jsonforms import watched_object
 from raftnet.web.http.messages import json_line
 from raftnet.web.streams.source import FIRST, Place, Source, Topic, behind
 

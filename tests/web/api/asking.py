@@ -20,7 +20,7 @@ LIMIT_S = 30.0
 
 def lift_time_limits(test: unittest.TestCase) -> None:
     """Let the web process wait for slow nodes. A test of one of these limits sets it itself."""
-    for name in ("api.handover._SETTLED_S", "observer.asking.NODE_S",
+    for name in ("api.delivery._SETTLED_S", "observer.asking.NODE_S",
                  "observer.observer._HEALTH_S"):
         test.enterContext(mock.patch(f"raftnet.web.{name}", LIMIT_S))
 

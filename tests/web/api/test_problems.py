@@ -2,7 +2,7 @@
 
 import unittest
 
-from raftnet.client.operations import check_status
+from raftnet.client.values.statuses import check_status
 from raftnet.errors import (
     ErrorCode,
     MalformedError,

@@ -6,8 +6,8 @@ import json
 import unittest
 from unittest import mock
 
-from raftnet.client.clusterview import Finding, Look
 from raftnet.raft.entry import EntryKind, encode_entry
+from raftnet.report.clusterview import Finding, Look
 from raftnet.web.observer.sight import Moment, Sight
 from raftnet.web.page import log
 from raftnet.web.page.events import Events

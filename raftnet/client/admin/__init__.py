@@ -1,0 +1,1 @@
+"""Long operator tasks: membership changes, snapshots and backups."""

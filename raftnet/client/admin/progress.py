@@ -1,0 +1,48 @@
+"""Texts that say how far a member has caught up, and how far `members --set` is."""
+
+from raftnet.client.values.advice import new_node_command
+from raftnet.client.values.units import size_text
+from raftnet.wire.requests import MemberStatus, NodeStatus
+
+
+def share_text(part: int, whole: int) -> str:
+    """`40.0 of 112.0 MB`."""
+    part_text, whole_text = size_text(part), size_text(whole)
+    if part_text.split()[1] == whole_text.split()[1]:
+        part_text = part_text.split()[0]
+    return f"{part_text} of {whole_text}"
+
+
+def sending_text(member: MemberStatus) -> str:
+    """How far a member is with the snapshot that the leader sends it."""
+    if member.snapshot_bytes >= member.snapshot_size:
+        return (f"is behind the log, has all {size_text(member.snapshot_size)} of the snapshot, "
+                "and is verifying it")
+    return ("is behind the log and is being sent the snapshot: "
+            f"{share_text(member.snapshot_bytes, member.snapshot_size)}")
+
+
+def held_text(member: MemberStatus, leader: NodeStatus) -> str:
+    """How many of the leader's entries a member holds."""
+    text = f"holds {member.match_index:,} of {leader.last_index:,} entries"
+    if member.snapshot_size:
+        text += f", {sending_text(member)}"
+    return text if member.reachable else f"{text}, and is not reachable"
+
+
+def target_text(leader: NodeStatus) -> str:
+    """How far `members --set` is; "" where it is reached, or nothing was asked for."""
+    if not leader.target:
+        return ""
+    parts = []
+    for address in leader.target:
+        members = [member for member in leader.members if member.address == address]
+        if not members:
+            parts.append(f"{address} has not joined yet (if it does not run: "
+                         f"{new_node_command(address, leader.address)})")
+        elif not any(member.voter for member in members):
+            parts.append(f"{address}: learner, {held_text(members[0], leader)}")
+    leaving = [m.address for m in leader.members if m.address not in leader.target]
+    if leaving:
+        parts.append(f"to be removed{' then' if parts else ''}: {', '.join(leaving)}")
+    return "; ".join(parts) or "the last change is not committed yet"

@@ -1,0 +1,285 @@
+"""A connection to one node, in an event loop: dial, greet, send, receive.
+
+Rules: as in blocking/connection.py. Frames are kept until a caller asks for them (`frames`) or
+subscribes to them (`tell`).
+"""
+
+import asyncio
+import contextlib
+import math
+import socket
+from collections.abc import Callable
+
+from raftnet.client.blocking import connection
+from raftnet.client.blocking.connection import GREETING, GREETING_FACTOR
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.exchange import Read, refused_by
+from raftnet.client.core.networkerrors import describe_os_error
+from raftnet.errors import FrameError, MalformedError, NoAnswerError
+from raftnet.wire.address import parse_address
+from raftnet.wire.frames import FrameReader
+from raftnet.wire.requests import NO_CLUSTER
+
+Frame = tuple[int, int, bytes]          # kind, request id, body
+_IDLE_MAX = 2                           # connections to a node
+
+
+class Wire(asyncio.Protocol):
+    """A greeted connection, once `dial` gives it. Its attributes are a Connection's."""
+
+    def __init__(self, address: str) -> None:
+        self.address = address
+        self.cluster_id = NO_CLUSTER
+        self.name = ""
+        self.round_trip_s = 0.0
+        self.heard_at = 0.0             # when bytes came last
+        self._written_bytes = 0
+        self._reader = FrameReader()
+        self._transport: asyncio.Transport | None = None
+        self._take: Callable[[list[Frame]], None] = self._keep
+        self._on_end: Callable[[Exception], None] | None = None
+        self._kept: list[Frame] = []
+        self._asked: asyncio.Future[None] | None = None
+        self._error: Exception | None = None    # why it ended
+
+    # --- called by the event loop
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """It can be written to."""
+        assert isinstance(transport, asyncio.Transport)
+        self._transport = transport
+
+    def data_received(self, data: bytes) -> None:
+        """Bytes came."""
+        self.heard_at = clock()
+        reader = self._reader
+        frames = reader.feed(data)
+        if frames:
+            self._take(frames)
+        if reader.error is not None:
+            self._ended(reader.error)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        """It ended, or was closed here."""
+        self._ended(error or ConnectionResetError(f"{self.address} closed the connection"))
+
+    # --- in
+
+    def _keep(self, frames: list[Frame]) -> None:
+        self._kept += frames
+        self._wake()
+
+    def _ended(self, error: Exception) -> None:
+        if self._error is None:
+            self._error = error
+            self._wake()
+            if self._on_end is not None:
+                self._on_end(error)
+
+    def _wake(self) -> None:
+        if self._asked is not None and not self._asked.done():
+            self._asked.set_result(None)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether nothing more can come."""
+        return self._error is not None
+
+    async def frames(self) -> list[Frame]:
+        """What has come, at least one frame. Raises OSError or FrameError where no more can."""
+        while not self._kept:
+            if self._error is not None:
+                raise self._error
+            self._asked = asyncio.get_running_loop().create_future()
+            await self._asked
+        kept, self._kept = self._kept, []
+        return kept
+
+    def tell(self, take: Callable[[list[Frame]], None],
+             on_end: Callable[[Exception], None]) -> None:
+        """From now on `take` gets what comes, and `on_end` why no more does."""
+        self._take, self._on_end = take, on_end
+        kept, self._kept = self._kept, []
+        if kept:
+            take(kept)
+        if self._error is not None:
+            on_end(self._error)
+
+    # --- out
+
+    def write(self, data: bytes) -> None:
+        """Send it; what cannot leave yet is kept."""
+        assert self._transport is not None
+        self._written_bytes += len(data)
+        self._transport.write(data)
+
+    def write_end(self) -> None:
+        """Nothing more is sent, and the node ends what waits here. Its answers still come."""
+        assert self._transport is not None
+        if not self._transport.is_closing():
+            self._transport.write_eof()
+
+    @property
+    def sent_bytes(self) -> int:
+        """How many have left, in all."""
+        return self._written_bytes - self.unsent_bytes
+
+    @property
+    def unsent_bytes(self) -> int:
+        """How many have yet to leave."""
+        assert self._transport is not None
+        return self._transport.get_write_buffer_size()
+
+    def close(self) -> None:
+        """End it, and tell nobody."""
+        self._on_end = None
+        self._take = _ignore
+        if self._transport is not None:
+            self._transport.close()
+            if self._transport.get_write_buffer_size():
+                self._transport.abort()
+
+
+def _ignore(frames: list[Frame]) -> None:
+    """Nobody wants them any more."""
+
+
+async def dial(address: str, limit_s: float, dial_s: float = math.inf) -> Wire:
+    """A greeted connection to that node. The times, and what it raises, are as in Connection."""
+    began = clock()
+    wire = Wire(address)
+    try:
+        sock = await _connect(address, min(limit_s, dial_s))
+    except UnicodeError as error:       # what the encoding of host names says of a..b
+        raise MalformedError(f"{address} is not an address: {error}") from error
+    try:
+        connection.send_promptly(sock)
+        await asyncio.get_running_loop().create_connection(lambda: wire, sock=sock)
+        connected = clock()
+        greet_s = max(dial_s, GREETING_FACTOR * (connected - began))
+        async with _within(min(greet_s, began + limit_s - connected)):
+            wire.write(GREETING)
+            first, *rest = await wire.frames()
+        wire.round_trip_s = clock() - connected
+        node = connection.read_greeting(address, first)
+    except BaseException:
+        wire.close()
+        if wire._transport is None:
+            sock.close()
+        raise
+    wire.cluster_id, wire.name = node.cluster_id, node.address
+    wire._kept[:0] = rest
+    return wire
+
+
+def _within(seconds: float) -> contextlib.AbstractAsyncContextManager:
+    """A time limit, if it is one."""
+    return asyncio.timeout(None if seconds == math.inf else max(0.0, seconds))
+
+
+async def _connect(address: str, limit_s: float) -> socket.socket:
+    """A connected socket: the addresses of a name in turn, within that time for all of them. The
+    system's look-up of a name has its own time limit."""
+    loop = asyncio.get_running_loop()
+    host, port = parse_address(address)
+    try:            # a number needs no look-up, and so no thread
+        places = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM,
+                                    flags=socket.AI_NUMERICHOST)
+    except socket.gaierror:
+        places = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    deadline = clock() + limit_s
+    while True:
+        family, kind, protocol, _, where = places.pop(0)
+        sock = connection.new_socket(family, kind, protocol)
+        try:
+            sock.setblocking(False)
+            async with _within((deadline - clock()) / (len(places) + 1)):
+                await loop.sock_connect(sock, where)
+        except OSError:
+            sock.close()
+            if not places:
+                raise
+        except BaseException:
+            sock.close()
+            raise
+        else:
+            return sock
+
+
+class IdleWires:
+    """Connections between two questions, some for each node: whoever asks the same nodes all day
+    need not dial each time."""
+
+    def __init__(self) -> None:
+        self._idle: dict[str, list[Wire]] = {}
+        self._closed = False
+
+    def take(self, address: str) -> Wire | None:
+        """One that has not ended."""
+        wires = self._idle.get(address, [])
+        while wires:
+            wire = wires.pop()
+            if not wire.has_ended:
+                return wire
+        return None
+
+    def keep(self, wire: Wire) -> None:
+        """It was answered, and asks nothing now."""
+        wires = self._idle.setdefault(wire.address, [])
+        if self._closed or len(wires) >= _IDLE_MAX:
+            wire.close()
+        else:
+            wires.append(wire)
+
+    def drop(self, address: str) -> None:
+        """Those to that node may be as dead as one that got no answer."""
+        for wire in self._idle.pop(address, []):
+            wire.close()
+
+    def close(self) -> None:
+        """Close them all, and those that are kept from now on."""
+        self._closed = True
+        for address in list(self._idle):
+            self.drop(address)
+
+
+async def ask_node(address: str, kind: int, body: bytes, reply_kind: int, limit_s: float,
+                   idle: IdleWires | None = None) -> bytes:
+    """Ask that very node, once; gives the reply's body. Its connection comes out of `idle` and goes
+    back there; else it has one of its own. Raises NoAnswerError or RefusedError."""
+    read = Read(kind, body, reply_kind, 1)
+    wire = None if idle is None else idle.take(address)
+    try:
+        async with _within(limit_s):
+            if wire is not None:
+                try:
+                    await _exchange(wire, read)
+                except ConnectionError:         # it ended while nobody asked
+                    read.connection_lost()
+                    wire.close()
+                    wire = None
+            if wire is None:
+                wire = await dial(address, limit_s)
+                await _exchange(wire, read)
+        if idle is not None:
+            idle.keep(wire)
+            wire = None
+    except (OSError, FrameError, MalformedError) as error:
+        raise NoAnswerError(f"{address}: {describe_os_error(error)}", True) from error
+    finally:
+        if wire is not None:
+            wire.close()
+            if idle is not None:
+                idle.drop(address)
+    assert read.answer is not None
+    return read.answer
+
+
+async def _exchange(wire: Wire, read: Read) -> None:
+    """Until it is answered."""
+    wire.write(read.output(clock()))
+    while read.answer is None:
+        for frame in await wire.frames():
+            refusal = read.receive(*frame)
+            if refusal is not None:
+                raise refused_by(wire.address, refusal)

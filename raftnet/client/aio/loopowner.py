@@ -1,0 +1,33 @@
+"""The event loop and the process that something was begun in, and goes on in."""
+
+import asyncio
+
+from raftnet.client.core import forks
+from raftnet.errors import NoAnswerError
+
+
+class Place:
+    """Where it is made."""
+
+    def __init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.forks = forks.count
+
+    @property
+    def is_here(self) -> bool:
+        """Whether that is where the caller is."""
+        return self.loop is asyncio.get_running_loop() and self.forks == forks.count
+
+    @property
+    def is_elsewhere(self) -> bool:
+        """Whether it is another event loop of this process, which may go on."""
+        return (self.loop is not asyncio.get_running_loop() and not self.loop.is_closed()
+                and self.forks == forks.count)
+
+    def check(self) -> None:
+        """Raises NoAnswerError where the caller is not there."""
+        if self.forks != forks.count:
+            raise NoAnswerError(forks.FORKED, False)
+        if self.loop is not asyncio.get_running_loop():
+            raise NoAnswerError("this began in another event loop, and goes on there: start again "
+                                "here", False)

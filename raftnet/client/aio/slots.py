@@ -1,0 +1,104 @@
+"""What one call has for itself on the connection that all of them share."""
+
+import asyncio
+import itertools
+
+from raftnet.client.blocking import pool
+from raftnet.client.calls.steps import Command
+from raftnet.client.core.clocks import session_clock
+from raftnet.client.core.exchange import Exchange
+from raftnet.client.core.leadersearch import Trouble
+from raftnet.client.core.session import ClientSession
+from raftnet.wire.requests import Reply
+
+SLOTS = 1 << 20         # so many calls at once; the ids of a lane are that far apart
+SLOT = SLOTS - 1        # the part of a request id that tells its lane
+_ID_MAX = 0xFFFFFFFF
+
+
+class Lane:
+    """Request ids, by which its answers are known, and a session. A call has it until its answer is
+    there. `caller` is told then; None: nobody waits for it any more."""
+
+    __slots__ = (
+        "_reply",
+        "caller",
+        "deadline",
+        "exchange",
+        "has_many",
+        "ids",
+        "request",
+        "session",
+        "slot",
+        "trouble",
+        "used",
+        "waits",
+    )
+
+    def __init__(self, slot: int) -> None:
+        self.slot = slot
+        self.ids = itertools.count(slot, SLOTS)
+        self.session = ClientSession(request_ids=self.ids)
+        self.used = session_clock()             # the session
+        self.exchange: Exchange = self.session
+        self.request: Command | None = None     # under way in the session
+        self.caller: asyncio.Future[Lane] | None = None
+        self.deadline = 0.0
+        self.waits = False                      # the answer may take as long as the caller wants
+        self.has_many = False                   # the caller is told of each answer
+        self.trouble: Trouble | None = None     # of this call alone
+        self._reply: Reply | None = None
+
+    def next_id(self) -> int:
+        """For a frame that the session does not number."""
+        return next(self.ids) & _ID_MAX
+
+    def renew(self) -> None:
+        """Leave its session, which expires by itself."""
+        self.session = ClientSession(request_ids=self.ids)
+        self._reply = None
+
+    def reply(self) -> Reply:
+        """To the only request that was under way in the session."""
+        if self._reply is None:
+            (self._reply,) = self.session.take_answers()
+        return self._reply
+
+    def free(self) -> None:
+        """All is answered: another call may have it."""
+        self._reply = self.request = self.trouble = None
+        self.exchange = self.session            # another one may hold an answer of megabytes
+
+
+class Lanes:
+    """The free ones."""
+
+    def __init__(self) -> None:
+        self._slots = itertools.count(1)
+        self._free: list[Lane] = []             # the one used last is at the end
+
+    def take(self) -> Lane:
+        """One for a call."""
+        if not self._free:
+            return Lane(next(self._slots))
+        lane = self._free.pop()
+        if session_clock() - lane.used >= pool.SESSION_IDLE_S:
+            lane.renew()
+        return lane
+
+    def give_back(self, lane: Lane) -> None:
+        """Its call is over, and everything in its session is answered."""
+        lane.free()
+        self._free.append(lane)
+
+    def used_sessions(self) -> list[Lane]:
+        """Those whose sessions are known to the cluster; they are taken."""
+        old, self._free = self._free, []
+        now = session_clock()
+        return [lane for lane in old
+                if lane.session.acknowledged and now - lane.used < pool.SESSION_IDLE_S]
+
+    def leave_sessions(self) -> None:
+        """Close none of those that were used so far."""
+        for lane in self._free:
+            lane.renew()

@@ -1,0 +1,83 @@
+"""What a client tells and is told without asking the cluster: the same for the blocking face and
+the asyncio one."""
+
+from raftnet.client.calls.state import Known
+from raftnet.client.core import timeouts
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.resume import Token
+from raftnet.client.values.times import Time, to_seconds
+from raftnet.wire.requests import NodeStatus
+
+
+class Face:
+    """`_known` is that of the present thread or task."""
+
+    servers: list[str]
+    _nodes: Nodes
+    _known: Known
+    _timeout_s: float
+
+    @property
+    def timeout_s(self) -> float:
+        """The time limit of a call, on a network that is not slow."""
+        return self._timeout_s
+
+    @timeout_s.setter
+    def timeout_s(self, seconds: Time | None) -> None:
+        its = self._nodes.timeouts
+        self._timeout_s = timeouts.CALL_S if seconds is None else to_seconds(seconds, "timeout_s")
+        its.follows, its.extra_s = seconds is None, 0.0
+
+    @property
+    def longest_s(self) -> float:
+        """The time limit of a call on the slowest network."""
+        return self._timeout_s + (timeouts.EXTRA_S_MAX if self._nodes.timeouts.follows else 0.0)
+
+    # --- of the newest calls of this thread or task
+
+    @property
+    def read_index(self) -> int | None:
+        """The newest read of this thread saw all entries of the log up to this one."""
+        return self._known.read_index
+
+    @read_index.setter
+    def read_index(self, index: int | None) -> None:
+        self._known.read_index = index
+
+    @property
+    def known_members(self) -> list[str]:
+        """The members' addresses, as the leader named them last to this thread."""
+        return self._known.known_members
+
+    @known_members.setter
+    def known_members(self, addresses: list[str]) -> None:
+        self._known.known_members = addresses
+
+    @property
+    def resume_token(self) -> str | None:
+        """`session:sequence:number` of this thread's newest request that changes something and can
+        be asked about again, whatever became of it; None where there is none."""
+        newest = self._known.newest
+        return None if newest is None else str(Token(*newest))
+
+    def forget_token(self) -> None:
+        """From here on `resume_token` is about requests that follow."""
+        self._known.newest = None
+
+    # --- of all calls
+
+    @property
+    def known_nodes(self) -> list[str]:
+        """The addresses of the servers, and of the members that some node has named."""
+        return list(dict.fromkeys((*self.servers, *self._nodes.learned)))
+
+    def learn(self, status: NodeStatus) -> None:
+        """Know the members that a node names, where it is of this client's cluster."""
+        self._nodes.learn_from(status)
+
+    @property
+    def awaited(self) -> str:
+        """What the newest call of any thread waits for just now, as "an answer from HOST:PORT"; ""
+        where none is under way."""
+        awaited = self._nodes.awaited
+        return "" if awaited is None else awaited()

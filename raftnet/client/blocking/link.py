@@ -1,0 +1,329 @@
+"""The blocking way to whoever leads: redirects, pauses, reconnecting.
+
+Rules: an exchange (a ClientSession, or one read) says what to send and judges what comes; the link
+connects, sends and waits. Everything ends at the exchange's deadline with a NoAnswerError. Where to
+go, and when again, is leadersearch.py's affair, how long a single step may take timeouts.py's, and
+which nodes there are nodes.py's. One thread a link, and one process: what a fork copied is refused.
+"""
+
+import time
+
+from raftnet.client.blocking.connection import Connection
+from raftnet.client.core import forks
+from raftnet.client.core.clocks import clock, session_clock
+from raftnet.client.core.exchange import Read, refused_by
+from raftnet.client.core.leadersearch import LeaderSearch, refused_for_good
+from raftnet.client.core.networkerrors import describe_os_error, is_foreign
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession, Refusal
+from raftnet.client.core.timeouts import LAST_TRY_S, QUIET_S_MAX, ROUND_TRIPS
+from raftnet.errors import ErrorCode, FrameError, MalformedError, NoAnswerError, RefusedError
+from raftnet.wire import frames, requests
+from raftnet.wire.frames import Kind
+from raftnet.wire.requests import Reply
+
+LOOK_S = 10.0               # how often a node in use tells its members, and shows the round trip
+LOOK_S_FIRST = 1.0          # a client that lives shorter never asks
+_ANSWER = "an answer"
+PROBE_ID = 0                # request id of the sign of life; exchanges number from 1
+PROBE = frames.encode_frame(Kind.STATUS, PROBE_ID, b"")
+
+
+class Link:
+    """A connection to the leader, made anew as often as needed.
+
+    `servers`: where to begin; without `redirect` the only ones. The members that a node in use
+    names are tried too, so that one address is enough to outlive that node.
+    """
+
+    def __init__(self, servers: list[str] | Nodes, redirect: bool = True):
+        if not servers:
+            raise MalformedError("no server is given: at least one host:port is needed")
+        self.nodes = servers if isinstance(servers, Nodes) else Nodes(servers)
+        self.redirect = redirect
+        self.search = LeaderSearch(self.nodes, redirect)
+        self.connection: Connection | None = None
+        self.address = ""                       # of the newest connection, also when it has ended
+        self._dialled = ""                      # the node that was gone to last
+        self.alive_at = 0.0                     # when a node answered the newest sign of life
+        self.heard_at = 0.0                     # when it was asked, behind all that was sent before
+        self.timeouts = self.nodes.timeouts
+        self.forks = forks.count                # when this link was made
+        self._probed = False                # a sign of life was asked for, and has not come
+        self._probed_at: float | None = None    # when; None: it is no measure any more
+        self._asked_at: float | None = None     # when; None: before something that was sent too
+        self._quiet_factor = 1.0            # signs of life came, and nothing else
+        self._waited_s = 0.0                # in silence already, before the next turn
+        self._look_at = clock() + LOOK_S_FIRST
+        self._refused = 0                       # by this connection's node: the newest code
+
+    def sibling(self, address: str | None = None) -> "Link":
+        """A link of its own to the same cluster; with `address`, to that node alone."""
+        if address is None:
+            return Link(self.nodes, self.redirect)
+        return Link(self.nodes.only(self.nodes.way_to(address)), False)
+
+    def awaited(self) -> str:
+        """What a turn that lasts waits for. Any thread may ask."""
+        connection, refused = self.connection, self._refused
+        if connection is None:
+            return f"a connection to {self._dialled}" if self._dialled else ""
+        if refused == ErrorCode.NOT_LEADER:
+            return f"a leader ({connection.address} knows none)"
+        if refused:
+            return f"{connection.address}, which says {requests.describe_error(refused)}"
+        return f"{_ANSWER} from {connection.address}"
+
+    def awaited_message(self) -> str:
+        """The same, of a request that is answered when there is a message."""
+        text = self.awaited()
+        return "a message" if text.startswith(_ANSWER) else text
+
+    # --- one request
+
+    def ask(self, session: ClientSession, command: bytes, deadline: float,
+            sent_at: float) -> Reply | None:
+        """Send one command in a session that has no other under way, and give its reply: what
+        `turn` does where nothing is unusual, in far fewer steps. None: turns go on from there.
+        `sent_at` is the present by the session's clock."""
+        connection, now = self.connection, clock()
+        if (connection is None or self._probed or now >= self._look_at or now >= deadline
+                or self._quiet_factor > 1.0 or not self.search.is_well
+                or self.forks != forks.count):
+            session.submit(command)
+            return None
+        request_id, data = session.encode_single(command)
+        try:
+            connection.send(data, deadline, self.timeouts.stall_s)
+            received = connection.receive_bytes(
+                min(self.timeouts.quiet_s(connection.address), deadline - now))
+            reply = requests.read_single_reply(received, request_id, session.next_sequence)
+            if reply is not None:
+                session.single_answered()
+                return reply
+            connection.take_back(received)
+        except (OSError, FrameError) as error:
+            session.single_unanswered(command, request_id, sent_at)
+            self._failed(session, error, deadline)
+            return None
+        except BaseException:               # Ctrl-C: half a frame may have been sent
+            self.close()
+            raise
+        session.single_unanswered(command, request_id, sent_at)
+        self._waited_s = clock() - now
+        return None
+
+    # --- one turn
+
+    def turn(self, exchange, deadline: float, block: bool = True) -> None:
+        """Connect where needed, send what may be sent, take what has come.
+
+        With `block`, waits until something came (or the exchange must try again). Raises
+        NoAnswerError after the deadline, RefusedError for what no retry can heal.
+        """
+        if self.forks != forks.count:
+            raise NoAnswerError(forks.FORKED, False)
+        now = clock()
+        if now >= deadline:
+            self._out_of_time(exchange)
+        if self.connection is None and not self._connect(exchange, deadline):
+            return
+        connection = self.connection
+        if self._probed and connection.readable:
+            self._probed_at = None      # nobody knows how long the answer has been lying there
+        refusal = None
+        try:
+            data = exchange.output(session_clock())
+            if exchange.overdue:
+                self._out_of_time(exchange)
+            if now >= self._look_at:
+                self._look_at = now + LOOK_S
+                self._probe(connection, deadline)
+                self._asked_at = None       # what is sent now comes behind it
+            if data:
+                connection.send(data, deadline, self.timeouts.stall_s)
+            if not block and not connection.readable:
+                return
+            for kind, request_id, body in self._receive(connection, deadline):
+                if request_id == PROBE_ID:
+                    self._sign_of_life(connection, kind, body)
+                    continue
+                found = exchange.receive(kind, request_id, body)
+                refusal = found or refusal
+                self._quiet_factor = 1.0
+                if found is None and kind != Kind.ERROR:
+                    if not self.search.is_well:
+                        self.search.answered()
+                    self._refused = 0
+        except (OSError, FrameError, MalformedError) as error:
+            self._failed(exchange, error, deadline)
+            return
+        except BaseException:               # Ctrl-C: half a frame may have been sent
+            self.close()
+            raise
+        if refusal is not None:
+            self._react(exchange, refusal, deadline)
+
+    def _failed(self, exchange, error: Exception, deadline: float) -> None:
+        """It was raised while the connection was used, and is being handled."""
+        if is_foreign(error):               # a time limit of the caller's, not of the network
+            self.close()
+            raise error
+        if clock() < deadline:              # else it is our time that is up, not the node's fault
+            self._lost(exchange, error, deadline)
+
+    def finish(self, exchange, deadline: float) -> None:
+        """Turn until the exchange has nothing unanswered."""
+        while exchange.unanswered:
+            self.turn(exchange, deadline)
+
+    def _receive(self, connection: Connection, deadline: float) -> list[tuple[int, int, bytes]]:
+        quiet_s = self.timeouts.quiet_s(connection.address)
+        if self._quiet_factor > 1.0:
+            # a wait may be very long: who answers meanwhile is asked ever more rarely
+            quiet_s = max(quiet_s, min(QUIET_S_MAX, quiet_s * self._quiet_factor))
+        waited_s, self._waited_s = self._waited_s, 0.0
+        try:
+            return connection.receive(min(deadline, clock() + quiet_s - waited_s))
+        except TimeoutError as error:
+            if clock() >= deadline or is_foreign(error):
+                raise
+        # a request may take long; a node that lives answers this at once
+        self._probe(connection, deadline)
+        answer_s = self.timeouts.answer_s(connection.address)
+        return connection.receive(min(deadline, clock() + answer_s))
+
+    def _probe(self, connection: Connection, deadline: float) -> None:
+        if not self._probed:
+            connection.send(PROBE, deadline, self.timeouts.stall_s)
+            self._probed = True
+            self._probed_at = self._asked_at = session_clock()
+
+    def _sign_of_life(self, connection: Connection, kind: int, body: bytes) -> None:
+        self._quiet_factor *= 2
+        if kind != Kind.STATUS_REPLY:
+            return                      # what it thinks of no request in particular
+        self._probed = False
+        self.alive_at = session_clock()
+        if self._asked_at is not None:
+            self.heard_at = self._asked_at
+        if self._probed_at is not None:
+            self.timeouts.measured(connection.address, session_clock() - self._probed_at)
+        if self.redirect:
+            self.nodes.learn([member.address for member in requests.decode_status(body).members])
+
+    # --- where to
+
+    def _connect(self, exchange, deadline: float) -> bool:
+        search, connection = self.search, None
+        address = search.next_address()
+        self._pause(search.dial_delay_s(clock()), deadline)
+        search.dialling(clock())
+        self._dialled = address
+        dial_s = self.timeouts.dial_s(address, self.nodes.only_one)
+        try:
+            connection = Connection(address, deadline, dial_s)
+            stranger = search.stranger(connection)
+        except (OSError, FrameError, MalformedError) as error:
+            if is_foreign(error):
+                raise
+            self._pause(search.not_reached(address, error, dial_s, clock(), deadline), deadline)
+            return False
+        except RefusedError as error:
+            if connection is not None:
+                connection.close()
+            self._fail(exchange, error.code, str(error), error.leader)
+        if stranger is not None:
+            connection.close()
+            self._pause(search.failed(address, stranger, clock(), deadline), deadline)
+            return False
+        search.arrived(connection, clock())
+        self.connection, self.address = connection, address
+        self._probed = False
+        self._refused = 0
+        self._quiet_factor = 1.0
+        self._waited_s = 0.0
+        return True
+
+    def _react(self, exchange, refusal: Refusal, deadline: float) -> None:
+        address, search, code = self.connection.address, self.search, refusal.code
+        search.refused(address, refusal)
+        self._refused = code
+        if code in RETRY_HERE:
+            self._pause(search.pause_s(clock()), deadline)
+        elif code in RETRY_ELSEWHERE:
+            if code == ErrorCode.NOT_LEADER and not self.redirect:
+                self._fail(exchange, code, search.trouble.problem, refusal.leader or None)
+            leaves, pause_s = search.elsewhere(address, refusal.leader, clock())
+            if leaves:
+                self._drop(exchange)
+            self._pause(pause_s, deadline)
+        else:
+            self.close()
+            raise search.trouble.final(exchange, refusal)
+
+    def _lost(self, exchange, error: Exception, deadline: float) -> None:
+        """The connection ended, brought damage, or was silent for too long."""
+        address = self.connection.address
+        self._drop(exchange)
+        self._pause(self.search.failed(address, error, clock(), deadline, dialled=False), deadline)
+
+    def _pause(self, seconds: float, deadline: float) -> None:
+        if not seconds:
+            return
+        left = deadline - clock()
+        if left - seconds < max(LAST_TRY_S, 2 * self.timeouts.round_trip_s(self.address)):
+            seconds = left      # an answer would come too late, and the outcome be unknown
+        time.sleep(max(0.0, seconds))
+
+    def _drop(self, exchange) -> None:
+        self.connection.close()
+        self.connection = None
+        exchange.connection_lost()
+
+    # --- ends
+
+    def _out_of_time(self, exchange) -> None:
+        self.close()
+        raise self.search.trouble.out_of_time(exchange)
+
+    def _fail(self, exchange, code: int, text: str, leader: str | None) -> None:
+        self.close()
+        raise refused_for_good(exchange, code, text, leader)
+
+    def close(self) -> None:
+        """End the connection; the next turn dials anew, as if nothing had happened."""
+        self.search.begin_anew()
+        if self.connection is not None:
+            self.connection.close()
+            self.connection = None
+
+
+def ask_node(address: str, kind: int, body: bytes, reply_kind: int, deadline: float,
+             usual_s: float | None = None) -> bytes:
+    """Ask that very node, once, on a connection of its own; gives the reply's body. With `usual_s`
+    it has that time, and more only where connecting and the greeting show that it is far away.
+
+    Raises NoAnswerError or RefusedError.
+    """
+    read = Read(kind, body, reply_kind, 1)
+    connection, began = None, clock()
+    try:
+        connection = Connection(address, deadline, usual_s)
+        if usual_s is not None:
+            far_s = ROUND_TRIPS * connection.round_trip_s
+            deadline = min(deadline, max(began + usual_s, clock() + far_s))
+        connection.send(read.output(clock()), deadline)
+        while read.unanswered:
+            for received in connection.receive(deadline):
+                refusal = read.receive(*received)
+                if refusal is not None:
+                    raise refused_by(address, refusal)
+    except (OSError, FrameError, MalformedError) as error:
+        if is_foreign(error):
+            raise
+        raise NoAnswerError(f"{address}: {describe_os_error(error)}", True) from error
+    finally:
+        if connection is not None:
+            connection.close()
+    return read.answer

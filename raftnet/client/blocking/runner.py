@@ -1,0 +1,236 @@
+"""Performer: how a blocking client has its operations performed.
+
+Rules: each call has a channel of its own (pool.py), so that none waits for another, in any number
+of threads and in processes that a fork makes. What a retry may repeat is session.py's affair, where
+to send it link.py's. What is asked and given: calls/.
+"""
+
+import functools
+import itertools
+import threading
+import time
+import weakref
+from collections.abc import Iterator
+from typing import Any
+
+from raftnet.client.base import Face
+from raftnet.client.blocking.link import Link, ask_node
+from raftnet.client.blocking.pool import Channel, Pool
+from raftnet.client.blocking.stopping import Stop
+from raftnet.client.blocking.stream import Stream
+from raftnet.client.calls.state import Known, Shared
+from raftnet.client.calls.steps import Command, Items, Question, result_of
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.exchange import Read
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.resume import Resumed
+from raftnet.client.core.session import ClientSession
+from raftnet.client.core.timeouts import CALL_S
+from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
+from raftnet.wire.requests import Reply
+
+
+class _OfThread(Known):
+    """What each thread has for itself."""
+
+    def __init__(self, shared: Shared) -> None:
+        super().__init__(shared)
+        self.streams: list[Stream] = []         # under way
+
+
+@functools.cache
+def _thread_local(local: type) -> type[_OfThread]:
+    """Combine it with threading.local, which gevent and eventlet may replace after the import."""
+    return type("_OfThread", (_OfThread, local), {})
+
+
+class Performer(Face):
+    """What a Client is made of."""
+
+    _known: _OfThread
+
+    def __init__(self, nodes: Nodes, redirect: bool, resumed: Resumed | None) -> None:
+        self._nodes = nodes
+        self._timeout_s = CALL_S
+        self._request_ids = itertools.count(1)
+        self._template = Link(nodes, redirect)
+        self._pool = Pool(self._template, self._request_ids)
+        self._shared = Shared(nodes, resumed)
+        self._shared.client = weakref.ref(self)
+        self._known = _thread_local(threading.local)(self._shared)
+
+    def _close_pool(self, limit_s: float) -> None:
+        pool, self._pool = self._pool, Pool(self._template, self._request_ids)
+        pool.close(clock() + limit_s)
+
+    @property
+    def _link(self) -> Link:
+        """That of the next call."""
+        return self._pool.newest().link
+
+    def _perform(self, operation: Any) -> Any:
+        """What an Operation gives, when all its requests are answered."""
+        kind = type(operation)
+        if kind is Command:
+            return self._send(operation)
+        if kind is Question:
+            return self._ask(operation)
+        try:
+            request = next(operation)
+            while True:
+                try:
+                    found = (self._send if type(request) is Command else self._ask)(request)
+                except RaftnetError as error:
+                    request = operation.throw(error)
+                else:
+                    request = operation.send(found)
+        except StopIteration as end:
+            return end.value
+
+    def _perform_within(self, command: Command, limit_s: float) -> Any:
+        """What a command gives, with a time limit of its own where that is shorter."""
+        return self._send(command._replace(wait_s=min(0.0, limit_s - self._timeout_s)))
+
+    def _iterate(self, operation: Any, stop: Stop | None = None) -> Iterator[Any]:
+        """What an operation of the kind Given gives, as it comes. `stop` ends its waits."""
+        try:
+            request = next(operation)
+            while True:
+                if type(request) is Items:
+                    yield from request.items
+                    request = next(operation)
+                    continue
+                try:
+                    found = (self._send(request, stop) if type(request) is Command
+                             else self._ask(request))
+                except RaftnetError as error:
+                    request = operation.throw(error)
+                else:
+                    request = operation.send(found)
+        except StopIteration:
+            return
+
+    def _send(self, request: Command, stop: Stop | None = None) -> Any:
+        """What a command gives, under the session of a channel."""
+        known, shared, pool = self._known, self._shared, self._pool
+        if known.streams:
+            self._settle_streams()
+        command, _, wait_s, marked = request
+        if marked is None:
+            marked = command
+        taken = shared.take_resumed(marked, self._request_ids) if shared.resumed else None
+        channel = pool.take()
+        if taken is None:
+            resumed, sent = None, time.time()
+        else:
+            resumed, channel.session = taken
+            sent = resumed.sent
+        session = channel.session
+        known.newest = session.session, session.next_sequence, marked, sent
+        try:
+            deadline = clock() + wait_s + self._timeout_s
+            reply = None
+            if wait_s > 0:
+                session.submit(command)
+                self._wait(channel, session, deadline, stop)
+            elif resumed is None:
+                reply = self._ask_session(channel, command, deadline)
+            else:
+                session.submit(command)
+                self._run(channel, session, deadline)
+            found = result_of(request, reply or session.take_answers()[0])
+        except RefusedError:
+            if session.unanswered:
+                channel.link.close()
+            else:                       # the command was answered so: all is well with the session
+                pool.give_back(channel)
+            raise
+        except MalformedError as error:
+            # the session is not used again: the next request would acknowledge that reply
+            channel.link.close()
+            if resumed is None:
+                raise
+            raise shared.keep_resumed(resumed, error) from error
+        except BaseException:
+            channel.link.close()
+            raise
+        pool.give_back(channel)
+        return found
+
+    def _settle_streams(self) -> None:
+        """What this thread has given to its streams comes before what it asks for now."""
+        for stream in list(self._known.streams):
+            stream.settle()
+
+    def _ask(self, question: Question) -> Any:
+        """What a question gives."""
+        kind, body, reply_kind, read, address, of_leader = question
+        deadline = clock() + self._timeout_s
+        if address is None:
+            exchange: Any = Read(kind, body, reply_kind, next(self._request_ids) & 0xFFFFFFFF,
+                                 of_leader)
+            self._exchange(exchange, deadline)
+            return read(self._known, exchange.answer)
+        nodes = self._nodes
+        way = nodes.way_to(address)
+        try:
+            reply = ask_node(way, kind, body, reply_kind, deadline)
+        except NoAnswerError as error:
+            nodes.not_reached(way, str(error))
+            if nodes.way_to(address) == way:
+                raise
+            reply = ask_node(nodes.way_to(address), kind, body, reply_kind, deadline)
+        return read(self._known, reply)
+
+    def _exchange(self, exchange: Any, deadline: float) -> None:
+        """Perform one that needs no session."""
+        if self._known.streams:
+            self._settle_streams()
+        pool = self._pool
+        channel = pool.take()
+        try:
+            self._run(channel, exchange, deadline)
+        except BaseException:
+            channel.link.close()
+            raise
+        pool.give_back(channel, in_session=False)
+
+    def _ask_session(self, channel: Channel, command: bytes, deadline: float) -> Reply | None:
+        """The reply to a command; None where the session has it."""
+        link, nodes = channel.link, self._nodes
+        nodes.awaited = link.awaited
+        try:
+            reply = link.ask(channel.session, command, deadline + link.timeouts.extra_s,
+                             channel.used)
+        finally:
+            nodes.awaited = None
+        if reply is None:
+            self._run(channel, channel.session, deadline)
+        return reply
+
+    def _run(self, channel: Channel, exchange: Any, deadline: float) -> None:
+        link, nodes, timeouts = channel.link, self._nodes, channel.link.timeouts
+        nodes.awaited = link.awaited
+        try:
+            while True:
+                link.turn(exchange, deadline + timeouts.extra_s)
+                if not exchange.unanswered:
+                    return
+        finally:
+            nodes.awaited = None
+
+    def _wait(self, channel: Channel, session: ClientSession, deadline: float,
+              stop: Stop | None) -> None:
+        """As _run, for a command that may wait at the node, until `stop` asks for the end."""
+        link, nodes, timeouts = channel.link, self._nodes, channel.link.timeouts
+        nodes.awaited = link.awaited_message
+        turn = link.turn if stop is None else functools.partial(stop.turn, link)
+        closed = False
+        try:
+            while session.unanswered:
+                closed = turn(session, deadline + timeouts.extra_s) or closed
+                session.heard(link.heard_at)
+        finally:
+            nodes.awaited = None
+        if closed:
+            channel.session = self._pool.new_session()

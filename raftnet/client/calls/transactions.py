@@ -1,0 +1,307 @@
+"""Transactions as commands, and their results as values. client/transactions.py has the forms."""
+
+from collections.abc import Callable
+
+from raftnet.client.values.checks import (U64_MAX, bounded_count, bounded_milliseconds,
+                                          check_receipt_count, check_request_bytes, key_name,
+                                          message_data, queue_name, reason_text, short_text)
+from raftnet.client.values.messages import (Enqueued, KeyItem, Message, Purged, QueueSize, read_ids,
+                                            read_messages)
+from raftnet.client.values.payloads import json_data, json_list
+from raftnet.client.values.receipts import parse_receipt, parse_receipts, read_leased
+from raftnet.client.values.statuses import check_status
+from raftnet.config import MachineConfig
+from raftnet.errors import MalformedError, RefusedError
+from raftnet.wire import commands, kvcommands, queuecommands, queueresults, transactions
+from raftnet.wire.commands import Status
+from raftnet.wire.kvcommands import Condition, ConditionKind
+from raftnet.wire.queueresults import Outcome
+from raftnet.wire.transactions import (KeyCondition, LeasedCondition, QueueCondition,
+                                       TransactCondition)
+
+ABSENT = Condition(ConditionKind.ABSENT)
+_PRIORITY_MAX = MachineConfig().priorities - 1
+Reader = Callable[[int, bytes], object]     # (status, payload) -> the operation's outcome
+
+
+def encode_list(operations: list[dict], when: list[dict] | None = None,
+                newest: bool = False) -> tuple[bytes, list[Reader]]:
+    """(command, what decode_outcomes needs): an EXECUTE, or with `when` a TRANSACT; raises
+    MalformedError naming the place. `newest`: with the newest forms of the operations."""
+    if not isinstance(operations, list) or not operations:
+        raise MalformedError("execute takes a list with at least one operation")
+    if when is not None and not isinstance(when, list):
+        raise MalformedError('"when" is a list of conditions')
+    conditions = [_placed("condition", place, _condition, condition)
+                  for place, condition in enumerate(when or [], 1)]
+    found = [_placed("operation", place, _operation, operation)
+             for place, operation in enumerate(operations, 1)]
+    pieces = [queuecommands.newest_form(piece) if newest else piece for piece, _ in found]
+    command = (commands.encode_execute(pieces) if when is None
+               else transactions.encode_transact(conditions, pieces))
+    check_request_bytes(len(command))
+    return command, [reader for _, reader in found]
+
+
+class JsonObject(dict):
+    """An object of a JSON document. `twice`: a key that stands in it more than once, or None; who
+    takes the last one of them drops what the others ask for."""
+
+    twice: str | None = None
+
+
+def check_twice(value: dict) -> None:
+    if isinstance(value, JsonObject) and value.twice is not None:
+        raise MalformedError(f'"{value.twice}" is given twice in one object')
+
+
+def decode_outcomes(payload: bytes, readers: list[Reader]) -> list:
+    """A value for each operation: see the functions below.
+
+    Raises RefusedError for an operation that failed, MalformedError.
+    """
+    results = commands.decode_execute_result(payload)
+    if len(results) != len(readers):
+        raise MalformedError(f"{len(results)} results for {len(readers)} operations")
+    outcomes = []
+    for (status, result), reader in zip(results, readers):
+        check_status(status, result)
+        outcomes.append(reader(status, result))
+    return outcomes
+
+
+def _placed(noun: str, place: int, function, value: object):
+    try:
+        if not isinstance(value, dict):
+            raise MalformedError(f"an object is needed, not {value!r}")
+        check_twice(value)
+        return function(value)
+    except MalformedError as error:
+        raise MalformedError(f"{noun} {place}: {error}") from error
+    except RefusedError as error:
+        raise RefusedError(error.code, f"{noun} {place}: {error}", status=error.status,
+                           limit=error.limit) from error
+
+
+# --- operations: each gives (command, how to read its result)
+
+
+def _operation(operation: dict) -> tuple[bytes, Reader]:
+    verbs = [key for key in operation if key in _VERBS]
+    if len(verbs) != 1:
+        raise MalformedError(f"exactly one of {', '.join(_VERBS)} is needed")
+    verb = verbs[0]
+    encode, optional, needed = _VERBS[verb]
+    strange = set(operation) - {verb} - set(optional) - set(needed)
+    if strange:
+        known = ", ".join((*needed, *optional)) or "nothing"
+        raise MalformedError(f"{verb} takes no {', '.join(map(repr, sorted(strange, key=str)))}; "
+                             f"beside its name or receipt it takes {known}")
+    for name in needed:
+        if name not in operation:
+            raise MalformedError(f'{verb} needs "{name}"')
+    rest = {name: value for name, value in operation.items() if name != verb}
+    return encode(operation[verb], **rest)
+
+
+def _enqueue(queue, messages=None, priority=0, delay=0, ttl=0, dedup=None,
+             json=...) -> tuple[bytes, Reader]:
+    if json is not ...:
+        messages = json_list(messages, json)
+    if not isinstance(messages, list) or not messages:
+        raise MalformedError('"messages" is a list with at least one string')
+    data = [message_data(message) for message in messages]
+    if not priority and not delay and not ttl and dedup is None:
+        return (commands.encode_enqueue(queue_name(queue), data),
+                lambda _, result: list(read_ids(result, len(data))))
+    return (queuecommands.encode_enqueue_with(
+        queue_name(queue), data, check_priority(priority),
+        bounded_milliseconds(delay, "delay", "delay_ms_max"),
+        bounded_milliseconds(ttl, "ttl", "ttl_ms_max"), check_dedup_ids(dedup, len(data))),
+        _read_enqueued)
+
+
+def check_priority(priority: int) -> int:
+    """A priority, from 0 on; raises MalformedError."""
+    if not isinstance(priority, int) or isinstance(priority, bool) \
+            or not 0 <= priority <= _PRIORITY_MAX:
+        raise MalformedError(f"a priority is a number from 0 to {_PRIORITY_MAX}, not {priority!r}")
+    return priority
+
+
+def check_dedup_ids(dedup: list | None, count: int) -> list[bytes] | None:
+    """An id for each of `count` messages; raises MalformedError."""
+    if dedup is None:
+        return None
+    if not isinstance(dedup, list) or len(dedup) != count:
+        raise MalformedError('"dedup" is a list with an id for each message ("" for none)')
+    return [short_text(one, "a deduplication id") for one in dedup]
+
+
+def _read_enqueued(_: int, result: bytes) -> Enqueued:
+    return Enqueued(queueresults.decode_enqueue_with_result(result))
+
+
+def _dequeue(queue, count=1) -> tuple[bytes, Reader]:
+    return (commands.encode_dequeue(queue_name(queue), bounded_count(count, "dequeue_count_max")),
+            read_messages)
+
+
+def _peek(queue, count=1) -> tuple[bytes, Reader]:
+    return (commands.encode_peek(queue_name(queue), bounded_count(count, "dequeue_count_max")),
+            read_messages)
+
+
+def _size(queue) -> tuple[bytes, Reader]:
+    return (commands.encode_size(queue_name(queue)),
+            lambda _, result: QueueSize(*commands.decode_size_result(result)))
+
+
+def _lease(queue, seconds, count=1, consumer="") -> tuple[bytes, Reader]:
+    return (queuecommands.encode_lease(
+        queue_name(queue), bounded_milliseconds(seconds, "seconds", "lease_ms_max"),
+        bounded_count(count, "dequeue_count_max"), 0, short_text(consumer, "consumer")),
+        read_leased)
+
+
+def _ack(receipts) -> tuple[bytes, Reader]:
+    return queuecommands.encode_ack(_receipts(receipts)), _read_outcomes
+
+
+def _nack(receipts, delay=0, reason="") -> tuple[bytes, Reader]:
+    delay_ms = None if delay == "backoff" else bounded_milliseconds(delay, "delay", "delay_ms_max")
+    return queuecommands.encode_nack(_receipts(receipts), delay_ms,
+                                     reason_text(reason)), _read_outcomes
+
+
+def _extend(receipts, seconds) -> tuple[bytes, Reader]:
+    lease_ms = bounded_milliseconds(seconds, "seconds", "lease_ms_max")
+    return queuecommands.encode_extend(_receipts(receipts), lease_ms), _read_outcomes
+
+
+def _receipts(receipts) -> list[tuple[int, int]]:
+    if not isinstance(receipts, (str, tuple, list, Message)):
+        raise MalformedError(f'a receipt "ID:DELIVERY", or a list of receipts, is needed, not '
+                             f"{receipts!r}")
+    found = parse_receipts(receipts)
+    check_receipt_count(len(found))
+    return found
+
+
+def _read_outcomes(_: int, result: bytes) -> tuple[Outcome, ...]:
+    return tuple(map(Outcome, queueresults.decode_outcomes_result(result)))
+
+
+def _put(key, value=None, ttl=0, json=...) -> tuple[bytes, Reader]:
+    if json is not ...:
+        value = json_data(value, json)
+    if value is None:
+        raise MalformedError('put needs "value", a text, or "json"')
+    ttl_ms = bounded_milliseconds(ttl, "ttl", "ttl_ms_max")
+    return (kvcommands.encode_kv_put(key_name(key), message_data(value, "value"), ttl_ms),
+            lambda _, result: kvcommands.decode_version_result(result))
+
+
+def _get(key) -> tuple[bytes, Reader]:
+    return (kvcommands.encode_kv_get(key_name(key)), lambda status, result:
+            KeyItem(*kvcommands.decode_kv_get_result(result)) if status == Status.OK else None)
+
+
+def _delete(key) -> tuple[bytes, Reader]:
+    return (kvcommands.encode_kv_delete(key_name(key)), lambda status, result:
+            kvcommands.decode_version_result(result) if status == Status.OK else None)
+
+
+def _purge(queue, limit=None, leased=False) -> tuple[bytes, Reader]:
+    limit = MachineConfig().purge_count_max if limit is None else limit
+    if not isinstance(leased, bool):
+        raise MalformedError(f'"leased" is true or false, not {leased!r}')
+    arguments = queue_name(queue), bounded_count(limit, "purge_count_max")
+    return (queuecommands.encode_purge_with(*arguments, True) if leased
+            else queuecommands.encode_purge(*arguments)), _read_purged
+
+
+def _read_purged(_: int, result: bytes) -> Purged:
+    return Purged(*queueresults.decode_purge_result(result))
+
+
+# verb -> what encodes it, what it may have beside it, what it must have
+_VERBS = {
+    "enqueue": (_enqueue, ("messages", "json", "priority", "delay", "ttl", "dedup"), ()),
+    "dequeue": (_dequeue, ("count",), ()),
+    "lease": (_lease, ("count", "consumer"), ("seconds",)),
+    "ack": (_ack, (), ()),
+    "nack": (_nack, ("delay", "reason"), ()),
+    "extend": (_extend, (), ("seconds",)),
+    "put": (_put, ("value", "json", "ttl"), ()),
+    "get": (_get, (), ()),
+    "delete": (_delete, (), ()),
+    "peek": (_peek, ("count",), ()),
+    "size": (_size, (), ()),
+    "purge": (_purge, ("limit", "leased"), ()),
+}
+
+
+# --- conditions
+
+
+def _condition(condition: dict) -> TransactCondition:
+    rest = dict(condition)
+    if "kv" in rest:
+        return KeyCondition(key_name(rest.pop("kv")), _key_condition(rest))
+    if "queue" in rest:
+        return _queue_condition(queue_name(rest.pop("queue")), rest)
+    if "leased" in rest:
+        receipt = rest.pop("leased")
+        _no_more(rest)
+        return LeasedCondition(*parse_receipt(receipt))
+    raise MalformedError("one of kv, queue, leased is needed")
+
+
+def key_condition(condition: dict | Condition, key: bytes) -> Condition:
+    """That of a put or a delete, as a dict like those above: it is about that key, so "kv" may be
+    left out. Raises MalformedError."""
+    if isinstance(condition, Condition):
+        return condition
+    if not isinstance(condition, dict):
+        raise MalformedError(f"a condition is a dict like {{'equals': 'blue'}}, not {condition!r}")
+    rest = dict(condition)
+    if key_name(rest.pop("kv", key)) != key:
+        raise MalformedError("that condition is about another key: `execute` takes such ones")
+    return _key_condition(rest)
+
+
+def _key_condition(rest: dict) -> Condition:
+    tests = [name for name in ("equals", "absent", "present", "version") if name in rest]
+    if len(tests) != 1 or len(rest) != 1:
+        raise MalformedError("exactly one of equals, absent, present, version is needed for a key")
+    (test,) = tests
+    value = rest[test]
+    if test == "equals":
+        return Condition(ConditionKind.EQUALS, message_data(value, "value"))
+    if test == "version":
+        version = _number("version", value)     # no key has 0, which is shown where it is absent
+        return Condition(ConditionKind.VERSION, version) if version else ABSENT
+    if value is not True:
+        raise MalformedError(f'"{test}" is true, or is not there')
+    return ABSENT if test == "absent" else Condition(ConditionKind.PRESENT)
+
+
+def _queue_condition(queue: bytes, rest: dict) -> QueueCondition:
+    if not rest:
+        raise MalformedError("queue needs at_least or at_most beside it")
+    least = _number("at_least", rest.pop("at_least", 0))
+    most = _number("at_most", rest.pop("at_most", U64_MAX))
+    _no_more(rest)
+    return QueueCondition(queue, least, most)
+
+
+def _number(name: str, value: object) -> int:
+    if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= U64_MAX:
+        raise MalformedError(f'"{name}" is a whole number, not {value!r}')
+    return value
+
+
+def _no_more(rest: dict) -> None:
+    if rest:
+        raise MalformedError(f"{', '.join(map(repr, sorted(rest, key=str)))} does not belong there")

@@ -1,0 +1,1 @@
+"""The client's rules without I/O, shared by the blocking and the asyncio client."""

@@ -1,0 +1,17 @@
+"""A count of forks, by which an object can tell that it was made in a parent process."""
+
+import os
+
+FORKED = ("this began before the process was forked, and goes on in the parent process: start "
+          "again here")
+
+count = 0
+
+
+def _count_fork() -> None:
+    global count
+    count += 1
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_count_fork)

@@ -1,0 +1,62 @@
+"""The commands that `why`, the dashboard and the client's errors advise.
+
+Operators paste these, so a command is advised only if it is known to be right. No command restarts
+a member: its `--data` is unknown here, and an empty node at its address would replace it. No
+command removes a member or deletes files. tests/cli/advised_commands.py runs the command of
+every call to a `*_command` function, and test_advice.py fails if a command is built elsewhere.
+"""
+
+import re
+import shlex
+
+from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND, IS_CHECKOUT, NODE_COMMAND
+from raftnet.client.core.endpoint import SERVERS_DEFAULT
+from raftnet.input.addresses import is_loopback
+from raftnet.wire.address import parse_address
+
+AS_BEFORE = "the way it was started, with its data directory"
+NEW_ADDRESS = "NEW-ADDRESS"         # placeholders, which the operator replaces
+NEW_DIRECTORY = "NEW-DIRECTORY"
+_CLIENT = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND
+_PROGRAMS = "|".join(map(re.escape, (NODE_COMMAND, CLUSTER_COMMAND, _CLIENT)))
+# A command in a finding's advice follows a colon, and ends at a semicolon or with the text.
+COMMAND = re.compile(rf"(?<=: )((?:{_PROGRAMS})[^;]*)")
+_FOUNDERS_MIN = 3                   # a shorter server list probably omits some nodes
+
+
+def new_node_command(address: str, contact: str, *, joins: bool = True,
+                     has_data: bool = False) -> str:
+    """Return the command that starts a node at an address that no member has.
+
+    `contact` is a member. Without `joins`, the node waits to be added. With `has_data`, another
+    node's files are on that machine, and the command leaves them untouched."""
+    words = [address, *(["--join", contact] if joins else []),
+             *(["--data", NEW_DIRECTORY] if has_data else [])]
+    own = contact if address == NEW_ADDRESS else address
+    return f"{NODE_COMMAND} {shlex.join(words + _insecure([own]))}"
+
+
+def new_cluster_command(servers: list[str]) -> str:
+    """Return the command that founds one cluster of all these servers."""
+    if len(servers) < _FOUNDERS_MIN:
+        founders = "ADDRESS-1,ADDRESS-2,ADDRESS-3"
+    elif servers == SERVERS_DEFAULT.split(","):
+        return CLUSTER_COMMAND
+    else:
+        first = min(parse_address(server)[1] for server in servers)
+        if set(servers) == {f"127.0.0.1:{first + step}" for step in range(len(servers))}:
+            return f"{CLUSTER_COMMAND} --port {first} --nodes {len(servers)}"
+        founders = ",".join(servers)
+    words = ["OWN-ADDRESS", "--cluster", founders, *_insecure(servers)]
+    return f"{NODE_COMMAND} {shlex.join(words)}"
+
+
+def add_node_command(address: str, server: str) -> str:
+    """Return the command that adds a running, empty node to the cluster of `server`."""
+    return f"{_CLIENT} {shlex.join(['-s', server, 'add', address])}"
+
+
+def _insecure(addresses: list[str]) -> list[str]:
+    """Return the option without which a node refuses any address but loopback."""
+    is_local = all(is_loopback(parse_address(address)[0]) for address in addresses)
+    return [] if is_local else ["--insecure"]

@@ -1,0 +1,79 @@
+"""Messages, keys and counts as calls return them."""
+
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from raftnet.client.values.payloads import read_json
+from raftnet.wire import commands, kvcommands
+from raftnet.wire.commands import Status
+
+
+@dataclass(slots=True)
+class Message:
+    """One message of a queue."""
+
+    id: int
+    data: bytes
+
+    @property
+    def text(self) -> str:
+        """The message as UTF-8; bytes that are none become lone surrogates (surrogateescape)."""
+        return self.data.decode("utf-8", "surrogateescape")
+
+    def json(self) -> Any:
+        """What the message says as JSON; raises MalformedError."""
+        return read_json(self.data, f"message {self.id}")
+
+
+class KeyItem(kvcommands.KvItem):
+    """A key's state: version, expiry (replicated ms, 0: never) and value, which is bytes."""
+
+    __slots__ = ()
+
+    @property
+    def text(self) -> str:
+        """The value as UTF-8, as that of a message."""
+        return self.value.decode("utf-8", "surrogateescape")
+
+    def json(self) -> Any:
+        """What the value says as JSON; raises MalformedError."""
+        return read_json(self.value, "the value")
+
+
+class QueueSize(NamedTuple):
+    """How much waits in a queue."""
+
+    messages: int
+    bytes: int
+
+
+class Enqueued(list):
+    """The ids of messages; `duplicates` are the places, from 0, of those that were there before."""
+
+    def __init__(self, found: list[tuple[int, bool]]):
+        super().__init__(message_id for message_id, _ in found)
+        self.duplicates = [place for place, (_, duplicate) in enumerate(found) if duplicate]
+
+
+class Purged(int):
+    """How many messages were removed. `left`: how many are there that one purge did not reach."""
+
+    left: int
+
+    def __new__(cls, removed: int, left: int = 0):
+        made = super().__new__(cls, removed)
+        made.left = left
+        return made
+
+
+def read_ids(payload: bytes, count: int) -> range:
+    """The ids of `count` messages from an ENQUEUE's result; raises MalformedError."""
+    first = commands.decode_enqueue_result(payload)
+    return range(first, first + count)
+
+
+def read_messages(status: int, payload: bytes) -> list[Message]:
+    """The messages of a DEQUEUE's or PEEK's result, [] where there were none."""
+    if status != Status.OK:
+        return []
+    return [Message(*pair) for pair in commands.decode_messages(payload)]

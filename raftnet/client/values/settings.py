@@ -1,0 +1,96 @@
+"""The settings of a queue by name: as mqclient's options of `configure`, with _ for -.
+
+Rules: a name that was there once goes on to mean the same (`_OLD_NAMES`). Times are seconds, and
+both times and sizes may be texts, as people write them.
+"""
+
+from typing import Any
+
+from raftnet.client.values.checks import U64_MAX, milliseconds, queue_name
+from raftnet.errors import MalformedError
+from raftnet.input.quantities import read_size
+from raftnet.wire.queuecommands import Expired, Overflow, Setting
+
+NAMES = {
+    "dead_letter": Setting.DEAD_LETTER, "delivery_limit": Setting.DELIVERY_LIMIT,
+    "ttl": Setting.TTL_MS, "max_messages": Setting.MESSAGES_MAX, "max_bytes": Setting.BYTES_MAX,
+    "overflow": Setting.OVERFLOW, "dedup_window": Setting.DEDUP_WINDOW_MS,
+    "backoff": Setting.BACKOFF_MS, "backoff_max": Setting.BACKOFF_MAX_MS,
+    "expired": Setting.EXPIRED}
+# Those that have words for their values.
+WORDS = {
+    "overflow": {"refuse": int(Overflow.REFUSE), "dead-letter": int(Overflow.DEAD_LETTER)},
+    "expired": {"dead-letter": int(Expired.DEAD_LETTER), "drop": int(Expired.DROP)}}
+TIMES = (Setting.TTL_MS, Setting.DEDUP_WINDOW_MS, Setting.BACKOFF_MS, Setting.BACKOFF_MAX_MS)
+_OLD_NAMES = {
+    "ttl_s": "ttl", "messages_max": "max_messages", "bytes_max": "max_bytes",
+    "dedup_window_s": "dedup_window", "backoff_s": "backoff", "backoff_max_s": "backoff_max"}
+
+
+class Settings(dict):
+    """A queue's settings. Its keys are the numbers of Setting, with times in milliseconds. A name
+    that `configure` takes may be looked up too, and returns the value as `configure` takes it:
+    times in seconds, words as text."""
+
+    def __missing__(self, name: Any) -> Any:
+        known = _OLD_NAMES.get(name, name)
+        if known not in NAMES:
+            raise KeyError(name)
+        value = self[NAMES[known]]
+        if isinstance(value, bytes):
+            return value.decode("utf-8", "surrogateescape")
+        if known in WORDS:
+            return next(word for word, number in WORDS[known].items() if number == value)
+        return value / 1000 if NAMES[known] in TIMES else value
+
+    def __contains__(self, key: Any) -> bool:
+        return super().__contains__(NAMES.get(_OLD_NAMES.get(key, key), key))
+
+    def get(self, key: Any, default: Any = None) -> Any:
+        """Return the setting of that name or number, or the default."""
+        return self[key] if key in self else default       # noqa: SIM401
+
+    def by_name(self) -> dict[str, Any]:
+        """Return all settings as arguments for `configure`."""
+        return {name: self[name] for name in NAMES if name in self}
+
+
+def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
+    """(setting, value) as they travel; raises MalformedError."""
+    known = _OLD_NAMES.get(name, name)
+    if known not in NAMES:
+        raise MalformedError(f"{name!r} is not a setting; there are {', '.join(NAMES)}")
+    setting = NAMES[known]
+    if setting == Setting.DEAD_LETTER:
+        return setting, b"" if value in (None, "", b"") else queue_name(value)
+    if setting in TIMES:
+        return setting, milliseconds(value, name)
+    if isinstance(value, str):
+        value = _read(known, value)
+    if known in WORDS and value not in WORDS[known].values():
+        raise MalformedError(f"{name}: {' or '.join(map(repr, WORDS[known]))} is needed, not "
+                             f"{value!r}")
+    if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= U64_MAX:
+        raise MalformedError(f"{name}: a whole number is needed, not {value!r}")
+    return setting, int(value)
+
+
+def _read(name: str, text: str) -> int | str:
+    """The number that a text stands for; the text itself where it stands for none."""
+    if name in WORDS:
+        return WORDS[name].get(text.replace("_", "-"), text)
+    try:
+        return read_size(text) if name == "max_bytes" else text
+    except MalformedError as error:
+        raise MalformedError(f"{name}: {error}") from error
+
+
+def setting_values(settings: dict[str, Any]) -> dict[int, int | bytes]:
+    """All of them; raises MalformedError."""
+    values = dict(setting_value(name, value) for name, value in settings.items())
+    if not values:
+        raise MalformedError(f"configure needs at least one setting: {', '.join(NAMES)}")
+    if len(values) < len(settings):
+        raise MalformedError("a setting is given twice, by its old name and the new one: "
+                             f"{', '.join(settings)}")
+    return values

@@ -1,0 +1,37 @@
+"""What Client.statistics asks, and what it says of a node that is too old to answer."""
+
+from raftnet.client.values.checks import COUNT_MAX, short_text
+from raftnet.errors import ErrorCode, MalformedError, RefusedError
+from raftnet.wire.statistics import (
+    QUEUE_COLUMNS,
+    Page,
+    QueueStatistics,
+    encode_statistics,
+)
+
+BY_NAME = "name"
+ORDERS = (*QUEUE_COLUMNS, BY_NAME)
+
+
+def encode_question(queues: int, order: str, prefix: str | bytes, part: str | bytes,
+                    has_ready: bool, after: QueueStatistics | None) -> bytes:
+    """Body of a STATISTICS; raises MalformedError for arguments that are none."""
+    if not 0 <= queues <= COUNT_MAX:
+        raise MalformedError(f"queues: a number from 0 to {COUNT_MAX}")
+    if order not in ORDERS:
+        raise MalformedError(f"order: one of {', '.join(ORDERS)}, not {order!r}")
+    behind, number = b"", 0
+    if after is not None:
+        behind = after.name.encode("utf-8", "surrogateescape")
+        number = 0 if order == BY_NAME else getattr(after, order) or 0
+    return encode_statistics(Page(
+        queues, has_ready, "" if order == BY_NAME else order, short_text(prefix, "prefix"),
+        short_text(part, "part"), behind, number))
+
+
+def in_words(error: RefusedError, address: str) -> RefusedError:
+    """The same; where the node does not know the question, with what to do."""
+    if error.code != ErrorCode.UNKNOWN_KIND:
+        return error
+    return RefusedError(error.code, f"{address}: its program is too old to tell statistics: "
+                        "upgrade that node", error.leader)
