@@ -14,6 +14,7 @@ from collections.abc import Callable
 from raftnet.client import Client
 from raftnet.errors import NoAnswerError
 from tests.crash.history import History, violations
+from tests.support.load import LoadThread
 from tools.processes import LocalCluster, wait_until
 
 CLIENTS = 8
@@ -31,36 +32,30 @@ class CrashFailure(Exception):
     """Something does not hold; the text says what, and where the logs are."""
 
 
-class Worker(threading.Thread):
+class Worker(LoadThread):
     """One client: enqueues some numbered messages, dequeues some, until told to stop.
 
-    `error` is what ended it, None where nothing did; `longest_s` its longest answered call, less
-    what it asked to wait. It rests `rest_s` between any two calls.
+    `longest_s` is its longest answered call, less what it asked to wait. It rests `rest_s` between
+    any two calls.
     """
 
     def __init__(self, number: int, addresses: list[str], history: History,
                  stop: threading.Event, seed: int, rest_s: float = 0.0):
-        super().__init__(name=f"client {number}")
+        super().__init__(f"client {number}", stop)
         self.number = number
-        self.error: BaseException | None = None
         self.longest_s = 0.0
         self._addresses = addresses
         self._history = history
-        self._stop_event = stop
         self._rest_s = rest_s
         self._random = random.Random(seed)
         self._next = 1
 
-    def run(self) -> None:
-        try:
-            with Client(self._addresses, timeout_s=ANSWER_S) as client:
-                queue = client.queue(QUEUE)
-                while not self._stop_event.is_set():
-                    self._enqueue(queue)
-                    self._dequeue(queue)
-        except BaseException as error:
-            self.error = error      # raised again by the main thread
-            self._stop_event.set()
+    def work(self) -> None:
+        with Client(self._addresses, timeout_s=ANSWER_S) as client:
+            queue = client.queue(QUEUE)
+            while not self._stop_event.is_set():
+                self._enqueue(queue)
+                self._dequeue(queue)
 
     def _enqueue(self, queue) -> None:
         for _ in range(self._random.randint(1, 4)):

@@ -20,6 +20,7 @@ from raftnet.errors import FrameError
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind, encode_frame
+from tests.support.load import LoadThread
 
 QUEUE = "numbered"
 ANSWER_S = 60.0             # each call's time limit: nothing here lasts as long
@@ -71,32 +72,12 @@ class Known:
             self.problems.append(f"stale: {text}")
 
 
-class _Thread(threading.Thread):
-    """Works until told to stop; `error` is what ended it before."""
-
-    def __init__(self, name: str, known: Known, stop: threading.Event):
-        super().__init__(name=name)
-        self.known = known
-        self.error: BaseException | None = None
-        self.stop_event = stop
-
-    def run(self) -> None:
-        try:
-            self.work()
-        except BaseException as error:
-            self.error = error      # told by the main thread
-            self.stop_event.set()
-
-    def work(self) -> None:
-        """What it does."""
-        raise NotImplementedError
-
-
-class Writer(_Thread):
+class Writer(LoadThread):
     """The only one that changes the queue."""
 
     def __init__(self, addresses: list[str], known: Known, stop: threading.Event):
-        super().__init__("numbered writer", known, stop)
+        super().__init__("numbered writer", stop)
+        self.known = known
         self._addresses = addresses
 
     def work(self) -> None:
@@ -104,14 +85,14 @@ class Writer(_Thread):
         with Client(self._addresses, timeout_s=ANSWER_S) as client:
             queue = client.queue(QUEUE)
             for number in itertools.count(1):
-                if self.stop_event.is_set():
+                if self._stop_event.is_set():
                     return
                 known.bounds = known.bounds._replace(enqueues_begun=number)
                 queue.enqueue(f"number-{number:08d}")
                 known.bounds = known.bounds._replace(enqueued=number)
                 if number % 2 == 0:
                     self._dequeue(queue, number // 2)
-                self.stop_event.wait(_REST_S)
+                self._stop_event.wait(_REST_S)
 
     def _dequeue(self, queue, number: int) -> None:
         known = self.known
@@ -122,11 +103,12 @@ class Writer(_Thread):
         known.bounds = known.bounds._replace(dequeued=number)
 
 
-class Reader(_Thread):
+class Reader(LoadThread):
     """Asks the leader through the library: size, head and log in turn."""
 
     def __init__(self, addresses: list[str], known: Known, stop: threading.Event):
-        super().__init__("reader", known, stop)
+        super().__init__("reader", stop)
+        self.known = known
         self._addresses = addresses
         self._next_index = 1
         self._last = 0              # the greatest number seen in the log
@@ -135,7 +117,7 @@ class Reader(_Thread):
         known = self.known
         with Client(self._addresses, timeout_s=ANSWER_S) as client:
             queue = client.queue(QUEUE)
-            while not self.stop_event.is_set():
+            while not self._stop_event.is_set():
                 before = known.bounds
                 size = queue.size().messages
                 known.judge_size(before, known.bounds, size, "the library")
@@ -144,7 +126,7 @@ class Reader(_Thread):
                 head = found[0].data if found else b""
                 known.judge_head(before, known.bounds, head, "the library")
                 self._read_log(client)
-                self.stop_event.wait(_REST_S)
+                self._stop_event.wait(_REST_S)
 
     def _read_log(self, client: Client) -> None:
         before = self.known.bounds
@@ -154,12 +136,13 @@ class Reader(_Thread):
         self.known.judge_log(before, self._last, "the library")
 
 
-class Watcher(_Thread):
+class Watcher(LoadThread):
     """Asks that one node for size and head in turn, several questions at a time, also while it
     stands still."""
 
     def __init__(self, address: str, known: Known, stop: threading.Event):
-        super().__init__(f"watcher of {address}", known, stop)
+        super().__init__(f"watcher of {address}", stop)
+        self.known = known
         self._address = address
         self._open: dict[int, Bounds] = {}      # request id -> known when asked
         self._ids = itertools.count(1)
@@ -169,21 +152,21 @@ class Watcher(_Thread):
             commands.encode_size(name), commands.encode_peek(name, 1))]
 
     def work(self) -> None:
-        while not self.stop_event.is_set():
+        while not self._stop_event.is_set():
             self._open.clear()
             try:
                 self._watch(Connection(self._address, clock() + ANSWER_S))
             except (OSError, FrameError):
-                self.stop_event.wait(_ASK_S)        # down just now
+                self._stop_event.wait(_ASK_S)       # down just now
 
     def _watch(self, connection: Connection) -> None:
         try:
-            while not self.stop_event.is_set():
+            while not self._stop_event.is_set():
                 request_id = next(self._ids)
                 self._open[request_id] = self.known.bounds
                 frame = encode_frame(Kind.READ, request_id, self._questions[request_id % 2])
                 connection.send(frame, clock() + ANSWER_S)
-                self.stop_event.wait(_ASK_S)
+                self._stop_event.wait(_ASK_S)
                 while connection.readable:
                     for received in connection.receive(clock() + ANSWER_S):
                         self._judge(*received)

@@ -6,13 +6,13 @@ of order, whatever happens to the nodes meanwhile.
 """
 
 import random
-import threading
 from collections.abc import Callable
 
 from raftnet.client import Client, Queue
 from raftnet.storage.logfile import LOG_NAME
 from raftnet.storage.snapshot import SNAPSHOT_NAME
 from tests.lasting.measures import MIB, files_of
+from tests.support.load import LoadThread
 from tools.processes import LocalCluster, wait_until
 
 ROUND = 1_000               # messages in and out again
@@ -20,40 +20,34 @@ CALL_S = 60.0               # time limit of a call: no fault here lasts as long
 DEFAULT_BYTES = (90, 110)   # of a message, from and to
 
 
-class Passing(threading.Thread):
-    """One client and its queue. `passed` grows until `count` (None: until `end`); `error` is what
-    ended it early, None where nothing did. `rest_s` passes between two rounds, and `pace()`
-    is called before each."""
+class Passing(LoadThread):
+    """One client and its queue. `passed` grows until `count` (None: until `end`). `rest_s` passes
+    between two rounds, and `pace()` is called before each."""
 
     seed = 0                # of the message sizes, together with the name
 
     def __init__(self, name: str, addresses: list[str], count: int | None = None,
                  sizes: tuple[int, int] = DEFAULT_BYTES, round_: int = ROUND, rest_s: float = 0.0,
                  pace: Callable[[], None] = lambda: None):
-        super().__init__(name=name)
+        super().__init__(name)
         self.passed = 0
-        self.error: BaseException | None = None
         self._addresses = addresses
         self._count = count
         self._sizes = sizes
         self._round = round_
         self._rest_s = rest_s
         self._pace = pace
-        self._stop_event = threading.Event()
         self._random = random.Random(f"{self.seed} {name}")
 
-    def run(self) -> None:
-        try:
-            with Client(self._addresses, timeout_s=CALL_S) as client:
-                queue = client.queue(self.name)
-                while not self._stop_event.is_set() and (self._count is None
-                                                         or self.passed < self._count):
-                    self._pace()
-                    self._pass(queue)
-                    if self._rest_s:
-                        self._stop_event.wait(self._rest_s)
-        except BaseException as error:
-            self.error = error      # raised again by `check`
+    def work(self) -> None:
+        with Client(self._addresses, timeout_s=CALL_S) as client:
+            queue = client.queue(self.name)
+            while not self._stop_event.is_set() and (self._count is None
+                                                     or self.passed < self._count):
+                self._pace()
+                self._pass(queue)
+                if self._rest_s:
+                    self._stop_event.wait(self._rest_s)
 
     def _pass(self, queue: Queue) -> None:
         wanted = [self._message(self.passed + number) for number in range(self._round)]
@@ -69,11 +63,6 @@ class Passing(threading.Thread):
 
     def _message(self, number: int) -> bytes:
         return b"%0*d" % (self._random.randint(*self._sizes), number)
-
-    def end(self) -> None:
-        """Let it end its round, and wait for that."""
-        self._stop_event.set()
-        self.join()
 
     def check(self) -> None:
         """Raises AssertionError for whatever ended it early."""

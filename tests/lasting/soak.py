@@ -7,13 +7,13 @@ the first third.
 """
 
 import os
-import threading
 import time
 from collections.abc import Callable, Iterable
 
 from raftnet.client import Client
 from tests.lasting.measures import AVAILABLE, MIB, Samples
 from tests.lasting.passing import CALL_S, Load, Passing, wait_for_late_snapshots
+from tests.support.load import LoadThread
 from tools.processes import LocalCluster
 
 ARGUMENTS = ["--snapshot-after", "1M", "--keep-log", "256K"]
@@ -33,25 +33,20 @@ class SoakFailure(Exception):
     """Something does not hold."""
 
 
-class OddJobs(threading.Thread):
-    """What clients do besides: one that comes and goes with every turn. `error`: what ended it."""
+class OddJobs(LoadThread):
+    """What clients do besides: one that comes and goes with every turn."""
 
     def __init__(self, addresses: list[str], backup_path: str):
-        super().__init__(name="odd jobs")
-        self.error: BaseException | None = None
+        super().__init__("odd jobs")
         self.turns = 0
         self._addresses = addresses
         self._backup_path = backup_path
-        self._stop_event = threading.Event()
 
-    def run(self) -> None:
-        try:
-            while not self._stop_event.wait(_ODD_JOBS_S):
-                with Client(self._addresses, CALL_S) as client:
-                    self._turn(client)
-                self.turns += 1
-        except BaseException as error:
-            self.error = error      # raised again by the main thread
+    def work(self) -> None:
+        while not self._stop_event.wait(_ODD_JOBS_S):
+            with Client(self._addresses, CALL_S) as client:
+                self._turn(client)
+            self.turns += 1
 
     def _turn(self, client: Client) -> None:
         standing = client.queue("standing")
@@ -68,8 +63,7 @@ class OddJobs(threading.Thread):
 
     def end(self) -> None:
         """Let it end its turn, and wait for that."""
-        self._stop_event.set()
-        self.join()
+        super().end()
         if self.error is not None:
             raise AssertionError(f"odd jobs ended: {self.error!r}") from self.error
 

@@ -1,5 +1,6 @@
 """A client that knows nothing but HTTP, and web processes that are killed under it."""
 
+import contextlib
 import http.client
 import random
 import signal
@@ -12,6 +13,7 @@ from typing import NamedTuple
 
 from raftnet.localcluster.processes import free_ports, port_is_taken
 from raftnet.wire.address import parse_address
+from tests.support.load import LoadThread
 from tools.processes import ROOT, wait_until
 
 _ANSWER_S = 15.0            # for one answer: an election passes in that time
@@ -152,26 +154,18 @@ class WebClient:
             connection.close()
 
 
-class Worker(threading.Thread):
-    """Calls `work` with its own client, again and again, until `stop`. `error` ended it early."""
+class Worker(LoadThread):
+    """A load thread that repeats `step` with its own client until `stop` is set."""
 
     def __init__(self, name: str, client: WebClient, stop: threading.Event) -> None:
-        super().__init__(name=name)
+        super().__init__(name, stop)
         self.client = client
-        self.error: Exception | None = None
-        self._stop_event = stop
-
-    def run(self) -> None:
-        """Until it is told, or something is wrong."""
-        try:
-            while not self._stop_event.is_set():
-                self.work()
-        except Exception as error:          # noqa: BLE001  # whoever waits for it raises it
-            self.error = error
-            self._stop_event.set()
-        finally:
-            self.client.close()
 
     def work(self) -> None:
-        """One step."""
+        with contextlib.closing(self.client):
+            while not self._stop_event.is_set():
+                self.step()
+
+    def step(self) -> None:
+        """Make one request, or a few that belong together."""
         raise NotImplementedError

@@ -78,7 +78,7 @@ class _Producer(Worker):
         self._ledger = ledger
         self._number = 0
 
-    def work(self) -> None:
+    def step(self) -> None:
         """One message."""
         self._number += 1
         text = f"{self.name}-{self._number}"
@@ -102,7 +102,7 @@ class _Consumer(Worker):
         self._ledger = ledger
         self._late = late
 
-    def work(self) -> None:
+    def step(self) -> None:
         """One message, for good or for a time."""
         chance, ledger = self.client.chance, self._ledger
         has_key, leases = chance.random() >= _WITHOUT_KEY, chance.random() < 0.5
@@ -140,7 +140,7 @@ class _Writer(Worker):
         self._tag = ""                  # of the value; "": it is absent
         self._number = 0
 
-    def work(self) -> None:
+    def step(self) -> None:
         """Set it or delete it."""
         path = f"/kv/{self.name}"
         condition = {"If-Match": self._tag} if self._tag else {"If-None-Match": "*"}
@@ -167,7 +167,7 @@ class _Pair(Worker):
         self._addresses = addresses
         self._number = 0
 
-    def work(self) -> None:
+    def step(self) -> None:
         """One message in, and out: nobody else uses the queue."""
         self._number += 1
         text = b"%d" % self._number

@@ -26,6 +26,7 @@ from tests.crash.history import Enqueue, History
 from tests.crash.run import QUEUE
 from tests.failover.load import Bounds, Known
 from tests.failover.load import QUEUE as NUMBERED
+from tests.support.load import LoadThread
 
 LIMIT_S = 1.5               # of each call; faults last several times as long
 PATIENT_S = 20.0            # a call that can reach a quorum finds the leader within this time
@@ -75,38 +76,32 @@ class Record:
                 for text in sorted(self.refused & delivered)]
 
 
-class Caller(threading.Thread):
+class Caller(LoadThread):
     """One client that enqueues some numbered messages, dequeues some, until told to stop.
 
-    `error` is what ended it, None where nothing did. `number` is its own in the whole run. A
-    `patient` one always reaches a quorum: every call must find the leader before its time is over.
+    `number` is unique in the whole run. A `patient` caller always reaches a quorum: every call must
+    find the leader before its time is over.
     """
 
     def __init__(self, number: int, addresses: list[str], record: Record, stop: threading.Event,
                  seed: int, patient: bool):
-        super().__init__(name=f"client {number}")
+        super().__init__(f"client {number}", stop)
         self.number = number
-        self.error: BaseException | None = None
         self._patient = patient
         self._limit_s = AGAIN_S if patient else LIMIT_S
         self._addresses = addresses
         self._record = record
-        self._stop_event = stop
         self._random = random.Random(seed)
         self._generation = 0        # a new producer begins after an outcome that stays unknown
         self._next = 1
 
-    def run(self) -> None:
-        try:
-            with Client(self._addresses, timeout_s=self._limit_s) as client:
-                queue = client.queue(QUEUE)
-                while not self._stop_event.is_set():
-                    for _ in range(self._random.randint(1, 3)):
-                        self._enqueue(queue)
-                    self._dequeue(queue)
-        except BaseException as error:
-            self.error = error      # told by the main thread
-            self._stop_event.set()
+    def work(self) -> None:
+        with Client(self._addresses, timeout_s=self._limit_s) as client:
+            queue = client.queue(QUEUE)
+            while not self._stop_event.is_set():
+                for _ in range(self._random.randint(1, 3)):
+                    self._enqueue(queue)
+                self._dequeue(queue)
 
     def _enqueue(self, queue) -> None:
         record, producer = self._record, self.number * _GENERATIONS_MAX + self._generation
@@ -183,28 +178,22 @@ class Caller(threading.Thread):
             return result
 
 
-class BigSender(threading.Thread):
+class BigSender(LoadThread):
     """Enqueues a big message now and then, and takes it out again."""
 
     def __init__(self, addresses: list[str], stop: threading.Event):
-        super().__init__(name="sender of big messages")
-        self.error: BaseException | None = None
+        super().__init__("sender of big messages", stop)
         self.sent = 0
         self._addresses = addresses
-        self._stop_event = stop
 
-    def run(self) -> None:
-        try:
-            with Client(self._addresses, timeout_s=AGAIN_S) as client:
-                queue = client.queue(BIG_QUEUE)
-                while not self._stop_event.is_set():
-                    queue.enqueue(bytes(BIG_BYTES))
-                    queue.dequeue()
-                    self.sent += 1
-                    self._stop_event.wait(BIG_S)
-        except BaseException as error:
-            self.error = error
-            self._stop_event.set()
+    def work(self) -> None:
+        with Client(self._addresses, timeout_s=AGAIN_S) as client:
+            queue = client.queue(BIG_QUEUE)
+            while not self._stop_event.is_set():
+                queue.enqueue(bytes(BIG_BYTES))
+                queue.dequeue()
+                self.sent += 1
+                self._stop_event.wait(BIG_S)
 
 
 class LeaderWatcher(threading.Thread):

@@ -7,7 +7,6 @@ import socket
 import subprocess
 import sys
 import tempfile
-import threading
 import unittest
 import urllib.request
 from unittest import mock
@@ -17,6 +16,7 @@ from raftnet.errors import RaftnetError
 from raftnet.localcluster import command as localcluster, webprocess
 from raftnet.localcluster.processes import reserve_port
 from tests.support import forks, timelimits
+from tests.support.load import LoadThread
 from tools.processes import HOST, ROOT, free_ports, wait_until
 
 setUpModule = forks.instead_of_starts
@@ -139,13 +139,13 @@ class LocalClusterTool(unittest.TestCase):
         pids = re.findall(r"(\S+)  pid (\d+)", self.text())
         load = Load([f"{HOST}:{port + place}" for place in range(3)])
         load.start()
-        self.addCleanup(load.stop)
+        self.addCleanup(load.end)
         before = load.wait_for_more(1)
         done = self.restart(data)
         timelimits.at_least("messages enqueued during a rolling restart", len(load.ids) - before,
                             11)
         load.wait_for_more(10)
-        load.stop()
+        load.end()
         self.assertEqual(done.returncode, 0, done.stderr + self.text())
         lines = done.stdout.splitlines()
         self.assertEqual(len(lines), 5)
@@ -231,35 +231,25 @@ class LocalClusterTool(unittest.TestCase):
         self.wait_for(rf"members at index \d+: (?!.*learner).*:{ports + 1}")
 
 
-class Load(threading.Thread):
+class Load(LoadThread):
     """A client that enqueues one message after the other until it is stopped."""
 
     def __init__(self, servers: list[str]):
-        super().__init__()
+        super().__init__("load")
         self.servers = servers
         self.ids: list[int] = []
-        self.error: RaftnetError | None = None
-        self._stop_asked = threading.Event()
 
-    def run(self) -> None:
-        try:
-            with Client(self.servers, timeout_s=WAIT_S) as client:
-                queue = client.queue()
-                while not self._stop_asked.wait(0.002):
-                    self.ids.append(queue.enqueue("x"))
-        except RaftnetError as error:
-            self.error = error
+    def work(self) -> None:
+        with Client(self.servers, timeout_s=WAIT_S) as client:
+            queue = client.queue()
+            while not self._stop_event.wait(0.002):
+                self.ids.append(queue.enqueue("x"))
 
     def wait_for_more(self, count: int) -> int:
         """Wait until that many more are enqueued, or an error occurs; returns the total."""
         wanted = len(self.ids) + count
         wait_until(lambda: self.error or len(self.ids) >= wanted, WAIT_S, "more are enqueued")
         return len(self.ids)
-
-    def stop(self) -> None:
-        """Wait for its end."""
-        self._stop_asked.set()
-        self.join()
 
 
 class Shown(unittest.TestCase):
