@@ -1,7 +1,8 @@
 """Makes an archive of the files that a release writes, and of what it reported about them.
 
 The archives are listed in programs.py. They never change, because the files of a release must open
-for ever. The release's own code does all the work, so this file is run outside the project:
+for ever. The release's own code does all the work, so this file imports only modules that
+every release has, and is run outside the project:
 
     git archive --prefix=5a991f6/ 5a991f6 | tar -x -C /tmp
     PYTHONPATH=/tmp/5a991f6 python3 -P tests/upgrade/storing.py tests/upgrade/stored-5a991f6.zip
@@ -14,6 +15,8 @@ digest, and what a client saw. From state version 3 on, `plots` is the file of a
 import json
 import os
 import shutil
+import socket
+import subprocess
 import sys
 import threading
 import time
@@ -21,12 +24,10 @@ import urllib.request
 import zipfile
 
 from raftnet.client import Client, HeldSnapshot, NoAnswerError, Overflow
-from raftnet.client.blocking.link import ask_node
-from raftnet.client.core.clocks import clock
 from raftnet.wire import commands, queuecommands, requests
+from raftnet.wire.address import parse_address
 from raftnet.wire.commands import STATE_VERSION
-from raftnet.wire.frames import Kind
-from tools.decoding.filetext import log_lines
+from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tools.processes import LocalCluster, NodeProcess, free_ports, wait_until
 
 # Nobody else is there. A node that has moved still looks for the others where they were.
@@ -91,8 +92,13 @@ def _plain(value: object) -> object:
 
 def ask(address: str, request: str) -> str:
     """Send the body of a REQUEST to the leader and return the body of its REPLY, both in hex."""
-    return ask_node(address, Kind.REQUEST, bytes.fromhex(request), Kind.REPLY,
-                    clock() + ANSWER_S).hex()
+    with socket.create_connection(parse_address(address), ANSWER_S) as sock, \
+            sock.makefile("rb") as stream:
+        sock.sendall(encode_frame(Kind.REQUEST, 1, bytes.fromhex(request)))
+        sock.shutdown(socket.SHUT_WR)
+        [(kind, _, body)] = FrameReader().feed(stream.read())
+    assert kind == Kind.REPLY, body
+    return body.hex()
 
 
 def plot_lines(path: str, now: float) -> dict:
@@ -349,7 +355,8 @@ class Making:
             self.settle(client, "three")["listing"] = listing(client)
         last = self.cluster.nodes[-1]
         self.end()
-        assert "annulled" in "".join(log_lines(os.path.join(self.made, "three", "1")))
+        assert b"annulled" in subprocess.check_output(
+            [sys.executable, "-P", "-m", "tools.decode", "log", f"{self.made}/three/1"])
         self.set_aside(last, os.path.join(self.made, "three", "3"))
 
     def overwrite(self, client: Client) -> None:
