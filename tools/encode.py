@@ -29,7 +29,7 @@ from raftnet.client.values.settings import setting_value
 from raftnet.client.values.statistics import encode_question
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RaftnetError
-from raftnet.wire import commands, kvcommands, queuecommands, requests
+from raftnet.wire import commands, greeting, kvcommands, queuecommands, requests
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.joining import CHANGE_REMOVE, CHANGE_SET, CHANGE_TRANSFER, encode_change
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind
@@ -278,7 +278,7 @@ def _part(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _hello(words: argparse.Namespace) -> tuple[int, bytes]:
-    return Kind.HELLO, requests.encode_hello(requests.Hello(requests.ROLE_CLIENT))
+    return Kind.HELLO, greeting.BODY
 
 
 _ENCODERS = {

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from raftnet.cli.typedline import TypedLine
 from raftnet.client.client import Client
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import RaftnetError, RefusedError
 
 LIMIT_S = 0.4
@@ -28,10 +29,10 @@ _WATCH_QUEUE = "queue"      # watch queue NAME; watch key NAME and watch prefix 
 
 
 class Names:
-    """The names that there are in a cluster. `servers`: addresses of some nodes."""
+    """The names that there are in a cluster."""
 
-    def __init__(self, servers: list[str]):
-        self._client = Client(servers, LIMIT_S)
+    def __init__(self, endpoint: Endpoint):
+        self._client = Client(endpoint.at(endpoint.servers), LIMIT_S)
 
     def close(self) -> None:
         """End its connections."""

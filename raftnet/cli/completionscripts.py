@@ -12,6 +12,7 @@ from raftnet.cli import completion, typedline
 from raftnet.cli.output import Output
 from raftnet.cli.parsers import PROGRAMS, UNLISTED, build_parser
 from raftnet.client.client import Client
+from raftnet.client.core.endpoint import Endpoint
 
 _DONE = 0
 
@@ -96,7 +97,7 @@ def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the script, or answer it."""
     if arguments.complete is not None:
         count, breaks, line = arguments.complete
-        output.lines(list(answer(int(count), breaks, line, client.servers)))
+        output.lines(list(answer(int(count), breaks, line, client.endpoint)))
         return _DONE
     script, for_python, end = _SCRIPTS[arguments.shell]
     program = names = autoloaded = "raftnet"
@@ -108,7 +109,7 @@ def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     return _DONE
 
 
-def answer(count: int, breaks: str, line: str, servers: list[str]) -> list[str]:
+def answer(count: int, breaks: str, line: str, endpoint: Endpoint) -> list[str]:
     """What Tab offers there. A shell that ends words at more than spaces gets the rest of each."""
     typed = typedline.read(line)
     typed = typed._replace(words=typed.words[count:])
@@ -117,8 +118,8 @@ def answer(count: int, breaks: str, line: str, servers: list[str]) -> list[str]:
     parser = build_parser(typed.words)
     place = completion.find_place(parser, typed.words)
     if place is not None and place.servers:
-        servers = place.servers.split(",")
-    names = completion.Names(servers)
+        endpoint = endpoint.at(place.servers.split(","))
+    names = completion.Names(endpoint)
     found = completion.complete(parser, typed, names, UNLISTED)
     if not typed.words:
         found += [f"{name} " for name in PROGRAMS if name.startswith(typed.written)]

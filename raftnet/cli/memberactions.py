@@ -26,8 +26,8 @@ LOOK_PARTS = 4              # of the time limit: two looks, of two rounds of que
 
 def status(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Ask each node how it is. Fail if the servers belong to several clusters."""
-    addresses = arguments.address or client.known_nodes
-    found = statusview.ask_all(addresses, min(client.timeout_s, STATUS_TIMEOUT_S),
+    endpoint = client.endpoint.at(arguments.address or client.known_nodes)
+    found = statusview.ask_all(endpoint, min(client.timeout_s, STATUS_TIMEOUT_S),
                                not arguments.address, clock() + client.longest_s)
     answered = [status for status in found.values() if isinstance(status, NodeStatus)]
     if answered:
@@ -154,7 +154,7 @@ def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     halftime = deadline - client.longest_s / 2
     each_s = min(client.timeout_s / LOOK_PARTS, STATUS_TIMEOUT_S)
     known = client.known_nodes
-    first = look = reasons.look_around(client.servers, each_s, halftime, known)
+    first = look = reasons.look_around(client.endpoint, each_s, halftime, known)
     first_at = clock()
     has_run = known != client.servers or bool(look.answered)
     findings = reasons.explain(look, None, has_run)
@@ -163,7 +163,7 @@ def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     while again:
         time.sleep(max(0.0, min(SECOND_LOOK_S, (deadline - clock()) / 2)))
         since_s = clock() - first_at
-        look = reasons.look_around(client.servers, each_s, deadline, known)
+        look = reasons.look_around(client.endpoint, each_s, deadline, known)
         findings = reasons.explain(look, first, has_run)
         again = clock() < halftime and reasons.may_have_died(look, since_s)
     if output.as_json:

@@ -58,7 +58,7 @@ class Prompt(cmd.Cmd):
         # the servers may be gone when their cluster is asked for first
         learning = threading.Thread(target=self._learn_members, name="members", daemon=True)
         learning.start()
-        self._names = completion.Names(self._client.servers)
+        self._names = completion.Names(self._client.endpoint)
         intro = None
         try:
             while True:

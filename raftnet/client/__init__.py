@@ -15,7 +15,7 @@ help of its own:
                     Setting, Overflow, Expired
     keys            KeyItem (a KvItem), KeyMapping, Condition, ConditionKind, NO_CONDITION
     one at a time   Lock, Leadership; to be told of changes: Watching
-    the cluster     NodeStatus, MemberStatus, Changed, HeldSnapshot, Entry, EntryKind
+    the cluster     Endpoint, NodeStatus, MemberStatus, Changed, HeldSnapshot, Entry, EntryKind
     numbers         Statistics, Limit, PeerStatistics, QueueStatistics, Table
 
 For asyncio: AsyncClient and AsyncQueue, with the same methods. These give AsyncLeasedMessage,
@@ -40,6 +40,7 @@ from raftnet.client.admin.backup import HeldSnapshot
 from raftnet.client.admin.changes import Changed
 from raftnet.client.client import Client
 from raftnet.client.consumer import Consumer
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
 from raftnet.client.queue import Moved, Queue
@@ -67,9 +68,10 @@ if TYPE_CHECKING:
 __all__ = [
     "AsyncClient", "AsyncConsumer", "AsyncLeadership", "AsyncLeasedMessage", "AsyncLock",
     "AsyncQueue", "AsyncWatching", "Changed", "Client", "Condition", "ConditionKind", "Consumer",
-    "Description", "DiskFullError", "Enqueued", "Entry", "EntryKind", "ErrorCode", "Event",
-    "Expired", "HeldSnapshot", "Inspected", "KeyItem", "KeyMapping", "KvItem", "Leadership",
-    "LeaseUnderWay", "LeasedMessage", "Limit", "Lock", "LockError", "MalformedError",
+    "Description", "DiskFullError", "Endpoint", "Enqueued", "Entry", "EntryKind", "ErrorCode",
+    "Event", "Expired", "HeldSnapshot", "Inspected", "KeyItem", "KeyMapping", "KvItem",
+    "Leadership", "LeaseUnderWay",
+    "LeasedMessage", "Limit", "Lock", "LockError", "MalformedError",
     "MemberStatus", "Message", "Moved", "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome",
     "Overflow", "PeerStatistics", "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError",
     "Reason", "Receipt", "RefusedError", "Setting", "StateRefusedError", "Statistics", "Status",

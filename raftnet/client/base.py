@@ -1,10 +1,13 @@
 """What a client tells and is told without asking the cluster: the same for the blocking face and
 the asyncio one."""
 
-from raftnet.client.calls.state import Known
+import weakref
+
+from raftnet.client.calls.state import Known, Shared
 from raftnet.client.core import timeouts
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.nodes import Nodes
-from raftnet.client.core.resume import Token
+from raftnet.client.core.resume import Resume, Resumed, Token
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.wire.requests import NodeStatus
 
@@ -12,10 +15,20 @@ from raftnet.wire.requests import NodeStatus
 class Face:
     """`_known` is that of the present thread or task."""
 
-    servers: list[str]
-    _nodes: Nodes
     _known: Known
     _timeout_s: float
+
+    def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
+        self.servers = list(nodes.endpoint.servers)
+        self._nodes = nodes
+        self._shared = Shared(nodes, None if resume is None else Resumed(*resume))
+        self._shared.client = weakref.ref(self)
+        self.timeout_s = timeout_s
+
+    @property
+    def endpoint(self) -> Endpoint:
+        """The addresses and connection settings that this client was made with."""
+        return self._nodes.endpoint
 
     @property
     def timeout_s(self) -> float:

@@ -11,9 +11,9 @@ from raftnet.client.admin.backup import Backups, HeldSnapshot
 from raftnet.client.admin.changes import Changed, Changes, Progress
 from raftnet.client.blocking.runner import Performer
 from raftnet.client.calls import cluster, execute, keys, leases, queues
-from raftnet.client.core.endpoint import default_servers
+from raftnet.client.core.endpoint import Endpoint, endpoint_of
 from raftnet.client.core.nodes import Nodes
-from raftnet.client.core.resume import Resumed
+from raftnet.client.core.resume import Resume
 from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
 from raftnet.client.queue import Queue
@@ -60,7 +60,8 @@ class Client(Performer):
     a lease it is delivered again.
 
     `servers`: addresses, any of the cluster's nodes; one is enough to find the others. None: those
-        in the environment's RAFTNET_SERVERS, else 127.0.0.1:5001 to 5003.
+        in the environment's RAFTNET_SERVERS, else 127.0.0.1:5001 to 5003. Or the Endpoint of
+        another client (`endpoint`).
     `timeout_s`: for each call; None: 30 s, and up to 120 s where the network is slow.
     `redirect`: False asks the first server only.
     `resume`: (session, sequence, number) of a `resume_token`. The first request then asks for the
@@ -73,19 +74,12 @@ class Client(Performer):
         there.
     """
 
-    def __init__(self, servers: list[str] | str | None = None, timeout_s: Time | None = None,
-                 redirect: bool = True,
-                 resume: tuple[bytes, int] | tuple[bytes, int, int | None] | None = None,
+    def __init__(self, servers: list[str] | str | Endpoint | None = None,
+                 timeout_s: Time | None = None, redirect: bool = True, resume: Resume | None = None,
                  nobody: Callable[[str], None] | None = None,
                  redirected: Callable[[str], None] | None = None):
-        if servers is None:
-            servers = default_servers()
-        elif isinstance(servers, str):
-            servers = servers.split(",")
-        self.servers = list(servers)
-        super().__init__(Nodes(servers if redirect else servers[:1], nobody, redirected), redirect,
-                         None if resume is None else Resumed(*resume))
-        self.timeout_s = timeout_s
+        super().__init__(Nodes(endpoint_of(servers, redirect), nobody, redirected), timeout_s,
+                         resume)
 
     def __enter__(self) -> "Client":
         return self
@@ -272,7 +266,7 @@ class Client(Performer):
         return self._changes().set(addresses, wait, progress or _say_nothing)
 
     def _changes(self) -> Changes:
-        return Changes(self._exchange, self._request_ids, self._timeout_s, self._nodes.timeouts)
+        return Changes(self._exchange, self._request_ids, self._timeout_s, self._nodes)
 
     # --- snapshots
 

@@ -38,6 +38,7 @@ from typing import Any, Protocol
 from raftnet import IS_CHECKOUT, NODE_COMMAND
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import RaftnetError
 from raftnet.server.childprocess import python_command
 from raftnet.storage.defaultpaths import PARENT_NAME, directory_name, installed_parent
@@ -183,6 +184,11 @@ class NodeProcess:
         return f"NodeProcess({self.address}, pid {self.pid})"
 
     @property
+    def endpoint(self) -> Endpoint:
+        """How a client connects to this node."""
+        return Endpoint((self.address,))
+
+    @property
     def command(self) -> list[str]:
         """The whole command."""
         if IS_CHECKOUT:
@@ -276,7 +282,7 @@ class NodeProcess:
         inside = self.host.inside() if self.ask_inside else contextlib.nullcontext()
         try:
             with inside:
-                return decode_status(ask_node(self.address, Kind.STATUS, b"", Kind.STATUS_REPLY,
+                return decode_status(ask_node(self.endpoint, Kind.STATUS, b"", Kind.STATUS_REPLY,
                                               clock() + (timeout_s or self.status_s)))
         except RaftnetError:
             return None     # down, starting or suspended: the caller sees that it said nothing
@@ -363,6 +369,11 @@ class LocalCluster:
         directory = self.data_of(address)
         is_default = self.directory == default_directory([]) == default_directory([address])
         return [] if is_default else ["--data", directory]
+
+    @property
+    def endpoint(self) -> Endpoint:
+        """How a client connects to this cluster."""
+        return Endpoint(tuple(self.addresses))
 
     def node(self, address: str) -> NodeProcess:
         """The node with that address."""

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from raftnet.client.admin.progress import sending_text, share_text, target_text
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import RaftnetError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, quorum
 from raftnet.wire.frames import Kind
@@ -21,18 +22,18 @@ NODES_ASKED_AT_ONCE = 32
 _ROLE_OUTSIDE = {"joining": "learner", "founding": "follower", "removed": "learner"}
 
 
-def ask_all(addresses: list[str], timeout_s: float, follow: bool,
+def ask_all(endpoint: Endpoint, timeout_s: float, follow: bool,
             deadline: float = math.inf) -> dict[str, NodeStatus | str]:
     """Each node's status, or why there is none. With `follow`, also the nodes that they name:
     members, what `members --set` asked for, and whom nodes without a cluster come back to. Each has
     that time, or twice what others took, and no longer than until `deadline`."""
     found: dict[str, NodeStatus | str] = {}
-    wanted = list(dict.fromkeys(addresses))
+    wanted = list(dict.fromkeys(endpoint.servers))
     took_s = [0.0]
 
     def ask(address: str) -> NodeStatus | str:
         began = clock()
-        status = _ask(address, deadline, usual_s)
+        status = _ask(endpoint.only(address), deadline, usual_s)
         if isinstance(status, NodeStatus):
             took_s.append(clock() - began)
         return status
@@ -55,10 +56,9 @@ def ask_each(addresses: list[str], ask: Callable[[str], object]) -> dict:
         return dict(zip(addresses, pool.map(ask, addresses)))
 
 
-def _ask(address: str, deadline: float, usual_s: float) -> NodeStatus | str:
+def _ask(node: Endpoint, deadline: float, usual_s: float) -> NodeStatus | str:
     try:
-        return decode_status(ask_node(address, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline,
-                                      usual_s))
+        return decode_status(ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline, usual_s))
     except RaftnetError as error:
         return str(error)
 

@@ -11,6 +11,7 @@ import math
 from collections.abc import Iterable, Iterator
 
 from raftnet.client.blocking.link import ask_node
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.advice import AS_BEFORE, new_cluster_command
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
@@ -34,31 +35,32 @@ _RESTORE = "see --restore in raftnet/docs/operations.md, When a majority is lost
 # --- looking
 
 
-def look_around(servers: list[str], timeout_s: float, deadline: float = math.inf,
+def look_around(endpoint: Endpoint, timeout_s: float, deadline: float = math.inf,
                 known: Iterable[str] = ()) -> Look:
     """Ask the servers, the members that are known, and every node that they name, each within that
     time, and no longer than until `deadline`."""
-    found = ask_all([*servers, *known], timeout_s, True, deadline)
+    found = ask_all(endpoint.at([*endpoint.servers, *known]), timeout_s, True, deadline)
     outside = [address for address, status in found.items() if isinstance(status, NodeStatus)
                and status.role in ("founding", "joining")]
     said = {}
     if outside:
-        said = ask_each(outside, lambda address: _ask_reason(address, deadline, timeout_s))
+        said = ask_each(outside, lambda a: _ask_reason(endpoint.only(a), deadline, timeout_s))
     answered = [address for address, status in found.items() if isinstance(status, NodeStatus)]
-    told = ask_each(answered, lambda address: _ask_limits(address, deadline, timeout_s)) \
+    told = ask_each(answered, lambda a: _ask_limits(endpoint.only(a), deadline, timeout_s)) \
         if answered else {}
-    return Look(list(servers), found, said, {a: use for a, (use, _) in told.items() if use},
+    return Look(list(endpoint.servers), found, said,
+                {a: use for a, (use, _) in told.items() if use},
                 {a: limits for a, (_, limits) in told.items()})
 
 
-def _ask_limits(address: str, deadline: float,
+def _ask_limits(node: Endpoint, deadline: float,
                 usual_s: float) -> tuple[MemoryUse | None, list[Limit]]:
     """How near a node is to its limits, memory by itself; as far as its program knows that."""
     try:
-        told = decode_statistics_reply(ask_node(address, Kind.STATISTICS, encode_statistics(),
+        told = decode_statistics_reply(ask_node(node, Kind.STATISTICS, encode_statistics(),
                                                 Kind.STATISTICS_REPLY, deadline, usual_s))
     except RefusedError:
-        return _ask_memory(address, deadline, usual_s), []
+        return _ask_memory(node, deadline, usual_s), []
     except (MalformedError, NoAnswerError):
         return None, []
     return memory_of(told), told.limits
@@ -71,21 +73,21 @@ def memory_of(told: Statistics) -> MemoryUse | None:
                  if limit.name == MEMORY), None)
 
 
-def _ask_memory(address: str, deadline: float, usual_s: float) -> MemoryUse | None:
+def _ask_memory(node: Endpoint, deadline: float, usual_s: float) -> MemoryUse | None:
     """The same of memory alone; None also where its program is older than that question."""
     try:
-        return decode_memory_reply(ask_node(address, Kind.MEMORY, b"", Kind.MEMORY_REPLY, deadline,
+        return decode_memory_reply(ask_node(node, Kind.MEMORY, b"", Kind.MEMORY_REPLY, deadline,
                                             usual_s))
     except (RefusedError, NoAnswerError):
         return None
 
 
-def _ask_reason(address: str, deadline: float, usual_s: float) -> str:
+def _ask_reason(node: Endpoint, deadline: float, usual_s: float) -> str:
     """What a node that does not belong to a cluster yet waits for: it refuses reads with that."""
     try:
-        ask_node(address, Kind.READ, ANY_READ, Kind.READ_REPLY, deadline, usual_s)
+        ask_node(node, Kind.READ, ANY_READ, Kind.READ_REPLY, deadline, usual_s)
     except (RefusedError, NoAnswerError) as error:
-        return reason_in(error, address)
+        return reason_in(error, node.address)
     return BEGINS_TO_SERVE
 
 

@@ -7,10 +7,10 @@ before anybody hears of it.
 
 import socket
 
-from raftnet.errors import FrameError, MalformedError
-from raftnet.wire import requests
+from raftnet.errors import RaftnetError
+from raftnet.wire import greeting
 from raftnet.wire.address import parse_address
-from raftnet.wire.frames import FrameReader, Kind, encode_frame
+from raftnet.wire.frames import FrameReader
 
 _READ_BYTES = 4096
 
@@ -20,13 +20,11 @@ def runs_at(address: str, node_id: int, limit_s: float) -> bool:
     its greeting."""
     try:
         with socket.create_connection(parse_address(address), limit_s) as sock:
-            hello = requests.Hello(requests.ROLE_CLIENT)
-            sock.sendall(encode_frame(Kind.HELLO, 0, requests.encode_hello(hello)))
+            sock.sendall(greeting.FRAME)
             reader = FrameReader(_READ_BYTES)
             while reader.error is None and (data := sock.recv(_READ_BYTES)):
-                for kind, _, body in reader.feed(data):
-                    return (kind == Kind.HELLO_REPLY
-                            and requests.decode_hello(body).node_id == node_id)
-    except (OSError, UnicodeError, FrameError, MalformedError):
+                for frame in reader.feed(data):
+                    return greeting.read_reply(address, frame).node_id == node_id
+    except (OSError, UnicodeError, RaftnetError):
         pass            # nobody is there, or somebody else
     return False

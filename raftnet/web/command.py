@@ -22,7 +22,8 @@ from raftnet.client.aio.client import AsyncClient
 from raftnet.client.core.endpoint import (
     SERVERS_DEFAULT,
     SERVERS_VARIABLE,
-    default_servers,
+    Endpoint,
+    endpoint_of,
 )
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import is_loopback, read_address, read_addresses
@@ -64,14 +65,14 @@ def main(argv: list[str]) -> int:
         parser.error(f"{format_address(host, port)} is not a loopback address, and this does not "
                      "check who connects: add --insecure if you trust everybody who can reach it")
     try:
-        servers = arguments.servers or default_servers()
+        endpoint = endpoint_of(arguments.servers or None)
     except MalformedError as error:
         parser.error(str(error))
     logging.basicConfig(format=f"{_PROGRAM}: %(asctime)s %(levelname)s %(message)s")
-    return asyncio.run(_serve(servers, host, port, arguments))
+    return asyncio.run(_serve(endpoint, host, port, arguments))
 
 
-async def _serve(servers: list[str], host: str, port: int, arguments: argparse.Namespace) -> int:
+async def _serve(endpoint: Endpoint, host: str, port: int, arguments: argparse.Namespace) -> int:
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
     loop.set_default_executor(ThreadPoolExecutor(_THREADS_MAX))
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -80,7 +81,7 @@ async def _serve(servers: list[str], host: str, port: int, arguments: argparse.N
     is_read_only = arguments.read_only
     if is_read_only is None:
         is_read_only = not is_loopback(host)
-    async with AsyncClient(servers) as client:
+    async with AsyncClient(endpoint) as client:
         service = Service(client)
         api = Api(service, Router((*ROUTES, *PAGE_ROUTES)))
         guard = Guard(is_loopback(host), arguments.allowed_host, is_read_only)
@@ -98,7 +99,7 @@ async def _serve(servers: list[str], host: str, port: int, arguments: argparse.N
         if host == _HOST:       # localhost may be both, and some clients try only the first one
             with contextlib.suppress(OSError):
                 await server.listen(_HOST_6, found[1])
-        plots = arguments.plots or default_path(servers, port)
+        plots = arguments.plots or default_path(client.servers, port)
         async with Stream(client, service.observer, plots, is_read_only) as service.page:
             with contextlib.suppress(OSError):      # nobody reads it, and nothing depends on that
                 print(f"raftnet web: open http://{format_address(*_openable(*found))}/", flush=True)

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raftnet.client import AsyncClient, Client
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire.requests import MemberStatus
 from raftnet.zatt import cluster, messagepack, stored
@@ -28,12 +29,12 @@ _NOT_DONE = (TypeError, ValueError, OverflowError, KeyError, RaftnetError)
 
 
 class Answers:
-    """Of the node at the first of these addresses; the others name it too."""
+    """The answers of one node. All of the endpoint's addresses name it, its own first."""
 
-    def __init__(self, addresses: list[str], say: Callable[[str], None]) -> None:
-        self._addresses = list(dict.fromkeys(addresses))
+    def __init__(self, endpoint: Endpoint, say: Callable[[str], None]) -> None:
+        self._endpoint = endpoint
         self._say = say
-        self._client = AsyncClient(self._addresses, LIMIT_S)
+        self._client = AsyncClient(self._endpoint, LIMIT_S)
         # Each key and value in MessagePack, with the version of which they are: most stay the same
         # from one question to the next.
         self._packed: dict[bytes, tuple[int, bytes]] = {}
@@ -53,7 +54,7 @@ class Answers:
             if not cluster.is_elsewhere(error):
                 raise
         if client is self._client:      # else another request has noticed it first
-            self._client, self._packed = AsyncClient(self._addresses, LIMIT_S), {}
+            self._client, self._packed = AsyncClient(self._endpoint, LIMIT_S), {}
             await client.close()
         return await perform(asked)
 
@@ -65,7 +66,7 @@ class Answers:
             return _dictionary(members, pairs)
         except NoAnswerError as error:
             self._say(f"a read is answered with what this node has: {error}")
-        own = self._addresses[0]
+        own = self._endpoint.address
         try:
             status = await self._client.status(own)
             return _dictionary(status.members, await self._pairs(own))
@@ -84,7 +85,7 @@ class Answers:
         return [pair for _, pair in now.values() if pair]
 
     async def _diagnostic(self, asked: dict[str, Any]) -> bytes:
-        own = self._addresses[0]
+        own = self._endpoint.address
         return messagepack.pack(describe(await self._client.status(own),
                                          await self._client.statistics(own)))
 
@@ -120,7 +121,7 @@ class Answers:
             return self._not_done("a change of the members", error)
 
     def _configure(self, action: str, place: cluster.Place) -> bool:
-        with Client(self._addresses) as client:     # its usual time limit: a change takes longer
+        with Client(self._endpoint) as client:     # its usual time limit: a change takes longer
             return bool(cluster.configure(client, action, place)["success"])
 
     def _not_done(self, what: str, error: Exception) -> bytes:

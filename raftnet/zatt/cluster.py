@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import (
     ErrorCode,
     MalformedError,
@@ -53,15 +54,16 @@ def _refuse(text: str) -> None:
 def connect(place: Place) -> Client:
     """The client for the cluster of the node there, which answers."""
     address = address_of(place)
+    endpoint = Endpoint((address,))
     try:
-        status = decode_status(ask_node(address, Kind.STATUS, b"", Kind.STATUS_REPLY,
+        status = decode_status(ask_node(endpoint, Kind.STATUS, b"", Kind.STATUS_REPLY,
                                         clock() + _CONNECT_S_MAX, _CONNECT_S))
     except NoAnswerError as error:
         raise ConnectionRefusedError(errno.ECONNREFUSED, str(error)) from error
     known, client = _clients.get(address, (NO_CLUSTER, None))
     if client is None or status.cluster_id not in (known, NO_CLUSTER):
         # A client keeps to the cluster that it met first, and this may be a new one.
-        old, client = client, Client([address], nobody=_refuse)
+        old, client = client, Client(endpoint, nobody=_refuse)
         _clients[address] = status.cluster_id, client
         if old is not None:
             old.close()

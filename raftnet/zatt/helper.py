@@ -13,6 +13,7 @@ import socket
 import sys
 import time
 
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.zatt.answers import Answers
@@ -32,7 +33,7 @@ class Helper:
     """`said`: when each line was written last."""
 
     def __init__(self, addresses: list[str]) -> None:
-        self._answers = Answers(addresses, self.say)
+        self._answers = Answers(Endpoint(tuple(dict.fromkeys(addresses))), self.say)
         self._under_way: set[asyncio.Task[None]] = set()
         self._said: dict[str, float] = {}
 

@@ -23,6 +23,7 @@ from unittest import mock
 
 from raftnet.cli.commandline import main
 from raftnet.client import Client
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.client.values import advice
 from raftnet.localcluster.processes import (
     ROOT,
@@ -132,7 +133,7 @@ class PastingCase(unittest.TestCase):
     def advised(self, servers: list[str], kind: str) -> str:
         """Wait for a finding, and return its command, which the dashboard must offer unchanged."""
         def look():
-            findings = why.explain(why.look_around(servers, WAIT_S))
+            findings = why.explain(why.look_around(endpoint_of(servers), WAIT_S))
             return next((finding for finding in findings if finding.kind == kind), None)
         finding = wait_until(look, WAIT_S, kind)
         command = self.command_in(finding.line)
@@ -158,7 +159,7 @@ class PastingCase(unittest.TestCase):
     def wait_for_members(self, addresses: list[str]) -> ClusterView:
         """Wait until exactly these nodes are the running members of one cluster."""
         def look():
-            view = ClusterView(why.look_around(addresses, WAIT_S))
+            view = ClusterView(why.look_around(endpoint_of(addresses), WAIT_S))
             running = sorted(member.address for member in view.members
                              if member.node_id in view.nodes and (member.voter or member.stays))
             is_done = view.leader and view.leader.membership_index <= view.leader.commit_index
@@ -228,7 +229,8 @@ class GrowingTest(PastingCase):
     @runs("report/findings.py:tolerance", "web/page/moment.py:moment_object")
     def test_too_few_voters(self):
         command = self.advised(self.servers, "tolerates_nothing")
-        sight = Sight(Moment(0, 0), why.look_around(self.servers, WAIT_S), None, {}, None, {})
+        sight = Sight(Moment(0, 0), why.look_around(endpoint_of(self.servers), WAIT_S), None, {},
+                      None, {})
         with Rings() as rings:
             self.assertEqual(moment_object(sight, Events(rings), False)["join"], command)
         self.paste(command, NEW_ADDRESS=self.new)

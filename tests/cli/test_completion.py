@@ -15,6 +15,7 @@ from raftnet.cli import completion, helptexts, parsers, typedline
 from raftnet.cli.completion import Names
 from raftnet.cli.text import columns, width
 from raftnet.client import Client
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.input.suggestions import did_you_mean
 from tests.cli.commandlines import CommandLineCase
 from tests.client import fakenode
@@ -83,7 +84,7 @@ class OutOfTheCluster(CommandLineCase):
         for key in ("colour", "cost"):
             self.run_words("kv", "put", key, "x")
         self.enterContext(unittest.mock.patch.object(completion, "LIMIT_S", 30.0))
-        self.names = Names([self.follower.address])
+        self.names = Names(endpoint_of(self.follower.address))
         self.addCleanup(self.names.close)
 
     def test_queues_keys_and_nodes(self):
@@ -105,7 +106,7 @@ class OutOfTheCluster(CommandLineCase):
     def test_nobody_answers(self):
         self.leader.script += [fakenode.SILENT_AFTER] * 99
         with unittest.mock.patch.object(completion, "LIMIT_S", 0.05):
-            names = Names([self.follower.address])
+            names = Names(endpoint_of(self.follower.address))
             self.addCleanup(names.close)
             self.assertEqual(offered("size -q ", names), [])
 

@@ -8,6 +8,7 @@ from unittest import mock
 from raftnet.cli import memberactions
 from raftnet.client.blocking import link
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.report.clusterview import Look
 from raftnet.report.why import explain, look_around
 from tests.cli import test_commandline
@@ -102,7 +103,7 @@ class WhyCommandTest(unittest.TestCase):
                 self.assertLessEqual(max(call.args[1] for call in dial.call_args_list), now + 0.8)
 
     def test_look_around_follows_members(self):
-        look = look_around([self.follower.address], 5.0)
+        look = look_around(endpoint_of(self.follower.address), 5.0)
         self.assertEqual(set(look.answered), {node.address for node in self.cluster.nodes})
 
 

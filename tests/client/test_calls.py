@@ -16,6 +16,7 @@ from raftnet.client.calls import (
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.state import Known, Shared
 from raftnet.client.calls.steps import Command, Items, Question, result_of
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
@@ -31,7 +32,7 @@ class CallsCase(unittest.TestCase):
     """Performs an operation with the answers that a test gives."""
 
     def setUp(self) -> None:
-        self.known = Known(Shared(Nodes(["h:1"])))
+        self.known = Known(Shared(Nodes(endpoint_of("h:1"))))
         self.asked: list[Command | Question] = []
 
     def answer(self, request: Command | Question, answer: object) -> object:

@@ -4,6 +4,7 @@ import unittest
 from unittest import mock
 
 from raftnet.cli import memberactions
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.report.why import explain, look_around
 from raftnet.wire.frames import Kind
 from raftnet.wire.limits import limit_advice, limit_text
@@ -21,11 +22,12 @@ class MixedTest(CommandLineCase):
         answer(self.leader, SESSIONS)
         self.follower.handlers[Kind.MEMORY] = lambda _: (
             Kind.MEMORY_REPLY, encode_memory_reply(MemoryUse(80, 100, False)))
-        look = look_around([self.follower.address], 5.0)
+        look = look_around(endpoint_of(self.follower.address), 5.0)
         self.assertEqual(look.memory, {self.follower.address: MemoryUse(80, 100, False)})
         self.assertEqual(look.limits, {self.follower.address: [], self.leader.address: [SESSIONS]})
         answer(self.leader, SESSIONS, Limit("memory", 85, 100))
-        self.assertEqual(look_around([self.leader.address], 5.0).memory[self.leader.address],
+        look = look_around(endpoint_of(self.leader.address), 5.0)
+        self.assertEqual(look.memory[self.leader.address],
                          MemoryUse(85, 100, False))
         with mock.patch.object(memberactions, "SECOND_LOOK_S", 0.0):
             out = self.run_words("why")[1]

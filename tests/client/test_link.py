@@ -14,6 +14,7 @@ from raftnet.client.blocking import link as links
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core import leadersearch, timeouts
 from raftnet.client.core.clocks import clock, session_clock
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
@@ -275,7 +276,7 @@ class TestSilence(LinkTest):
             sock.sendall(encode_frame(Kind.READ_REPLY, 1, b"far"))
             stub.rest()
         far = self.stub(serve)
-        self.assertEqual(links.ask_node(far.address, Kind.READ, b"", Kind.READ_REPLY,
+        self.assertEqual(links.ask_node(endpoint_of(far.address), Kind.READ, b"", Kind.READ_REPLY,
                                         clock() + 10.0, 0.5), b"far")
 
 

@@ -4,6 +4,7 @@ import unittest
 from unittest import mock
 
 from raftnet.client.admin.progress import held_text, share_text
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.report import statusview
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
 
@@ -118,9 +119,9 @@ class StatusViewTest(unittest.TestCase):
     def test_a_node_that_heals(self):
         node = NodeStatus(bytes(16), 9, 1, "joining", 0, 0, 0, 0, 0, 0, 0, False, 0, "h:1", "",
                           "test", [], note="its files", healing_contacts=["h:2"])
-        with mock.patch.object(statusview, "_ask", lambda address, *_: node if address == "h:1"
-                               else f"{address}: gone"):
-            found = statusview.ask_all(["h:1"], 1.0, follow=True)
+        with mock.patch.object(statusview, "_ask", lambda at, *_: node if at.address == "h:1"
+                               else f"{at.address}: gone"):
+            found = statusview.ask_all(endpoint_of("h:1"), 1.0, follow=True)
         self.assertEqual(set(found), {"h:1", "h:2"})
         view = statusview.status_object(found)
         self.assertEqual([(n["healing_contacts"], n["note"]) for n in view["nodes"]],

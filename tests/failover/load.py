@@ -16,6 +16,7 @@ from typing import NamedTuple
 from raftnet.client import Client
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import FrameError
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
@@ -155,7 +156,7 @@ class Watcher(LoadThread):
         while not self._stop_event.is_set():
             self._open.clear()
             try:
-                self._watch(Connection(self._address, clock() + ANSWER_S))
+                self._watch(Connection(endpoint_of(self._address), clock() + ANSWER_S))
             except (OSError, FrameError):
                 self._stop_event.wait(_ASK_S)       # down just now
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import RaftnetError
 from raftnet.wire.frames import Kind, encode_frame
 
@@ -137,7 +138,7 @@ class Pinger(threading.Thread):
 
     def run(self) -> None:
         try:
-            connection = Connection(self.address, clock() + _ANSWER_S)
+            connection = Connection(endpoint_of(self.address), clock() + _ANSWER_S)
             try:
                 while not self._stop_event.wait(PING_S):
                     self._ask(connection)

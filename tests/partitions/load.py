@@ -18,6 +18,7 @@ from typing import NamedTuple
 from raftnet.client import Client
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import FrameError, NoAnswerError
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
@@ -216,7 +217,7 @@ class LeaderWatcher(threading.Thread):
             while not self._stop_event.is_set():
                 self._open.clear()
                 try:
-                    self._watch(Connection(self._address, clock() + _DIAL_S))
+                    self._watch(Connection(endpoint_of(self._address), clock() + _DIAL_S))
                 except (OSError, FrameError):
                     self._stop_event.wait(ASK_S)        # out of reach just now
         except BaseException as error:

@@ -157,7 +157,7 @@ class Raftnet(System):
         try:
             link = self._links.get(node.address)
             if link is None:
-                link = self._links[node.address] = Connection(node.address, deadline)
+                link = self._links[node.address] = Connection(node.endpoint, deadline)
             link.send(_STATUS_FRAME, deadline)
             frames: list[tuple[int, int, bytes]] = []
             while not frames:

@@ -251,7 +251,8 @@ class Backups:
         if address is not None:
             address = format_address(*parse_address(address))
             # a node that does not run is told of at once, and not tried until the time is up
-            ask_node(address, Kind.STATUS, b"", Kind.STATUS_REPLY, clock() + self._timeout_s)
+            ask_node(self._link.nodes.endpoint.only(address), Kind.STATUS, b"", Kind.STATUS_REPLY,
+                     clock() + self._timeout_s)
         return self._link.sibling(address)
 
     def _request_id(self) -> int:
@@ -288,7 +289,7 @@ class Backups:
             file.restart()
             try:
                 why = self._read(file, held, reading,
-                                 link if link.redirect and not local else None, watch)
+                                 link if link.search.redirect and not local else None, watch)
             finally:
                 reading.close()
             if not why:

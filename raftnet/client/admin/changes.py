@@ -13,9 +13,11 @@ from typing import NamedTuple
 from raftnet.client.admin.progress import held_text, target_text
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import Refusal
-from raftnet.client.core.timeouts import LAST_TRY_S, Timeouts
+from raftnet.client.core.timeouts import LAST_TRY_S
 from raftnet.client.values.advice import AS_BEFORE, new_node_command
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import joining, requests
@@ -91,14 +93,14 @@ class Change(Read):
 
 class Changes:
     """The changes of one client. `run(exchange, deadline)` is its way to the leader; it may take
-    longer by what `timeouts` adds on a slow network, and so may all else here."""
+    longer by what `nodes.timeouts` adds on a slow network, and so may all else here."""
 
     def __init__(self, run: Callable, request_ids: Iterator[int], timeout_s: float,
-                 timeouts: Timeouts):
+                 nodes: Nodes):
         self._run = run
         self._request_ids = request_ids
         self._timeout_s = timeout_s
-        self._timeouts = timeouts
+        self._endpoint, self._timeouts = nodes.endpoint, nodes.timeouts
 
     def _clock(self) -> float:
         """The time to compare with a deadline."""
@@ -112,8 +114,9 @@ class Changes:
         deadline = clock() + self._timeout_s
         leader = self._leader(deadline)
         deadline += self._timeouts.extra_s
-        node = _ask_newcomer(address, leader, stays, deadline)
-        asked, address = address, node.address      # the members know it by its own word
+        asked = self._endpoint.only(address)
+        node = _ask_newcomer(asked, leader, stays, deadline)
+        address = node.address      # the members know it by its own word
         member = _member(leader, node.node_id)
         if member is None:
             _check_empty(address, node, leader, stays)
@@ -291,11 +294,11 @@ def _no_answer(what: str, doubtful: bool, problem: str) -> NoAnswerError:
 # --- the node that is to be added
 
 
-def _ask_newcomer(address: str, leader: NodeStatus, stays: bool, deadline: float) -> NodeStatus:
+def _ask_newcomer(node: Endpoint, leader: NodeStatus, stays: bool, deadline: float) -> NodeStatus:
     """Its status; raises RefusedError with the command that starts it where it does not run."""
+    address = node.address
     try:
-        return requests.decode_status(
-            ask_node(address, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline))
+        return requests.decode_status(ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline))
     except NoAnswerError as error:
         if any(member.address == address for member in leader.members):
             way = f"it is a member already, so start it {AS_BEFORE}"
@@ -341,7 +344,7 @@ def _check_kind(address: str, member: MemberStatus, stays: bool) -> None:
                            "add it again")
 
 
-def _invite(address: str, leader: NodeStatus, stays: bool, deadline: float) -> int:
+def _invite(node: Endpoint, leader: NodeStatus, stays: bool, deadline: float) -> int:
     """Have it ask the leader to be taken in, which may be asked again; gives its node id."""
     contact = next((m.address for m in leader.members if m.node_id == leader.node_id),
                    leader.address)
@@ -349,14 +352,14 @@ def _invite(address: str, leader: NodeStatus, stays: bool, deadline: float) -> i
     while True:
         try:
             return joining.decode_invite_reply(
-                ask_node(address, Kind.INVITE, body, Kind.INVITE_REPLY, deadline))
+                ask_node(node, Kind.INVITE, body, Kind.INVITE_REPLY, deadline))
         except RefusedError as error:
             if error.code == ErrorCode.BUSY and clock() + LOOK_S_MIN < deadline:
                 time.sleep(LOOK_S_MIN)      # a disk job of its own founding is under way
                 continue
             if error.code != ErrorCode.NOT_EMPTY:
                 raise
-            raise RefusedError(error.code, f"{error}: {_replace_it(address, leader, stays)}"
+            raise RefusedError(error.code, f"{error}: {_replace_it(node.address, leader, stays)}"
                                ) from error
         except NoAnswerError as error:
             if clock() + LOOK_S_MAX >= deadline:

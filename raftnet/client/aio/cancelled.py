@@ -38,10 +38,9 @@ class _Spare(NamedTuple):
 class Spares:
     """Those of one line, which it makes. `give_up_s`: for a request that puts something back."""
 
-    def __init__(self, nodes: Nodes, redirect: bool, give_up_s: float) -> None:
-        self.line = Line(nodes, redirect, self._forsaken)
+    def __init__(self, nodes: Nodes, give_up_s: float) -> None:
+        self.line = Line(nodes, self._forsaken)
         self._nodes = nodes
-        self._redirect = redirect
         self._give_up_s = give_up_s
         self.lanes: dict[int, _Spare] = {}          # by slot, the oldest first
         self._timer: asyncio.TimerHandle | None = None
@@ -163,7 +162,7 @@ class Spares:
     async def _end_waits(self, lanes: list[Lane]) -> None:
         """Have the node cancel them, or tell what came."""
         line = self.line
-        other = Line(self._nodes, self._redirect, ends=True)
+        other = Line(self._nodes, ends=True)
         other.dial_first(line.address)
         line.has_moved = True
         callers = []

@@ -34,10 +34,10 @@ from raftnet.client.calls.steps import (
 from raftnet.client.client import Client
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import session_clock
-from raftnet.client.core.endpoint import default_servers
+from raftnet.client.core.endpoint import Endpoint, endpoint_of
 from raftnet.client.core.exchange import Read
-from raftnet.client.core.nodes import Nodes
-from raftnet.client.core.resume import Resumed
+from raftnet.client.core.nodes import NO_SERVER, Nodes
+from raftnet.client.core.resume import Resume, Resumed
 from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.client.watching import named
@@ -86,23 +86,14 @@ class AsyncClient(Face):
 
     _leased_type = AsyncLeasedMessage
 
-    def __init__(self, servers: list[str] | str | None = None, timeout_s: Time | None = None,
-                 redirect: bool = True,
-                 resume: tuple[bytes, int] | tuple[bytes, int, int | None] | None = None,
+    def __init__(self, servers: list[str] | str | Endpoint | None = None,
+                 timeout_s: Time | None = None, redirect: bool = True, resume: Resume | None = None,
                  nobody: Callable[[str], None] | None = None,
                  redirected: Callable[[str], None] | None = None) -> None:
-        if servers is None:
-            servers = default_servers()
-        elif isinstance(servers, str):
-            servers = servers.split(",")
-        self.servers = list(servers)
-        self._redirect = redirect
-        self._nodes = Nodes(servers if redirect else servers[:1], nobody, redirected)
-        if not self._nodes.servers:
-            raise MalformedError("no server is given: at least one host:port is needed")
-        self.timeout_s = timeout_s          # type: ignore[assignment]  # None: the usual one
-        self._shared = Shared(self._nodes, None if resume is None else Resumed(*resume))
-        self._shared.client = weakref.ref(self)
+        super().__init__(Nodes(endpoint_of(servers, redirect), nobody, redirected), timeout_s,
+                         resume)
+        if not self.servers:
+            raise MalformedError(NO_SERVER)
         self._spares: Spares | None = None
         self._idle_wires: IdleWires | None = None       # for questions to one node
         self._outside = _OfTask(self._shared)       # what is known where no task runs
@@ -149,9 +140,9 @@ class AsyncClient(Face):
 
     def blocking(self) -> Client:
         """A blocking client of the same cluster, to be closed by the caller."""
-        nodes = self._nodes
-        return Client(self.known_nodes if self._redirect else self.servers,
-                      None if nodes.timeouts.follows else self._timeout_s, self._redirect)
+        endpoint = self.endpoint
+        return Client(endpoint.at(self.known_nodes) if endpoint.redirect else endpoint,
+                      None if self._nodes.timeouts.follows else self._timeout_s)
 
     # --- the methods of Client
 
@@ -251,7 +242,7 @@ class AsyncClient(Face):
         if old is not None and old.line.is_elsewhere:
             raise MalformedError("this AsyncClient is used by another event loop: make one for "
                                  "each loop, or close that loop first")
-        spares = self._spares = Spares(self._nodes, self._redirect, self._timeout_s)
+        spares = self._spares = Spares(self._nodes, self._timeout_s)
         self._nodes.awaited = spares.line.awaited
         return spares
 
@@ -398,13 +389,14 @@ class AsyncClient(Face):
         nodes, limit_s = self._nodes, self._timeout_s
         way = nodes.way_to(address)
         try:
-            reply = await ask_node(way, kind, body, reply_kind, limit_s, self._idle_wires)
+            reply = await ask_node(nodes.endpoint.only(way), kind, body, reply_kind, limit_s,
+                                   self._idle_wires)
         except NoAnswerError as error:
             nodes.not_reached(way, str(error))
             if nodes.way_to(address) == way:
                 raise
-            reply = await ask_node(nodes.way_to(address), kind, body, reply_kind, limit_s,
-                                   self._idle_wires)
+            reply = await ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body,
+                                   reply_kind, limit_s, self._idle_wires)
         return read(known, reply)
 
 

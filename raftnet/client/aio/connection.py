@@ -11,11 +11,13 @@ import socket
 from collections.abc import Callable
 
 from raftnet.client.blocking import connection
-from raftnet.client.blocking.connection import GREETING, GREETING_FACTOR
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
 from raftnet.client.core.networkerrors import describe_os_error
+from raftnet.client.core.timeouts import greeting_s
 from raftnet.errors import FrameError, MalformedError, NoAnswerError
+from raftnet.wire import greeting
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import FrameReader
 from raftnet.wire.requests import NO_CLUSTER
@@ -144,9 +146,9 @@ def _ignore(frames: list[Frame]) -> None:
     """Nobody wants them any more."""
 
 
-async def dial(address: str, limit_s: float, dial_s: float = math.inf) -> Wire:
-    """A greeted connection to that node. The times, and what it raises, are as in Connection."""
-    began = clock()
+async def dial(endpoint: Endpoint, limit_s: float, dial_s: float = math.inf) -> Wire:
+    """Connect to the endpoint's first node and greet it. Times and errors are as in Connection."""
+    address, began = endpoint.address, clock()
     wire = Wire(address)
     try:
         sock = await _connect(address, min(limit_s, dial_s))
@@ -156,12 +158,12 @@ async def dial(address: str, limit_s: float, dial_s: float = math.inf) -> Wire:
         connection.send_promptly(sock)
         await asyncio.get_running_loop().create_connection(lambda: wire, sock=sock)
         connected = clock()
-        greet_s = max(dial_s, GREETING_FACTOR * (connected - began))
+        greet_s = greeting_s(dial_s, connected - began)
         async with _within(min(greet_s, began + limit_s - connected)):
-            wire.write(GREETING)
+            wire.write(endpoint.greeting())
             first, *rest = await wire.frames()
         wire.round_trip_s = clock() - connected
-        node = connection.read_greeting(address, first)
+        node = greeting.read_reply(address, first)
     except BaseException:
         wire.close()
         if wire._transport is None:
@@ -243,11 +245,11 @@ class IdleWires:
             self.drop(address)
 
 
-async def ask_node(address: str, kind: int, body: bytes, reply_kind: int, limit_s: float,
+async def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, limit_s: float,
                    idle: IdleWires | None = None) -> bytes:
-    """Ask that very node, once; gives the reply's body. Its connection comes out of `idle` and goes
-    back there; else it has one of its own. Raises NoAnswerError or RefusedError."""
-    read = Read(kind, body, reply_kind, 1)
+    """Ask the endpoint's first node once, and return the reply's body. The connection is taken
+    from `idle` and put back, if that is given. Raises NoAnswerError or RefusedError."""
+    address, read = endpoint.address, Read(kind, body, reply_kind, 1)
     wire = None if idle is None else idle.take(address)
     try:
         async with _within(limit_s):
@@ -259,7 +261,7 @@ async def ask_node(address: str, kind: int, body: bytes, reply_kind: int, limit_
                     wire.close()
                     wire = None
             if wire is None:
-                wire = await dial(address, limit_s)
+                wire = await dial(endpoint, limit_s)
                 await _exchange(wire, read)
         if idle is not None:
             idle.keep(wire)

@@ -91,7 +91,7 @@ class OnceClient(AsyncClient):
         self._client = client
         self._perform_once = perform
         self._commands = itertools.count()
-        self.servers, self._nodes, self._redirect = client.servers, client._nodes, client._redirect
+        self.servers, self._nodes = client.servers, client._nodes
         self._timeout_s = client.timeout_s
         self._spares = None
         self._shared = _OldestForms(client._nodes)

@@ -40,13 +40,13 @@ class Line(Place, Lanes):
     (an error). With `ends`, nothing more is sent on a connection once all that was begun has been:
     the node then ends what waits there (protocol.md, Connections)."""
 
-    def __init__(self, nodes: Nodes, redirect: bool = True,
+    def __init__(self, nodes: Nodes,
                  forsaken: Callable[[Lane, RaftnetError | None], None] | None = None,
                  ends: bool = False) -> None:
         Place.__init__(self)
         Lanes.__init__(self)
         self.nodes = nodes
-        self.search = LeaderSearch(nodes, redirect)
+        self.search = LeaderSearch(nodes)
         self.under_way: dict[int, Lane] = {}        # by slot
         self.has_moved = False          # what was begun here is answered elsewhere
         self.is_closed = False
@@ -64,7 +64,7 @@ class Line(Place, Lanes):
         self._timer: asyncio.TimerHandle | None = None
         self._look_at = math.inf        # when it strikes; inf: there is none
         self._due = math.inf            # no call's time is up before this
-        self._pulse = Pulse(nodes, self._flush, not ends, redirect)
+        self._pulse = Pulse(nodes, self._flush, not ends, self.search.redirect)
 
     @property
     def is_connected(self) -> bool:
@@ -296,7 +296,7 @@ class Line(Place, Lanes):
         dial_s = self.nodes.timeouts.dial_s(address, self.nodes.only_one)
         wire = None
         try:
-            wire = await dial(address, math.inf, dial_s)
+            wire = await dial(self.nodes.endpoint.only(address), math.inf, dial_s)
             stranger = search.stranger(wire)
         except (OSError, FrameError, MalformedError) as error:
             latest = max([lane.deadline for lane in self.under_way.values()], default=0.0)

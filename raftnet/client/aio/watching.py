@@ -75,8 +75,7 @@ class AsyncWatching(Outages):
         self._say = say
         self._timeout_s = client.timeout_s
         self._local = local is not None
-        nodes = client._nodes
-        self._own = None if local is None else Line(nodes.only(nodes.way_to(local)), False)
+        self._own = None if local is None else Line(client._nodes.only(local))
         self._line = self._own or client._here.line
         self._exchange = _Exchange(self._line, what, name, from_index, self._local)
         self._until = clock() + self._timeout_s     # for the first answer

@@ -18,19 +18,18 @@ import weakref
 from collections.abc import Callable, Iterator
 
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.networkerrors import NO_ANSWER, is_foreign
-from raftnet.errors import ErrorCode, FrameError, MalformedError, RefusedError
-from raftnet.wire import frames, requests
+from raftnet.client.core.timeouts import greeting_s
+from raftnet.errors import MalformedError
+from raftnet.wire import greeting
 from raftnet.wire.address import parse_address
-from raftnet.wire.frames import FrameReader, Kind
+from raftnet.wire.frames import FrameReader
 from raftnet.wire.requests import NO_CLUSTER
 
 READ_BYTES = 256 * 1024
 _TCP_THIN_LINEAR_TIMEOUTS = 16      # linux/tcp.h: what is lost again is not sent ever later
-GREETING_FACTOR = 4         # times what connecting took: a packet may be lost, and sent again
 _POLL_MS_MAX = 2**31 - 1
-GREETING = frames.encode_frame(Kind.HELLO, 0, requests.encode_hello(
-    requests.Hello(requests.ROLE_CLIENT)))
 
 _sockets: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
 
@@ -63,7 +62,8 @@ def send_promptly(sock: socket.socket) -> None:
 
 
 class Connection:
-    """A greeted connection. `cluster_id` is the node's, 16 bytes, zeros while it has none.
+    """A greeted connection to the endpoint's first node. `cluster_id` is the node's, 16 bytes,
+    zeros while it has none.
 
     Dialling raises OSError or FrameError where there is no node to talk to in time, MalformedError
     for an address that is none, RefusedError where the node speaks another protocol version. With
@@ -72,8 +72,8 @@ class Connection:
     `round_trip_s`: what the greeting took.
     """
 
-    def __init__(self, address: str, deadline: float, dial_s: float | None = None):
-        self.address = address
+    def __init__(self, endpoint: Endpoint, deadline: float, dial_s: float | None = None):
+        self.address = address = endpoint.address
         self.round_trip_s = 0.0
         self.cluster_id = NO_CLUSTER
         self.name = ""                  # how the node calls itself: its address for other nodes
@@ -98,20 +98,19 @@ class Connection:
             send_promptly(self._socket)
             connected = clock()
             if dial_s is not None:
-                greet_s = max(dial_s, GREETING_FACTOR * (connected - began))
-                deadline = min(deadline, connected + greet_s)
-            self._greet(deadline)
+                deadline = min(deadline, connected + greeting_s(dial_s, connected - began))
+            self._greet(endpoint, deadline)
             self.round_trip_s = clock() - connected
         except BaseException:
             self._socket.close()
             raise
 
-    def _greet(self, deadline: float) -> None:
-        self.send(GREETING, deadline)
+    def _greet(self, endpoint: Endpoint, deadline: float) -> None:
+        self.send(endpoint.greeting(), deadline)
         received: list[tuple[int, int, bytes]] = []
         while not received:
             received = self.receive(deadline)
-        node = read_greeting(self.address, received[0])
+        node = greeting.read_reply(self.address, received[0])
         self.cluster_id, self.name = node.cluster_id, node.address
         self._early = received[1:]
 
@@ -214,27 +213,6 @@ class Connection:
     def close(self) -> None:
         """End the connection; what is on its way is lost."""
         self._socket.close()
-
-
-def read_greeting(address: str, frame: tuple[int, int, bytes]) -> requests.Hello:
-    """What the node there answers to a GREETING. Raises FrameError where it is no node,
-    RefusedError where it speaks another protocol version."""
-    kind, _, body = frame
-    if kind == Kind.ERROR:
-        code, leader, text = requests.decode_error(body)
-        raise RefusedError(code, f"{address} refuses the greeting: {text}", leader or None)
-    if kind != Kind.HELLO_REPLY:
-        raise FrameError(f"{address} answers the greeting with a frame of kind {kind}")
-    try:
-        node = requests.decode_hello(body)
-    except MalformedError as error:
-        raise FrameError(f"{address}: {error}") from error
-    if not node.version_min <= frames.VERSION <= node.version_max:
-        raise RefusedError(
-            ErrorCode.WRONG_VERSION,
-            f"{address} speaks protocol versions {node.version_min} to {node.version_max}, this "
-            f"client {frames.VERSION}")
-    return node
 
 
 def _connect(address: str, limit_s: float) -> socket.socket:

@@ -11,6 +11,7 @@ import time
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock, session_clock
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
 from raftnet.client.core.leadersearch import LeaderSearch, refused_for_good
 from raftnet.client.core.networkerrors import describe_os_error, is_foreign
@@ -32,16 +33,13 @@ PROBE = frames.encode_frame(Kind.STATUS, PROBE_ID, b"")
 class Link:
     """A connection to the leader, made anew as often as needed.
 
-    `servers`: where to begin; without `redirect` the only ones. The members that a node in use
-    names are tried too, so that one address is enough to outlive that node.
+    The members that a node in use names are tried too, so that one address is enough to outlive
+    that node.
     """
 
-    def __init__(self, servers: list[str] | Nodes, redirect: bool = True):
-        if not servers:
-            raise MalformedError("no server is given: at least one host:port is needed")
-        self.nodes = servers if isinstance(servers, Nodes) else Nodes(servers)
-        self.redirect = redirect
-        self.search = LeaderSearch(self.nodes, redirect)
+    def __init__(self, nodes: Nodes):
+        self.nodes = nodes
+        self.search = LeaderSearch(nodes)
         self.connection: Connection | None = None
         self.address = ""                       # of the newest connection, also when it has ended
         self._dialled = ""                      # the node that was gone to last
@@ -59,9 +57,7 @@ class Link:
 
     def sibling(self, address: str | None = None) -> "Link":
         """A link of its own to the same cluster; with `address`, to that node alone."""
-        if address is None:
-            return Link(self.nodes, self.redirect)
-        return Link(self.nodes.only(self.nodes.way_to(address)), False)
+        return Link(self.nodes if address is None else self.nodes.only(address))
 
     def awaited(self) -> str:
         """What a turn that lasts waits for. Any thread may ask."""
@@ -209,7 +205,7 @@ class Link:
             self.heard_at = self._asked_at
         if self._probed_at is not None:
             self.timeouts.measured(connection.address, session_clock() - self._probed_at)
-        if self.redirect:
+        if self.search.redirect:
             self.nodes.learn([member.address for member in requests.decode_status(body).members])
 
     # --- where to
@@ -222,7 +218,7 @@ class Link:
         self._dialled = address
         dial_s = self.timeouts.dial_s(address, self.nodes.only_one)
         try:
-            connection = Connection(address, deadline, dial_s)
+            connection = Connection(self.nodes.endpoint.only(address), deadline, dial_s)
             stranger = search.stranger(connection)
         except (OSError, FrameError, MalformedError) as error:
             if is_foreign(error):
@@ -252,7 +248,7 @@ class Link:
         if code in RETRY_HERE:
             self._pause(search.pause_s(clock()), deadline)
         elif code in RETRY_ELSEWHERE:
-            if code == ErrorCode.NOT_LEADER and not self.redirect:
+            if code == ErrorCode.NOT_LEADER and not search.redirect:
                 self._fail(exchange, code, search.trouble.problem, refusal.leader or None)
             leaves, pause_s = search.elsewhere(address, refusal.leader, clock())
             if leaves:
@@ -299,17 +295,17 @@ class Link:
             self.connection = None
 
 
-def ask_node(address: str, kind: int, body: bytes, reply_kind: int, deadline: float,
+def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, deadline: float,
              usual_s: float | None = None) -> bytes:
-    """Ask that very node, once, on a connection of its own; gives the reply's body. With `usual_s`
-    it has that time, and more only where connecting and the greeting show that it is far away.
+    """Ask the endpoint's first node once, on a new connection, and return the reply's body. With
+    `usual_s` it has that time, and more only if connecting and the greeting show that it is far.
 
     Raises NoAnswerError or RefusedError.
     """
-    read = Read(kind, body, reply_kind, 1)
+    address, read = endpoint.address, Read(kind, body, reply_kind, 1)
     connection, began = None, clock()
     try:
-        connection = Connection(address, deadline, usual_s)
+        connection = Connection(endpoint, deadline, usual_s)
         if usual_s is not None:
             far_s = ROUND_TRIPS * connection.round_trip_s
             deadline = min(deadline, max(began + usual_s, clock() + far_s))

@@ -9,7 +9,6 @@ import functools
 import itertools
 import threading
 import time
-import weakref
 from collections.abc import Iterator
 from typing import Any
 
@@ -23,9 +22,9 @@ from raftnet.client.calls.steps import Command, Items, Question, result_of
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
 from raftnet.client.core.nodes import Nodes
-from raftnet.client.core.resume import Resumed
+from raftnet.client.core.resume import Resume
 from raftnet.client.core.session import ClientSession
-from raftnet.client.core.timeouts import CALL_S
+from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire.requests import Reply
 
@@ -49,14 +48,11 @@ class Performer(Face):
 
     _known: _OfThread
 
-    def __init__(self, nodes: Nodes, redirect: bool, resumed: Resumed | None) -> None:
-        self._nodes = nodes
-        self._timeout_s = CALL_S
+    def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
+        super().__init__(nodes, timeout_s, resume)
         self._request_ids = itertools.count(1)
-        self._template = Link(nodes, redirect)
+        self._template = Link(nodes)
         self._pool = Pool(self._template, self._request_ids)
-        self._shared = Shared(nodes, resumed)
-        self._shared.client = weakref.ref(self)
         self._known = _thread_local(threading.local)(self._shared)
 
     def _close_pool(self, limit_s: float) -> None:
@@ -174,12 +170,13 @@ class Performer(Face):
         nodes = self._nodes
         way = nodes.way_to(address)
         try:
-            reply = ask_node(way, kind, body, reply_kind, deadline)
+            reply = ask_node(nodes.endpoint.only(way), kind, body, reply_kind, deadline)
         except NoAnswerError as error:
             nodes.not_reached(way, str(error))
             if nodes.way_to(address) == way:
                 raise
-            reply = ask_node(nodes.way_to(address), kind, body, reply_kind, deadline)
+            reply = ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body, reply_kind,
+                             deadline)
         return read(self._known, reply)
 
     def _exchange(self, exchange: Any, deadline: float) -> None:

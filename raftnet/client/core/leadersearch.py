@@ -110,11 +110,11 @@ def refused_for_good(exchange: Exchange, code: int, text: str, leader: str | Non
 
 
 class LeaderSearch:
-    """That of one link. Without `redirect` the first server is the only one."""
+    """One link's search for the leader."""
 
-    def __init__(self, nodes: Nodes, redirect: bool = True) -> None:
+    def __init__(self, nodes: Nodes) -> None:
         self.nodes = nodes
-        self.redirect = redirect
+        self.redirect = nodes.endpoint.redirect
         self.trouble = Trouble()
         self.is_well = True                 # nothing went wrong since the last answer
         self.target: str | None = None      # where a redirect sends us, else the one left longest

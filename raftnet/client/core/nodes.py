@@ -10,23 +10,27 @@ name belongs to which address.
 
 from collections.abc import Callable
 
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.timeouts import Timeouts
+from raftnet.errors import MalformedError
 from raftnet.wire.address import parse_address
 from raftnet.wire.requests import NO_CLUSTER, NodeStatus
 
+NO_SERVER = "no server is given: at least one host:port is needed"
 AVOID_S = 1.0               # a node that was silent is not gone to again that soon
 _LEARNED_MAX = 64           # members that are not among the given servers
 
 
 class Nodes:
-    """`servers`: the addresses given. `nobody` gets a line when no node at all can be reached,
-    `redirected` when a node that does not lead has named the leader."""
+    """The nodes of one cluster. `nobody` gets a line when no node at all can be reached,
+    `redirected` when a follower has named the leader."""
 
-    def __init__(self, servers: list[str], nobody: Callable[[str], None] | None = None,
+    def __init__(self, endpoint: Endpoint, nobody: Callable[[str], None] | None = None,
                  redirected: Callable[[str], None] | None = None):
-        for server in servers:
+        self.endpoint = endpoint
+        self.servers = list(endpoint.servers if endpoint.redirect else endpoint.servers[:1])
+        for server in self.servers:
             parse_address(server)
-        self.servers = list(servers)
         self.nobody = nobody
         self.redirected = redirected
         self.timeouts = Timeouts()
@@ -39,8 +43,8 @@ class Nodes:
         self._unreached: dict[str, str] = {}    # address -> why, where nothing is heard since
 
     def only(self, address: str) -> "Nodes":
-        """That node alone, of the same cluster; what was measured holds there too."""
-        nodes = Nodes([address])
+        """Return the node with that name alone, with the same cluster id and round trips."""
+        nodes = Nodes(self.endpoint.only(self.way_to(address)))
         nodes.timeouts, nodes._pinned = self.timeouts, self._pinned
         return nodes
 
@@ -81,6 +85,8 @@ class Nodes:
 
     def longest_left(self) -> str:
         """The node that was left longest ago, or never."""
+        if not self.servers and not self.learned:
+            raise MalformedError(NO_SERVER)
         return min(self.servers + self.learned, key=lambda address: self._left.get(address, 0.0))
 
     def unmet(self, now: float) -> str:

@@ -20,6 +20,8 @@ LATE_S = 300.0              # sessions expire after 600, and a retry goes on for
 _CHECKSUM = (1 << 4 * CHECKSUM_DIGITS) - 1
 _MINUTE_S = 60
 
+Resume = tuple[bytes, int] | tuple[bytes, int, int | None]      # session, sequence, number
+
 
 class Token(NamedTuple):
     """The newest request of a thread."""

@@ -28,6 +28,11 @@ _ADDRESSES_MAX = 64
 _UNKNOWN = (0.0, 0, 0.0)
 
 
+def greeting_s(dial_s: float, connecting_s: float) -> float:
+    """Return the timeout for a greeting, which is longer if connecting was slow."""
+    return max(dial_s, ROUND_TRIPS * connecting_s)
+
+
 class Timeouts:
     """The waits of one client. Times in seconds."""
 

@@ -19,6 +19,7 @@ from multiprocessing import connection
 from typing import NamedTuple
 
 from raftnet.client.client import Client
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.receipts import LeasedMessage, reason_of
 from raftnet.client.workers.functions import Function, unpack
 from raftnet.errors import MalformedError
@@ -34,7 +35,7 @@ class Result(NamedTuple):
     settled: bool = False       # the function has acknowledged the message, or given it back
 
 
-def main(pipe: "connection.Connection", packed: str | bytes, servers: list[str],
+def main(pipe: "connection.Connection", packed: str | bytes, endpoint: Endpoint,
          timeout_s: float | None) -> None:
     """To the end of the process. First it sends a Result for the function itself, then one for each
     message that comes."""
@@ -47,7 +48,7 @@ def main(pipe: "connection.Connection", packed: str | bytes, servers: list[str],
         pipe.send(Result(str(error)))
         return
     pipe.send(Result(None))
-    with Client(servers, timeout_s) as client, contextlib.suppress(EOFError, OSError):
+    with Client(endpoint, timeout_s) as client, contextlib.suppress(EOFError, OSError):
         while True:
             message = pipe.recv()
             message.client = client

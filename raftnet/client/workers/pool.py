@@ -91,7 +91,7 @@ class WorkerPool:
     def _start_process(self) -> WorkerProcess:
         client = self._queue._client
         timeout_s = None if client._nodes.timeouts.follows else client.timeout_s
-        return WorkerProcess(self._packed, client.known_nodes, timeout_s)
+        return WorkerProcess(self._packed, client.endpoint.at(client.known_nodes), timeout_s)
 
     def _supervise(self) -> None:
         """Until all minders have ended, or will not."""

@@ -11,6 +11,7 @@ import threading
 from multiprocessing import connection
 from typing import Any
 
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers import child
 from raftnet.client.workers.child import Result
@@ -33,11 +34,11 @@ class WorkerProcess:
     """Raises MalformedError where the function cannot be had there, and WorkerDiedError. One
     thread; any other may call `kill`."""
 
-    def __init__(self, packed: str | bytes, servers: list[str], timeout_s: float | None) -> None:
+    def __init__(self, packed: str | bytes, endpoint: Endpoint, timeout_s: float | None) -> None:
         context = multiprocessing.get_context("spawn")
         self._pipe, theirs = context.Pipe()
         self._process = context.Process(target=child.main, name="raftnet worker",
-                                        args=(theirs, packed, servers, timeout_s))
+                                        args=(theirs, packed, endpoint, timeout_s))
         try:
             with theirs, _starting:
                 self._process.start()

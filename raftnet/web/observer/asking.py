@@ -93,7 +93,8 @@ class Asking:
     async def reason(self, address: str) -> str:
         """What a node without a cluster waits for."""
         try:
-            await ask_node(address, Kind.READ, why.ANY_READ, Kind.READ_REPLY, NODE_S)
+            await ask_node(self._client.endpoint.only(address), Kind.READ, why.ANY_READ,
+                           Kind.READ_REPLY, NODE_S)
         except RaftnetError as error:
             return why.reason_in(error, address)
         return why.BEGINS_TO_SERVE
