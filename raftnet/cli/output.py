@@ -17,7 +17,7 @@ from raftnet.cli.text import columns, one_line
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.messages import Message
 from raftnet.report.jsonforms import message_object
-from raftnet.wire.describe import describe_name
+from raftnet.wire.describevalues import describe_name
 
 
 class Output:

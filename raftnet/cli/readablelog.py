@@ -13,22 +13,14 @@ from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.membership import Membership, decode_membership
 from raftnet.report.entries import describe_member, entry_commands
 from raftnet.wire import commands, queueresults, transactions
-from raftnet.wire.commands import Operation, Status
-from raftnet.wire.describe import (
-    describe_bytes,
-    describe_command,
-    describe_list,
-    describe_name,
-)
-from raftnet.wire.describeresults import describe_result
+from raftnet.wire.commands import Status
+from raftnet.wire.describe import describe_command, describe_result
+from raftnet.wire.describevalues import describe_bytes, describe_list, describe_name
+from raftnet.wire.operations import LISTS, Operation, select
 
-_UNSEEN = (Operation.CLOSE, Operation.CANCEL, Operation.TIME)
-_NAMES = {"enqueue_with": "enqueue", "lease_with": "lease", "inspect_with": "inspect",
-          "purge_with": "purge", "redrive_with": "redrive",
-          "delete_queue": "delete", "transact": "execute",
-          "kv_get": "kv get", "kv_put": "kv put", "kv_delete": "kv delete", "kv_list": "kv list"}
-_MAY_FIND_NOTHING = (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH, Operation.KV_GET,
-                     Operation.KV_DELETE)
+_UNSEEN = select(lambda row: row.hidden)
+_NAMES = {operation.name.lower(): operation.row.display_name for operation in Operation}
+_MAY_FIND_NOTHING = select(lambda row: row.may_miss)
 
 
 def heading(first_index: int) -> str:
@@ -129,19 +121,18 @@ def _result_text(command: bytes, status: int, payload: bytes) -> str:
             twice = [str(number) for number, known
                      in queueresults.decode_enqueue_with_result(payload) if known]
             return f"there already: {describe_list(twice, len(twice))}" if twice else ""
-        if operation in (Operation.EXECUTE, Operation.TRANSACT):
+        if operation in LISTS:
             return _results_text(command, payload)
     except MalformedError as error:
         return f"malformed: {error}"
-    if operation in (Operation.ENQUEUE, Operation.CONFIGURE):
+    if operation == Operation.ENQUEUE:
         return ""
     return describe_result(status, payload, operation).removeprefix("OK").strip()
 
 
 def _results_text(command: bytes, payload: bytes) -> str:
     """Of a list of commands."""
-    inner = (commands.decode_execute(command) if command[0] == Operation.EXECUTE
-             else transactions.decode_transact(command)[1])
+    inner = transactions.commands_in(command)
     found = [_result_text(piece, *result) or "done"
              for piece, result in zip(inner, commands.decode_execute_result(payload), strict=True)]
     return f"[{'; '.join(found)}]"

@@ -16,7 +16,7 @@ from raftnet.client.values.checks import COUNT_MAX
 from raftnet.client.values.statistics import ORDERS
 from raftnet.report.jsonforms import text_object
 from raftnet.report.statusview import duration
-from raftnet.wire.describe import describe_name
+from raftnet.wire.describevalues import describe_name
 from raftnet.wire.durations import EDGES_MS
 from raftnet.wire.statistics import (
     DURATIONS,

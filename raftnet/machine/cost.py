@@ -7,15 +7,14 @@ long (node/applier.py).
 Rules: work is counted in bytes, namely in those of plain enqueues that take as long; by measurement
 25 of them take a microsecond. A guess suffices, as no node has to agree with another, but nothing
 may take many times as long as it counts. Counting changes nothing, and ends where enough is found.
-What is malformed counts little, and is refused elsewhere.
+What is malformed counts little, and is refused elsewhere. The column `cost` of wire/operations.py
+says how each operation is counted.
 """
 
-from collections.abc import Callable
 from struct import Struct, error
 
 from raftnet.machine.executor import Executor
-from raftnet.machine.queue import Queue
-from raftnet.wire.commands import Operation
+from raftnet.wire.operations import LISTS, ROWS, Cost, Operation, Per, select
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 
 OF_A_MS = 25_000            # as much as a millisecond takes
@@ -25,7 +24,6 @@ _TAKING = 80                # in the place of _COMMAND: a DEQUEUE of an ordinary
 _SPECIAL = 75               # a message that has anything special, or whose queue has
 _KNOWN = 125                # one with a deduplication id
 SERVED = 250                # who waits for it
-_ACKNOWLEDGED, _GIVEN_BACK = 100, 250       # a receipt
 _MOVED = 120                # a message that goes elsewhere
 _LISTED = 35                # a key or a queue
 _CONDITION = 50
@@ -37,25 +35,12 @@ _REPEATED_BYTES_MIN = 200   # fewer are quickly counted
 _WITH_BYTES = 17            # of an ENQUEUE_WITH, between the name and the count
 _PASSED = 10                # one that REDRIVE_WITH looks at
 _PLAIN_PASSED = 10          # so many plain ones count one there
-_ENQUEUE, _ENQUEUE_WITH, _REDRIVE, _REDRIVE_WITH = map(int, (
-    Operation.ENQUEUE, Operation.ENQUEUE_WITH, Operation.REDRIVE, Operation.REDRIVE_WITH))
-_DEQUEUE = int(Operation.DEQUEUE)
-_QUEUES, _KV_LIST, _EXECUTE, _TRANSACT = map(int, (
-    Operation.QUEUES, Operation.KV_LIST, Operation.EXECUTE, Operation.TRANSACT))
-# What has a queue's name and then how many: how many there may be; each of them, where the queue is
-# ordinary and where it is not.
-_COUNTED: dict[int, tuple[Callable[[Queue], int], int, int]] = {
-    int(Operation.DEQUEUE): (Queue.ready, 25, 100), int(Operation.PEEK): (Queue.ready, 25, 50),
-    int(Operation.LEASE): (Queue.ready, 120, 150), int(Operation.INSPECT): (Queue.ready, 100, 400),
-    int(Operation.LEASE_WITH): (Queue.ready, 130, 160),
-    int(Operation.INSPECT_WITH): (Queue.ready, 110, 410),
-    int(Operation.PURGE): (Queue.held, 50, 60), int(Operation.LEASES): (Queue.held, 50, 50),
-    int(Operation.PURGE_WITH): (Queue.held, 100, 110)}
-# What never has more work than its bytes tell.
-SIMPLE = frozenset(map(int, (Operation.KV_GET, Operation.KV_PUT, Operation.KV_DELETE,
-                             Operation.SIZE, Operation.DESCRIBE, Operation.DESCRIBE_WITH)))
-_RECEIPTS = {int(Operation.ACK): _ACKNOWLEDGED, int(Operation.EXTEND): _ACKNOWLEDGED,
-             int(Operation.NACK): _GIVEN_BACK}
+_ENQUEUE, _ENQUEUE_WITH = int(Operation.ENQUEUE), int(Operation.ENQUEUE_WITH)
+_DEQUEUE, _TRANSACT = int(Operation.DEQUEUE), int(Operation.TRANSACT)
+SIMPLE = select(lambda row: row.cost.per is Per.BYTE)
+_BY_LENGTH = SIMPLE | select(lambda row: row.cost.per is Per.RECEIPT)
+_BY_COUNT = select(lambda row: row.cost.per in (Per.READY, Per.HELD))
+_READY = Per.READY          # looking a member up in an enum class is slow
 _u32 = Struct(">I").unpack_from
 
 Runs = list[tuple[bytes, list[bytes]]]      # as commands.decode_enqueues gives them
@@ -92,10 +77,10 @@ def _repeats(body: bytes) -> int:
     if size % each or each == _LENGTH_BYTES:
         return 1
     times, operation = size // each, body[first + _LENGTH_BYTES]
-    if operation in _COUNTED:
+    if operation in _BY_COUNT:
         alike = body.endswith(body[first:first + each] * times)
     else:       # by length and operation alone
-        alike = (operation in SIMPLE or operation in _RECEIPTS) and all(
+        alike = operation in _BY_LENGTH and all(
             body[at::each].count(body[at]) == times
             for at in range(first, first + _LENGTH_BYTES + 1))
     return times if alike else 1
@@ -145,13 +130,14 @@ class _Counter:
             if operation != _ENQUEUE:
                 self.is_plain = False
                 self.work += _COMMAND - _RUN
-            if not is_list and operation in (_EXECUTE, _TRANSACT):
+            if not is_list and operation in LISTS:
                 self._add_list(data, start, offset)
-                continue
-            try:
-                self._add_command(operation, data, start, offset)
-            except (IndexError, error):
-                continue            # it is cut short
+            elif operation in _COUNTING:
+                count, cost = _COUNTING[operation]
+                try:
+                    count(self, cost, data, start, offset)
+                except (IndexError, error):
+                    continue        # it is cut short
 
     def _add_list(self, data: bytes, start: int, end: int) -> None:
         offset = start + 1
@@ -164,37 +150,42 @@ class _Counter:
                 left -= 1
         self.add(data, offset + _LENGTH_BYTES, end, is_list=True)
 
-    def _add_command(self, operation: int, data: bytes, start: int, end: int) -> None:
-        executor = self._executor
-        if operation in _RECEIPTS:
-            self.work += _RECEIPTS[operation] * ((end - start) // _RECEIPT_BYTES)
-        elif operation == _ENQUEUE or operation == _ENQUEUE_WITH:
-            self._add_enqueue(operation, data, start, end)
-        elif operation in _COUNTED:
-            there, plain, special = _COUNTED[operation]
-            behind = start + 2 + data[start + 1]
-            queue = executor.queues.by_name.get(data[start + 2:behind])
-            most = self._added + (0 if queue is None else there(queue))
-            each = plain if queue is None or queue.ordinary else special
-            self.work += each * min(_u32(data, behind)[0], most)
-            if operation == _DEQUEUE and each == plain:
-                self.work -= _COMMAND - _TAKING
-        elif operation == _REDRIVE:
-            queue = executor.queues.by_name.get(data[start + 2:start + 2 + data[start + 1]])
-            most = self._added + (0 if queue is None else queue.ready())
-            self.work += _MOVED * min(_PASSED_PER_MOVED * _u32(data, end - 4)[0], most)
-        elif operation == _REDRIVE_WITH:
-            behind = start + 2 + data[start + 1]
-            queue = executor.queues.by_name.get(data[start + 2:behind])
-            most = self._added + (0 if queue is None else queue.ready())
-            limit = _u32(data, behind + 1 + data[behind])[0]
-            self.work += (_MOVED * min(limit, most) + most // _PLAIN_PASSED
-                          + _PASSED * min(executor.config.purge_count_max, most))
-        elif operation == _QUEUES or operation == _KV_LIST:
-            there_are = len(executor.kv.by_key) + len(executor.queues.by_name)
-            self.work += _LISTED * min(_u32(data, end - 4)[0], there_are)
+    # --- the work of the command from `start` to `end`, by the unit of its cost
 
-    def _add_enqueue(self, operation: int, data: bytes, start: int, end: int) -> None:
+    def add_receipts(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        self.work += cost.weight * ((end - start) // _RECEIPT_BYTES)
+
+    def add_counted(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        behind = start + 2 + data[start + 1]
+        queue = self._executor.queues.by_name.get(data[start + 2:behind])
+        there = 0 if queue is None else queue.ready() if cost.per is _READY else queue.held()
+        is_ordinary = queue is None or queue.ordinary
+        each = cost.weight if is_ordinary else cost.special_weight
+        self.work += each * min(_u32(data, behind)[0], self._added + there)
+        if is_ordinary and data[start] == _DEQUEUE:
+            self.work -= _COMMAND - _TAKING
+
+    def add_moved(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        most = self._ready(data, start)
+        self.work += _MOVED * min(_PASSED_PER_MOVED * _u32(data, end - 4)[0], most)
+
+    def add_scanned(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        behind = start + 2 + data[start + 1]
+        limit, most = _u32(data, behind + 1 + data[behind])[0], self._ready(data, start)
+        self.work += (_MOVED * min(limit, most) + most // _PLAIN_PASSED
+                      + _PASSED * min(self._executor.config.purge_count_max, most))
+
+    def _ready(self, data: bytes, start: int) -> int:
+        """Return how many messages may be ready in the command's queue when it is executed."""
+        queue = self._executor.queues.by_name.get(data[start + 2:start + 2 + data[start + 1]])
+        return self._added + (0 if queue is None else queue.ready())
+
+    def add_listed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        there_are = len(self._executor.kv.by_key) + len(self._executor.queues.by_name)
+        self.work += _LISTED * min(_u32(data, end - 4)[0], there_are)
+
+    def add_enqueued(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        operation = data[start]
         behind = start + 2 + data[start + 1]
         queue = self._executor.queues.by_name.get(data[start + 2:behind])
         if operation == _ENQUEUE_WITH:
@@ -215,3 +206,12 @@ class _Counter:
             # Old ones make room, about as many as the command has bytes for.
             moved = count + (end - start) // self._executor.config.overflow_extra_bytes
             self.work += _MOVED * min(moved, queue.ready())
+
+
+# None: nothing beyond the work of any command. A unit that is missing here fails the import.
+_BY_UNIT = {
+    Per.BYTE: None, Per.COMMAND: None, Per.ENQUEUED: _Counter.add_enqueued,
+    Per.RECEIPT: _Counter.add_receipts, Per.READY: _Counter.add_counted,
+    Per.HELD: _Counter.add_counted, Per.MOVED: _Counter.add_moved,
+    Per.SCANNED: _Counter.add_scanned, Per.LISTED: _Counter.add_listed}
+_COUNTING = {row.number: (count, row.cost) for row in ROWS if (count := _BY_UNIT[row.cost.per])}

@@ -16,8 +16,8 @@ from raftnet.machine.message import Message
 from raftnet.machine.queue import Queue
 from raftnet.machine.sessions import Session
 from raftnet.machine.waits import Wait
-from raftnet.wire.describe import describe_bytes, describe_name, describe_settings
 from raftnet.wire.describeresults import describe_event
+from raftnet.wire.describevalues import describe_bytes, describe_name, describe_settings
 
 MESSAGES_SHOWN = 10
 _INDENT = "    "

@@ -11,11 +11,13 @@ live begins when the message is first ready.
 from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.eventcounts import count_events
+from raftnet.machine.handlers import Prepared, Result, handles
 from raftnet.machine.message import Message, later
 from raftnet.machine.queue import Queue
 from raftnet.machine.settings import defaults_of
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Overflow
 from raftnet.wire.queueresults import Event, Reason, encode_enqueue_with_result
 
@@ -24,8 +26,6 @@ _REFUSE = int(Overflow.REFUSE)
 _OVERFLOW = int(Reason.OVERFLOW)
 _RESULT_BYTES = 4           # of an ENQUEUE_WITH, and
 _RESULT_ROW_BYTES = 9       # for each message
-
-Result = tuple[int, bytes]
 
 
 class Enqueues:
@@ -47,8 +47,8 @@ class Enqueues:
         self._add(name, queue, messages, 0, 0, queue.settings.ttl_ms)
         return OK, commands.encode_enqueue_result(first_id)
 
-    def prepare_with(self, command: bytes) -> tuple[int, tuple | bytes]:
-        """Decode and check an ENQUEUE_WITH."""
+    @handles(Operation.ENQUEUE_WITH)
+    def _prepare_with(self, command: bytes) -> Prepared:
         name, priority, delay_ms, ttl_ms, dedup_ids, messages = (
             queuecommands.decode_enqueue_with(command))
         config = self._config

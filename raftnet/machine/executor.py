@@ -13,12 +13,10 @@ more of those than it has bytes itself.
 The straight lines (enqueue_runs, dequeue_single) are for ordinary queues
 (queue.py), and all that they know of the rest is that flag.
 
-The other operations are in queueoperations.py, moves.py and kvoperations.py. Their classes get this
-object, use only its public names, and have `handlers` by operation. A handler decodes and checks a
-command;
-it returns (OK, (function, name, argument)), and `function(name, argument)` performs it, or (status,
-text). A function reports each queue that it changes with `touched`. Where `journal` is not None it
-appends the (function, *arguments) that undo each change.
+The other operations are in enqueues.py, queueoperations.py, moves.py and kvoperations.py. Their
+classes get this object, use only its public names, and have handlers (handlers.py). The function
+that a handler returns reports each queue that it changes with `touched`. Where `journal` is not
+None it appends the (function, *arguments) that undo each change.
 """
 
 from collections.abc import Callable
@@ -30,6 +28,7 @@ from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.enqueues import Enqueues
 from raftnet.machine.eventcounts import DONE, add_events
+from raftnet.machine.handlers import Prepared, Result, handlers_of, handles
 from raftnet.machine.kv import KeyValue
 from raftnet.machine.kvoperations import KvOperations
 from raftnet.machine.leases import Leases
@@ -41,17 +40,14 @@ from raftnet.machine.queues import Queues
 from raftnet.machine.senttimes import SPARE, forget
 from raftnet.machine.waits import Wait, Waits
 from raftnet.wire import commands, queuecommands
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 
 # Plain numbers: looking a member up in an enum class costs more than a command may.
-_ENQUEUE, _DEQUEUE, _EXECUTE, _LEASE_WITH, _TRANSACT = (
-    int(Operation.ENQUEUE), int(Operation.DEQUEUE), int(Operation.EXECUTE),
-    int(Operation.LEASE_WITH), int(Operation.TRANSACT))
-_PEEK, _SIZE, _QUEUES = int(Operation.PEEK), int(Operation.SIZE), int(Operation.QUEUES)
+_DEQUEUE, _LEASE_WITH = int(Operation.DEQUEUE), int(Operation.LEASE_WITH)
+_EXECUTE, _TRANSACT = int(Operation.EXECUTE), int(Operation.TRANSACT)
 OK, EMPTY, MALFORMED, UNKNOWN, LIMIT, REPLY_FULL, CANCELLED = map(int, list(Status)[:7])
 _COUNT_TEXT = b"count: 1 to dequeue_count_max"
-
-Result = tuple[int, bytes]
 
 
 class Executor:
@@ -90,22 +86,15 @@ class Executor:
         self._single: tuple[bytes | None, bytes] = (None, b"")
         self.deliveries = Deliveries(self)
         self._enqueues = Enqueues(self, self.deliveries)
-        self._operations = (QueueOperations(self, self.deliveries, self._enqueues),
-                            Moves(self, self.deliveries), KvOperations(self))
-        self._handlers = {_ENQUEUE: self._prepare_enqueue, _DEQUEUE: self._prepare_dequeue,
-                          _PEEK: self._prepare_peek, _SIZE: self._prepare_size,
-                          _QUEUES: self._prepare_queues}
-        for operations in self._operations:
-            self._handlers.update(operations.handlers)
+        self._queue_operations = QueueOperations(self, self.deliveries)
+        self._handlers = handlers_of(self, self._enqueues, self._queue_operations,
+                                     Moves(self, self.deliveries), KvOperations(self))
 
     def release(self) -> None:
         """Of no use any more: let go of the modules of operations, which hold on to this object, so
         that it is freed without the collector."""
-        for operations in self._operations:
-            operations.handlers.clear()
-        self._operations = ()
         self._handlers = {}
-        self.deliveries = self._enqueues = None
+        self.deliveries = self._enqueues = self._queue_operations = None
 
     def begin_request(self) -> None:
         """The commands to come share one reply."""
@@ -189,7 +178,7 @@ class Executor:
         if not wait_ms:
             return self.perform(command)
         if command[0] != _DEQUEUE:
-            over = self._operations[0].checked_lease(count, wait_ms, lease_ms)
+            over = self._queue_operations.checked_lease(count, wait_ms, lease_ms)
             if over is not None:
                 return self.text(LIMIT, over)
         elif not 1 <= count <= self.config.dequeue_count_max:
@@ -282,7 +271,7 @@ class Executor:
             actions.append(action)
         return OK, actions
 
-    def _prepare(self, command: bytes) -> tuple[int, tuple | bytes]:
+    def _prepare(self, command: bytes) -> Prepared:
         """(OK, (function, name, argument)), or (status, text) where it cannot be performed."""
         handler = self._handlers.get(command[0]) if command else None
         if handler is None:
@@ -292,31 +281,43 @@ class Executor:
         except MalformedError:
             return MALFORMED, b""
 
-    def _prepare_enqueue(self, command: bytes) -> tuple[int, tuple | bytes]:
+    @handles(Operation.ENQUEUE)
+    def _prepare_enqueue(self, command: bytes) -> Prepared:
         name, messages = commands.decode_enqueue(command)
         if max(map(len, messages)) > self.message_bytes_max:
             return LIMIT, b"message_bytes_max"
         return OK, (self._enqueue, name, messages)
 
-    def _prepare_dequeue(self, command: bytes) -> tuple[int, tuple | bytes]:
+    @handles(Operation.DEQUEUE)
+    def _prepare_dequeue(self, command: bytes) -> Prepared:
         name, count, wait_ms = commands.decode_dequeue(command)
         if wait_ms:
             return LIMIT, b"a wait is alone in its request and has a session"
         return self._counted(self._dequeue, name, count)
 
-    def _prepare_peek(self, command: bytes) -> tuple[int, tuple | bytes]:
+    @handles(Operation.PEEK)
+    def _prepare_peek(self, command: bytes) -> Prepared:
         return self._counted(self._peek, *commands.decode_peek(command))
 
-    def _prepare_size(self, command: bytes) -> tuple[int, tuple | bytes]:
+    @handles(Operation.SIZE)
+    def _prepare_size(self, command: bytes) -> Prepared:
         return OK, (self._size, commands.decode_size(command), None)
 
-    def _prepare_queues(self, command: bytes) -> tuple[int, tuple | bytes]:
+    @handles(Operation.QUEUES)
+    def _prepare_queues(self, command: bytes) -> Prepared:
         after, limit = commands.decode_queues(command)
         if not limit:
             return LIMIT, b"limit: at least 1"
         return OK, (self._list, after, limit)
 
-    def _counted(self, function, name: bytes, count: int) -> tuple[int, tuple | bytes]:
+    @handles(Operation.EXECUTE, Operation.TRANSACT,
+             Operation.CLOSE, Operation.CANCEL, Operation.TIME)
+    def _refuse_misplaced(self, command: bytes) -> Prepared:
+        """Refuse a command that is not allowed here. `perform` takes lists before it looks for a
+        handler, and Machine takes the other three where they are allowed."""
+        return UNKNOWN, b""
+
+    def _counted(self, function, name: bytes, count: int) -> Prepared:
         if not 1 <= count <= self.config.dequeue_count_max:
             return LIMIT, _COUNT_TEXT
         return OK, (function, name, count)

@@ -17,13 +17,12 @@ from struct import Struct
 from raftnet.errors import MalformedError
 from raftnet.machine.leases import Lease, Leases
 from raftnet.wire.commands import (
-    Operation,
     Status,
-    decode_execute,
     decode_execute_result,
     encode_execute_result,
     split_commands,
 )
+from raftnet.wire.operations import LISTS, Operation, select
 from raftnet.wire.queueresults import encode_lease_result, encode_lease_with_result
 from raftnet.wire.requests import (
     FORM_RESULTS,
@@ -31,7 +30,7 @@ from raftnet.wire.requests import (
     decode_results,
     encode_reply_results,
 )
-from raftnet.wire.transactions import decode_transact
+from raftnet.wire.transactions import commands_in
 
 KEPT, LEASED, LIST, LEASED_WITH = 255, 255, 254, 253
 _KEPT = bytes((KEPT,))
@@ -42,9 +41,8 @@ _COUNT_FROM = REQUEST_HEAD_BYTES - 4            # of a REQUEST's commands,
 _ONE = b"\0\0\0\1"
 _OPERATION_AT = REQUEST_HEAD_BYTES + 4          # and of the first of them, behind its length
 _OK, _CANCELLED = int(Status.OK), int(Status.CANCELLED)
-_LEASE, _LEASE_WITH, _EXECUTE, _TRANSACT = map(int, (
-    Operation.LEASE, Operation.LEASE_WITH, Operation.EXECUTE, Operation.TRANSACT))
-_LEASES = (_LEASE, _LEASE_WITH)
+_LEASE_WITH = int(Operation.LEASE_WITH)
+_LEASES = select(lambda row: row.leases)
 _REFERENCE = Struct(">QI")          # the first delivery, and how many: they have numbers in a row
 _unpack_first = Struct(">I8xQ").unpack_from     # of a LEASE's result: count, delivery
 _unpack_first_with = Struct(">8xI12xQ").unpack_from     # the same of a LEASE_WITH's
@@ -90,11 +88,9 @@ def _shortened(commands: list[bytes], results: list[Result]) -> list[Result]:
             count, delivery = (_unpack_first_with if is_with else _unpack_first)(payload)
             status = LEASED_WITH if is_with else LEASED
             payload = _REFERENCE.pack(delivery, count)
-        elif operation in (_EXECUTE, _TRANSACT):
-            listed = (decode_execute(command) if operation == _EXECUTE
-                      else decode_transact(command)[1])
+        elif operation in LISTS:
             before = decode_execute_result(payload)
-            after = _shortened(listed, before)
+            after = _shortened(commands_in(command), before)
             if after != before:
                 status, payload = LIST, encode_execute_result(after)
         kept.append((status, payload))

@@ -6,13 +6,13 @@ eight of a version: its command has as many, and so no change of a key fails for
 keys that a LIST passes over count against what the request may move.
 """
 
-from collections.abc import Callable
-
+from raftnet.machine.handlers import Prepared, Result, handles
 from raftnet.machine.kv import Item
 from raftnet.machine.message import later
 from raftnet.wire import kvcommands
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
+from raftnet.wire.operations import Operation
 
 OK, EMPTY, LIMIT, REPLY_FULL, CONFLICT = (
     int(Status.OK), int(Status.EMPTY), int(Status.LIMIT), int(Status.REPLY_FULL),
@@ -22,10 +22,6 @@ _LIST_TEXT = b"limit: 1 to list_count_max"
 _GET_BYTES = 16             # of its result beside the value: version, expiry
 _LIST_BYTES = 5             # of its result: more, count
 _LISTED_BYTES = 13          # of each key beside its name and value: two lengths, version
-
-Result = tuple[int, bytes]
-# (OK, (function, name, argument)), or (status, text) of a command that cannot be performed.
-Prepared = tuple[int, tuple | bytes]
 
 
 def holds(condition: Condition, item: Item | None) -> bool:
@@ -43,27 +39,23 @@ def holds(condition: Condition, item: Item | None) -> bool:
 
 
 class KvOperations:
-    """The handlers of an executor's KV commands, by operation."""
+    """The handlers of an executor's KV commands."""
 
-    __slots__ = ("handlers", "_executor", "_kv", "_config", "_value_bytes_max")
+    __slots__ = ("_executor", "_kv", "_config", "_value_bytes_max")
 
     def __init__(self, executor):
         self._executor = executor
         self._kv = executor.kv
         self._config = executor.config
         self._value_bytes_max = executor.message_bytes_max
-        self.handlers: dict[int, Callable[[bytes], Prepared]] = {
-            int(Operation.KV_GET): self._prepare_get,
-            int(Operation.KV_PUT): self._prepare_put,
-            int(Operation.KV_DELETE): self._prepare_delete,
-            int(Operation.KV_LIST): self._prepare_list,
-        }
 
     # --- decode and check
 
+    @handles(Operation.KV_GET)
     def _prepare_get(self, command: bytes) -> Prepared:
         return OK, (self._get, kvcommands.decode_kv_get(command), None)
 
+    @handles(Operation.KV_PUT)
     def _prepare_put(self, command: bytes) -> Prepared:
         key, ttl_ms, condition, value = kvcommands.decode_kv_put(command)
         if len(value) > self._value_bytes_max:
@@ -72,9 +64,11 @@ class KvOperations:
             return LIMIT, b"ttl_ms_max"
         return OK, (self._put, key, (ttl_ms, condition, value))
 
+    @handles(Operation.KV_DELETE)
     def _prepare_delete(self, command: bytes) -> Prepared:
         return OK, (self._delete, *kvcommands.decode_kv_delete(command))
 
+    @handles(Operation.KV_LIST)
     def _prepare_list(self, command: bytes) -> Prepared:
         prefix, after, limit = kvcommands.decode_kv_list(command)
         if not 1 <= limit <= self._config.list_count_max:

@@ -33,14 +33,14 @@ from raftnet.machine.sessions import Session, Sessions
 from raftnet.machine.versions import hide_newer, hide_newer_operations
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.membership import decode_membership
-from raftnet.wire import commands, requests
-from raftnet.wire.commands import Operation
+from raftnet.wire import commands, operations, requests
+from raftnet.wire.operations import Operation
 from raftnet.wire.requests import (
     INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, SESSION_BYTES)
 
 _STAMP_BYTES = 8
 _CLOSE_COMMAND = bytes((Operation.CLOSE,))
-_MAY_WAIT = frozenset(map(int, (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH)))
+_MAY_WAIT = operations.select(lambda row: row.waits)
 _CANCEL, _TIME = int(Operation.CANCEL), int(Operation.TIME)
 _BATCH = int(EntryKind.BATCH)
 _ENQUEUE, _DEQUEUE, _CLOSE = map(int, (Operation.ENQUEUE, Operation.DEQUEUE, Operation.CLOSE))
@@ -64,10 +64,7 @@ _unpack_u64 = Struct(">Q").unpack_from
 # The version of the replicated state since which sessions keep less: no messages that are leased,
 # and of closed ones next to nothing.
 SPARING_SINCE = 3
-_READS = frozenset(map(int, (
-    Operation.PEEK, Operation.SIZE, Operation.QUEUES, Operation.DESCRIBE, Operation.LEASES,
-    Operation.INSPECT, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH, Operation.KV_GET,
-    Operation.KV_LIST)))
+_READS = operations.select(lambda row: row.reads)
 _SENT_SINCE = 3                             # version in which messages keep when they were sent
 
 
@@ -102,7 +99,7 @@ class Machine:
         self._due_ms = 0            # nothing is due before this
         self._config = machine_config
         self._message_bytes_max = wire_config.message_bytes_max
-        self._state_version_max = commands.STATE_VERSION
+        self._state_version_max = operations.STATE_VERSION
 
     @overload
     def apply(self, entry: Entry) -> Applied: ...

@@ -6,15 +6,16 @@ REDRIVE looks at the messages from the head on, ten for each that it may move. R
 over those that were only enqueued, at no cost, and says where the next one is to go on.
 """
 
-from collections.abc import Callable
 from typing import Any
 
 from raftnet.machine import middle
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.eventcounts import PURGED, PURGED_LEASED, count_events
+from raftnet.machine.handlers import Prepared, Result, handles
 from raftnet.machine.queue import Item, Queue
 from raftnet.wire import queuecommands, queueresults
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event, Reason
 
 OK, LIMIT, REPLY_FULL = int(Status.OK), int(Status.LIMIT), int(Status.REPLY_FULL)
@@ -25,32 +26,26 @@ _NO_ROOM_LIMIT = 1 << 62
 
 # Of a REDRIVE_WITH: where to, limit, (priority, place) behind which to look, ids in their order.
 Choice = tuple[bytes, int, tuple[int, int] | None, list[int]]
-Result = tuple[int, bytes]
-Prepared = tuple[int, tuple | bytes]
 
 
 class Moves:
-    """The handlers of these commands, by operation."""
+    """The handlers of these commands."""
 
-    __slots__ = ("_config", "_deliveries", "_executor", "handlers")
+    __slots__ = ("_config", "_deliveries", "_executor")
 
     def __init__(self, executor: Any, deliveries: Deliveries) -> None:
         self._executor = executor
         self._config = executor.config
         self._deliveries = deliveries
-        self.handlers: dict[int, Callable[[bytes], Prepared]] = {
-            int(Operation.PURGE): self._prepare_purge,
-            int(Operation.PURGE_WITH): self._prepare_purge_with,
-            int(Operation.REDRIVE): self._prepare_redrive,
-            int(Operation.REDRIVE_WITH): self._prepare_redrive_with,
-        }
 
     # --- decode and check
 
+    @handles(Operation.PURGE)
     def _prepare_purge(self, command: bytes) -> Prepared:
         name, limit = queuecommands.decode_purge(command)
         return self._checked_purge(name, limit, leased=False)
 
+    @handles(Operation.PURGE_WITH)
     def _prepare_purge_with(self, command: bytes) -> Prepared:
         return self._checked_purge(*queuecommands.decode_purge_with(command))
 
@@ -59,10 +54,12 @@ class Moves:
             return LIMIT, b"limit: 1 to purge_count_max"
         return OK, (self._purge, name, (limit, leased))
 
+    @handles(Operation.REDRIVE)
     def _prepare_redrive(self, command: bytes) -> Prepared:
         name, to, limit = queuecommands.decode_redrive(command)
         return self._checked_redrive(name, to, limit) or (OK, (self._redrive, name, (to, limit)))
 
+    @handles(Operation.REDRIVE_WITH)
     def _prepare_redrive_with(self, command: bytes) -> Prepared:
         name, to, limit, after, ids = queuecommands.decode_redrive_with(command)
         refused = self._checked_redrive(name, to, limit)

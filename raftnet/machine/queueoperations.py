@@ -6,17 +6,17 @@ raises, and only MalformedError. The bytes of a result count against the request
 byte for each receipt, whose command has sixteen. A list ends where the room does.
 """
 
-from collections.abc import Callable
 from itertools import islice
 
 from raftnet.machine.dedup import Dedup
-from raftnet.machine.enqueues import Enqueues
 from raftnet.machine.deliveries import Deliveries
+from raftnet.machine.handlers import Prepared, Result, handles
 from raftnet.machine.leases import Lease
 from raftnet.machine.queue import Queue
 from raftnet.machine.settings import Settings, defaults_of
 from raftnet.wire import queuecommands, queueresults
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Description, Outcome, Reason
 
@@ -36,37 +36,19 @@ _SENT_BYTES = 12                    # what INSPECT_WITH tells of each beyond, an
 _LEASE_WITH, _INSPECT_WITH, _DESCRIBE_WITH = map(int, (
     Operation.LEASE_WITH, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH))
 
-Result = tuple[int, bytes]
-Prepared = tuple[int, tuple | bytes]
-
 
 class QueueOperations:
-    """The handlers of an executor's commands on queues, by operation."""
+    """The handlers of an executor's commands on queues."""
 
-    __slots__ = ("handlers", "_executor", "_config", "_deliveries", "_last_lease")
+    __slots__ = ("_executor", "_config", "_deliveries", "_last_lease")
 
-    def __init__(self, executor, deliveries: Deliveries, enqueues: Enqueues):
+    def __init__(self, executor, deliveries: Deliveries):
         self._executor = executor
         self._config = executor.config
         self._deliveries = deliveries
         # The last LEASE that could be performed, its queue, and (count, lease_ms, consumer, whether
         # it is a LEASE_WITH): consumers send the same bytes for ever.
         self._last_lease: tuple = None, b"", ()
-        self.handlers: dict[int, Callable[[bytes], Prepared]] = {
-            int(Operation.ENQUEUE_WITH): enqueues.prepare_with,
-            int(Operation.LEASE): self._prepare_lease,
-            int(Operation.ACK): self._prepare_ack,
-            int(Operation.NACK): self._prepare_nack,
-            int(Operation.EXTEND): self._prepare_extend,
-            int(Operation.CONFIGURE): self._prepare_configure,
-            int(Operation.DELETE_QUEUE): self._prepare_delete,
-            int(Operation.DESCRIBE): self._prepare_describe,
-            int(Operation.DESCRIBE_WITH): self._prepare_describe,
-            int(Operation.LEASES): self._prepare_leases,
-            int(Operation.INSPECT): self._prepare_inspect,
-            int(Operation.LEASE_WITH): self._prepare_lease,
-            int(Operation.INSPECT_WITH): self._prepare_inspect,
-        }
 
     # --- decode and check
 
@@ -81,6 +63,7 @@ class QueueOperations:
             return b"lease_ms: 1 to lease_ms_max"
         return None
 
+    @handles(Operation.LEASE, Operation.LEASE_WITH)
     def _prepare_lease(self, command: bytes) -> Prepared:
         if command == self._last_lease[0]:
             return OK, (self._lease, *self._last_lease[1:])
@@ -93,18 +76,21 @@ class QueueOperations:
         self._last_lease = command, name, (count, lease_ms, consumer, command[0] == _LEASE_WITH)
         return OK, (self._lease, *self._last_lease[1:])
 
+    @handles(Operation.ACK)
     def _prepare_ack(self, command: bytes) -> Prepared:
         receipts = queuecommands.decode_ack(command)
         if len(receipts) == 1:
             return OK, (self._ack, receipts, None)
         return self._receipts(self._ack, receipts, None)
 
+    @handles(Operation.NACK)
     def _prepare_nack(self, command: bytes) -> Prepared:
         delay_ms, reason, receipts = queuecommands.decode_nack(command)
         if delay_ms is not None and delay_ms > self._config.delay_ms_max:
             return LIMIT, b"delay_ms_max"
         return self._receipts(self._nack, receipts, (delay_ms, reason))
 
+    @handles(Operation.EXTEND)
     def _prepare_extend(self, command: bytes) -> Prepared:
         lease_ms, receipts = queuecommands.decode_extend(command)
         if not 1 <= lease_ms <= self._config.lease_ms_max:
@@ -116,6 +102,7 @@ class QueueOperations:
             return LIMIT, b"receipts_per_command_max"
         return OK, (function, receipts, how)
 
+    @handles(Operation.CONFIGURE)
     def _prepare_configure(self, command: bytes) -> Prepared:
         name, changes = queuecommands.decode_configure(command)
         config = self._config
@@ -130,17 +117,21 @@ class QueueOperations:
             return LIMIT, b"a queue is not its own dead-letter queue"
         return OK, (self._configure, name, changes)
 
+    @handles(Operation.DELETE_QUEUE)
     def _prepare_delete(self, command: bytes) -> Prepared:
         return OK, (self._delete, queuecommands.decode_delete_queue(command), None)
 
+    @handles(Operation.DESCRIBE, Operation.DESCRIBE_WITH)
     def _prepare_describe(self, command: bytes) -> Prepared:
         return OK, (self._describe, queuecommands.decode_describe(command),
                     command[0] == _DESCRIBE_WITH)
 
+    @handles(Operation.LEASES)
     def _prepare_leases(self, command: bytes) -> Prepared:
         return self._limited(self._leases, *queuecommands.decode_leases(command),
                              self._config.shown_count_max, b"limit: 1 to shown_count_max")
 
+    @handles(Operation.INSPECT, Operation.INSPECT_WITH)
     def _prepare_inspect(self, command: bytes) -> Prepared:
         name, limit = queuecommands.decode_inspect(command)
         return self._limited(self._inspect, name, limit, self._config.shown_count_max,

@@ -9,8 +9,8 @@ they are, so that whatever is malformed is so on every node. Called only while t
 this program; else it costs a comparison a batch.
 """
 
-from raftnet.wire import commands, queuecommands
-from raftnet.wire.commands import Operation
+from raftnet.wire import queuecommands
+from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
 
 _NEVER_GIVEN = 0                # no operation and no setting has or will have that number
@@ -74,7 +74,7 @@ def _hide_list(data: bytearray, offset: int, stop: int, version: int) -> None:
 
 def _hide_newer(data: bytearray, start: int, stop: int, version: int) -> None:
     """The operation, or settings that it has."""
-    if commands.OPERATION_SINCE.get(data[start], 0) > version:
+    if OPERATION_SINCE.get(data[start], 0) > version:
         data[start] = _NEVER_GIVEN
     elif data[start] == _CONFIGURE and start + 1 < stop:
         count_at = start + 2 + data[start + 1]

@@ -5,12 +5,12 @@ with another. What takes away as much as it brings does not grow: an ACK and an 
 or a new value for a key. So workers that move messages on, and locks that are renewed, go on.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
 from raftnet.wire import commands, kvcommands, queuecommands, transactions
-from raftnet.wire.commands import Operation
+from raftnet.wire.operations import ROWS, Memory
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
 
 _ITEM_BYTES = 16        # of a command, for a message or a key, beside their own bytes
@@ -62,16 +62,11 @@ def _deleted(command: bytes, machine: Machine) -> tuple[int, int]:
     return 0, _held(kvcommands.decode_kv_delete(command)[0], machine)
 
 
-def _executed(command: bytes, machine: Machine) -> tuple[int, int]:
-    return _sum(commands.decode_execute(command), machine)
+def _listed(command: bytes, machine: Machine) -> tuple[int, int]:
+    return _sum(transactions.commands_in(command), machine)
 
 
-def _transacted(command: bytes, machine: Machine) -> tuple[int, int]:
-    return _sum(transactions.decode_transact(command)[1], machine)
-
-
-_WEIGHTS: dict[int, Callable[[bytes, Machine], tuple[int, int]]] = {
-    int(Operation.ENQUEUE): _enqueued, int(Operation.ENQUEUE_WITH): _enqueued,
-    int(Operation.ACK): _acknowledged,
-    int(Operation.KV_PUT): _put, int(Operation.KV_DELETE): _deleted,
-    int(Operation.EXECUTE): _executed, int(Operation.TRANSACT): _transacted}
+# An effect that is missing here fails the import.
+_BY_EFFECT = {Memory.NONE: None, Memory.ADDS: _enqueued, Memory.ACKS: _acknowledged,
+              Memory.PUTS: _put, Memory.DELETES: _deleted}
+_WEIGHTS = {row.number: _listed if row.is_list else _BY_EFFECT[row.memory] for row in ROWS}

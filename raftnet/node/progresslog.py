@@ -9,8 +9,8 @@ from raftnet.node.state import NodeState
 from raftnet.raft.core import Raft
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.types import Role
-from raftnet.wire.commands import Operation
 from raftnet.wire.describe import describe_batch
+from raftnet.wire.operations import Operation
 
 _DESCRIBED_BYTES_MAX = 4096     # a larger entry is not looked into
 _TEXT_MAX = 100                 # of what it does

@@ -24,7 +24,7 @@ from raftnet.raft.core import Raft
 from raftnet.raft.membership import Membership, QuorumRule
 from raftnet.raft.types import Role
 from raftnet.storage.store import Store
-from raftnet.wire.commands import STATE_VERSION
+from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.requests import NO_CLUSTER
 
 _STRANGER_MS = 10_000           # so long a node that is no member, but was heard, can be answered

@@ -18,7 +18,7 @@ Layouts (big-endian; `name` is a byte with the length in bytes, 1 to 255, and th
     CANCEL    16 bytes session, u64 sequence    the leader's own
     TIME      nothing                           the leader's own
 
-The others are in queuecommands.py, kvcommands.py and transactions.py.
+The others are in queuecommands.py, kvcommands.py and transactions.py; operations.py lists them all.
 """
 
 import struct
@@ -26,52 +26,8 @@ from enum import IntEnum
 
 from raftnet.errors import MalformedError
 from raftnet.wire.fields import encode_command, encode_name, take_name, take_rest
+from raftnet.wire.operations import Operation
 from raftnet.wire.requests import decode_results
-
-
-class Operation(IntEnum):
-    """Every command. Part of the protocol: never renumber."""
-
-    ENQUEUE = 1
-    DEQUEUE = 2
-    EXECUTE = 3
-    PEEK = 4
-    SIZE = 5
-    QUEUES = 6
-    CLOSE = 7
-    ENQUEUE_WITH = 8
-    LEASE = 9
-    ACK = 10
-    NACK = 11
-    EXTEND = 12
-    CONFIGURE = 13
-    DELETE_QUEUE = 14
-    PURGE = 15
-    REDRIVE = 16
-    DESCRIBE = 17
-    LEASES = 18
-    INSPECT = 19
-    KV_GET = 20
-    KV_PUT = 21
-    KV_DELETE = 22
-    KV_LIST = 23
-    TRANSACT = 24
-    LEASE_WITH = 25
-    INSPECT_WITH = 26
-    PURGE_WITH = 27
-    REDRIVE_WITH = 28
-    DESCRIBE_WITH = 29
-    CANCEL = 32
-    TIME = 33
-
-
-# The highest version of the replicated state that this program knows, and the one since which each
-# operation exists (peers.md, Programs of several versions). An operation is added with a version of
-# its own, and is refused everywhere until the membership says that every member knows that version.
-STATE_VERSION = 3
-OPERATION_SINCE = {int(operation): 1 for operation in Operation}
-OPERATION_SINCE.update(dict.fromkeys(range(Operation.ENQUEUE_WITH, Operation.TRANSACT + 1), 2))
-OPERATION_SINCE.update(dict.fromkeys(range(Operation.LEASE_WITH, Operation.DESCRIBE_WITH + 1), 3))
 
 
 class Status(IntEnum):

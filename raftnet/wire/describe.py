@@ -1,64 +1,27 @@
-"""The one-line text form of names, messages, commands, requests and batches, for `mqclient log` and
-the tools. Results are in describeresults.py.
+"""The one-line text form of commands, results, requests and batches, for `mqclient log` and the
+tools. The parts of a text come from describevalues.py and describeresults.py.
 
 Rules: each text is one printable line, and nothing here raises: what cannot be read is shown as
 what it is. Long messages and long lists are cut, with a note of how much was left out.
 """
 
-import json
-from collections.abc import Iterable
-from itertools import islice
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
 from raftnet.errors import MalformedError
 from raftnet.wire import commands, kvcommands, queuecommands, requests, transactions
-from raftnet.wire.commands import Operation
+from raftnet.wire import describeresults as results
+from raftnet.wire.commands import Status
+from raftnet.wire.describevalues import (MESSAGES_SHOWN, describe_bytes, describe_list,
+                                         describe_name, describe_settings)
 from raftnet.wire.kvcommands import Condition, ConditionKind
-from raftnet.wire.queuecommands import Expired, Overflow, Setting
+from raftnet.wire.operations import LISTS, Operation
 from raftnet.wire.transactions import U64_MAX, KeyCondition, QueueCondition, TransactCondition
 
-MESSAGE_BYTES_SHOWN = 200
-MESSAGES_SHOWN = 100
-_LISTS = (int(Operation.EXECUTE), int(Operation.TRANSACT))
+_WITH_TEXT = (Status.LIMIT, Status.FULL, Status.IN_USE)     # their payload is text
 
 
-# --- bytes, names, lists
-
-
-def describe_bytes(data: bytes) -> str:
-    """A message or a name in double quotes; bytes that are no UTF-8 become \\xNN."""
-    text = json.dumps(data[:MESSAGE_BYTES_SHOWN].decode("utf-8", "backslashreplace"),
-                      ensure_ascii=False)
-    # json leaves some characters that would break a line or turn it around on a terminal
-    text = "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
-    if len(data) > MESSAGE_BYTES_SHOWN:
-        text += f"... ({len(data)} bytes)"
-    return text
-
-
-def describe_name(name: bytes) -> str:
-    """The name of a queue or a key: bare where that is clear, else in quotes."""
-    text = name.decode("utf-8", "backslashreplace")
-    if text and text.isprintable() and not any(c in ' "\\' for c in text):
-        return text
-    return describe_bytes(name)
-
-
-def describe_number(kinds: type, number: int) -> str:
-    """The name of a member of an enum in lower case, also where it is newer than this program."""
-    try:
-        return kinds(number).name.lower()
-    except ValueError:
-        return str(number)
-
-
-def describe_list(texts: Iterable[str], count: int) -> str:
-    """The first of `count` texts, and how many were left out."""
-    shown = list(islice(texts, MESSAGES_SHOWN))
-    left_out = count - len(shown)
-    return " ".join(shown) + (f" ... ({left_out} more)" if left_out else "")
-
-
-# --- commands
+# --- commands and results
 
 
 def describe_command(command: bytes) -> str:
@@ -71,9 +34,25 @@ def describe_command(command: bytes) -> str:
         return f"unknown command {command[0]} ({len(command)} bytes)"
     name = operation.name.lower()
     try:
-        return f"{name} {_ARGUMENTS[operation](command)}".rstrip()
+        return f"{name} {_TEXTS[operation].arguments(command)}".rstrip()
     except MalformedError as error:
         return f"malformed {name}: {error}"
+
+
+def describe_result(status: int, payload: bytes, operation: int | None = None) -> str:
+    """A result; `operation` tells how its payload is laid out, without it that is shown in hex."""
+    name = results.describe_status(status)
+    if not payload:
+        return name
+    if status in _WITH_TEXT:
+        return f"{name} {describe_bytes(payload)}"
+    reader = results.in_hex
+    if texts := _TEXTS.get(operation):
+        reader = texts.result if status == Status.OK else texts.failures.get(status, reader)
+    try:
+        return f"{name} {reader(payload)}".rstrip()
+    except MalformedError as error:
+        return f"{name} malformed: {error}"
 
 
 def _nothing(command: bytes) -> str:
@@ -104,6 +83,10 @@ def _peek(command: bytes) -> str:
     return f"{describe_name(queue)} {count}"
 
 
+def _size(command: bytes) -> str:
+    return describe_name(commands.decode_size(command))
+
+
 def _queues(command: bytes) -> str:
     after, limit = commands.decode_queues(command)
     return (f"after {describe_name(after)} " if after else "") + f"limit {limit}"
@@ -132,6 +115,10 @@ def _receipts(receipts: list[tuple[int, int]]) -> str:
                          len(receipts))
 
 
+def _ack(command: bytes) -> str:
+    return _receipts(queuecommands.decode_ack(command))
+
+
 def _nack(command: bytes) -> str:
     delay_ms, reason, receipts = queuecommands.decode_nack(command)
     text = " backoff" if delay_ms is None else f" delay {delay_ms} ms" if delay_ms else ""
@@ -142,20 +129,6 @@ def _nack(command: bytes) -> str:
 def _extend(command: bytes) -> str:
     lease_ms, receipts = queuecommands.decode_extend(command)
     return f"{_receipts(receipts)} to {lease_ms} ms"
-
-
-def describe_settings(settings: dict[int, int | bytes]) -> str:
-    """`name value` of each."""
-    texts = []
-    for setting, value in settings.items():
-        if setting == Setting.DEAD_LETTER:
-            value = describe_name(value) if value else "default"
-        elif setting == Setting.OVERFLOW:
-            value = describe_number(Overflow, value)
-        elif setting == Setting.EXPIRED:
-            value = describe_number(Expired, value)
-        texts.append(f"{describe_number(Setting, setting)} {value}")
-    return " ".join(texts)
 
 
 def _configure(command: bytes) -> str:
@@ -205,6 +178,10 @@ def _if(condition: Condition) -> str:
     return f" if {_condition(condition)}" if condition.kind else ""
 
 
+def _kv_get(command: bytes) -> str:
+    return describe_name(kvcommands.decode_kv_get(command))
+
+
 def _kv_put(command: bytes) -> str:
     key, ttl_ms, condition, value = kvcommands.decode_kv_put(command)
     return (f"{describe_name(key)} {describe_bytes(value)}"
@@ -233,7 +210,7 @@ def _command_list(inner: list[bytes]) -> str:
     shown = []
     for piece in inner[:MESSAGES_SHOWN]:
         # a list inside a list is refused; shown without going deeper than the first
-        nested = piece and piece[0] in _LISTS
+        nested = piece and piece[0] in LISTS
         shown.append(f"{Operation(piece[0]).name.lower()} ..." if nested
                      else describe_command(piece))
     return f"[{_clauses(shown, len(inner))}]"
@@ -260,38 +237,60 @@ def _transact_condition(condition: TransactCondition) -> str:
     return f"leased {condition.id}:{condition.delivery}"
 
 
-_ARGUMENTS = {
-    Operation.ENQUEUE: _enqueue,
-    Operation.DEQUEUE: _dequeue,
-    Operation.EXECUTE: _execute,
-    Operation.PEEK: _peek,
-    Operation.SIZE: lambda command: describe_name(commands.decode_size(command)),
-    Operation.QUEUES: _queues,
-    Operation.CLOSE: _nothing,
-    Operation.CANCEL: _cancel,
-    Operation.TIME: _nothing,
-    Operation.TRANSACT: _transact,
-    Operation.ENQUEUE_WITH: _enqueue_with,
-    Operation.LEASE: _lease,
-    Operation.LEASE_WITH: _lease,
-    Operation.ACK: lambda command: _receipts(queuecommands.decode_ack(command)),
-    Operation.NACK: _nack,
-    Operation.EXTEND: _extend,
-    Operation.CONFIGURE: _configure,
-    Operation.DELETE_QUEUE: _queue,
-    Operation.PURGE: _limited,
-    Operation.REDRIVE: _redrive,
-    Operation.PURGE_WITH: _purge_with,
-    Operation.REDRIVE_WITH: _redrive_with,
-    Operation.DESCRIBE: _queue,
-    Operation.DESCRIBE_WITH: _queue,
-    Operation.LEASES: _limited,
-    Operation.INSPECT: _limited,
-    Operation.INSPECT_WITH: _limited,
-    Operation.KV_GET: lambda command: describe_name(kvcommands.decode_kv_get(command)),
-    Operation.KV_PUT: _kv_put,
-    Operation.KV_DELETE: _kv_delete,
-    Operation.KV_LIST: _kv_list,
+def _executed(payload: bytes) -> str:
+    found = commands.decode_execute_result(payload)
+    shown = [describe_result(*result) for result in found[:MESSAGES_SHOWN]]
+    return f"[{'; '.join(shown)}{'; ...' if len(found) > len(shown) else ''}]"
+
+
+def _aborted(payload: bytes) -> str:
+    position, status, inner = transactions.decode_aborted_result(payload)
+    operation = Operation.KV_PUT if status == Status.CONFLICT else Operation.ACK
+    return f"command {position}: {describe_result(status, inner, operation)}"
+
+
+class _Texts(NamedTuple):
+    """The functions that describe one operation."""
+
+    arguments: Callable[[bytes], str]
+    result: Callable[[bytes], str]                          # with the status OK
+    failures: Mapping[int, Callable[[bytes], str]] = {}     # by status; others are shown in hex
+
+
+_CONFLICT = {Status.CONFLICT: results.found_instead}
+_TEXTS = {
+    Operation.ENQUEUE: _Texts(_enqueue, results.enqueued),
+    Operation.DEQUEUE: _Texts(_dequeue, results.message_list),
+    Operation.EXECUTE: _Texts(_execute, _executed, {Status.ABORTED: _aborted}),
+    Operation.PEEK: _Texts(_peek, results.message_list),
+    Operation.SIZE: _Texts(_size, results.queue_size),
+    Operation.QUEUES: _Texts(_queues, results.queue_list),
+    Operation.CLOSE: _Texts(_nothing, results.in_hex),
+    Operation.CANCEL: _Texts(_cancel, results.in_hex),
+    Operation.TIME: _Texts(_nothing, results.in_hex),
+    Operation.TRANSACT: _Texts(_transact, _executed, {
+        Status.ABORTED: _aborted, Status.CONFLICT: results.failing_condition}),
+    Operation.ENQUEUE_WITH: _Texts(_enqueue_with, results.enqueued_with),
+    Operation.LEASE: _Texts(_lease, results.delivered),
+    Operation.LEASE_WITH: _Texts(_lease, results.delivered_with),
+    Operation.ACK: _Texts(_ack, results.outcomes, {Status.STALE: results.outcomes}),
+    Operation.NACK: _Texts(_nack, results.outcomes, {Status.STALE: results.outcomes}),
+    Operation.EXTEND: _Texts(_extend, results.outcomes, {Status.STALE: results.outcomes}),
+    Operation.CONFIGURE: _Texts(_configure, results.in_hex),
+    Operation.DELETE_QUEUE: _Texts(_queue, results.in_hex),
+    Operation.PURGE: _Texts(_limited, results.purged),
+    Operation.REDRIVE: _Texts(_redrive, results.redriven),
+    Operation.PURGE_WITH: _Texts(_purge_with, results.purged),
+    Operation.REDRIVE_WITH: _Texts(_redrive_with, results.redriven_with),
+    Operation.DESCRIBE: _Texts(_queue, results.description),
+    Operation.DESCRIBE_WITH: _Texts(_queue, results.description_with),
+    Operation.LEASES: _Texts(_limited, results.lease_list),
+    Operation.INSPECT: _Texts(_limited, results.inspected),
+    Operation.INSPECT_WITH: _Texts(_limited, results.inspected_with),
+    Operation.KV_GET: _Texts(_kv_get, results.key_value),
+    Operation.KV_PUT: _Texts(_kv_put, results.key_version, _CONFLICT),
+    Operation.KV_DELETE: _Texts(_kv_delete, results.key_version, _CONFLICT),
+    Operation.KV_LIST: _Texts(_kv_list, results.key_list),
 }
 
 

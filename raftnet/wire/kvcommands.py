@@ -18,9 +18,9 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire.commands import Operation
 from raftnet.wire.fields import (check_end, encode_command, encode_counted, encode_name,
                                  encode_text, take, take_counted, take_name, take_rest, take_text)
+from raftnet.wire.operations import Operation
 
 
 class ConditionKind(IntEnum):

@@ -28,9 +28,10 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire.commands import Operation, split_messages
+from raftnet.wire.commands import split_messages
 from raftnet.wire.fields import (check_end, encode_command, encode_name, encode_text, take,
                                  take_name, take_rest, take_text)
+from raftnet.wire.operations import ROWS, Operation
 
 QUEUE_BACKOFF = 0xFFFF_FFFF_FFFF_FFFF       # delay of a NACK: the one that the queue's settings say
 
@@ -86,9 +87,7 @@ _DEAD_LETTER = int(Setting.DEAD_LETTER)
 _VALUES_MAX = {int(Setting.OVERFLOW): int(max(Overflow)), int(Setting.EXPIRED): int(max(Expired)),
                _DEAD_LETTER: 0}
 _OPERATION_AT = 4                       # behind the length
-_NEWER_FORMS = {int(Operation.LEASE): bytes((Operation.LEASE_WITH,)),
-                int(Operation.DESCRIBE): bytes((Operation.DESCRIBE_WITH,)),
-                int(Operation.INSPECT): bytes((Operation.INSPECT_WITH,))}
+_NEWER_FORMS = {row.number: bytes((row.newer_form,)) for row in ROWS if row.newer_form}
 
 
 def encode_enqueue_with(queue: bytes, messages: list[bytes], priority: int = 0, delay_ms: int = 0,

@@ -17,10 +17,11 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire.commands import Operation, split_commands
+from raftnet.wire.commands import decode_execute, split_commands
 from raftnet.wire.fields import (check_end, encode_command, encode_counted, encode_name, take,
                                  take_counted, take_name, take_rest)
 from raftnet.wire.kvcommands import Condition, encode_condition, take_condition
+from raftnet.wire.operations import Operation
 
 U64_MAX = 0xFFFF_FFFF_FFFF_FFFF
 
@@ -91,6 +92,13 @@ def decode_transact(command: bytes) -> tuple[list[TransactCondition], list[bytes
     if len(commands) != count:
         raise MalformedError("TRANSACT: the count does not fit")
     return conditions, commands
+
+
+def commands_in(command: bytes) -> list[bytes]:
+    """Return the commands of an EXECUTE or a TRANSACT, without their lengths."""
+    if command[0] == Operation.EXECUTE:
+        return decode_execute(command)
+    return decode_transact(command)[1]
 
 
 def _decode_subject(piece: bytes) -> TransactCondition:

@@ -20,7 +20,7 @@ from raftnet.machine.machine import Machine
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, encode_membership
 from raftnet.report.entries import entry_lines
-from raftnet.wire.commands import STATE_VERSION
+from raftnet.wire.operations import STATE_VERSION
 from tests.cli.commandlines import CommandLineCase
 from tests.client import fakenode
 from tests.client.fakenode import Refuse

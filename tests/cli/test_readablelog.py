@@ -11,6 +11,7 @@ from raftnet.raft.entry import Entry, EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, QuorumRule, encode_membership
 from raftnet.wire import commands, kvcommands, queuecommands, requests
 from raftnet.wire.frames import Kind
+from raftnet.wire.operations import STATE_VERSION
 from tests.cli.commandlines import CommandLineCase
 
 SESSION, OTHER = b"s" * 16, b"o" * 16
@@ -64,7 +65,7 @@ class Lines(unittest.TestCase):
 
     def test_results(self) -> None:
         log = self.log
-        log.members(A, founded=True, state_version=commands.STATE_VERSION)
+        log.members(A, founded=True, state_version=STATE_VERSION)
         enqueue, dequeue = commands.encode_enqueue, commands.encode_dequeue
         self.assertEqual(log.request(1, enqueue(b"q", [b"1", b"\x1b[31m"])),
                          ['enqueue q "1" "\\u001b[31m"'])

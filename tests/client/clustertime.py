@@ -3,7 +3,8 @@ end when they should, however busy the machine is."""
 
 import time
 
-from raftnet.wire.commands import Operation, decode_batch, split_commands
+from raftnet.wire.commands import decode_batch, split_commands
+from raftnet.wire.operations import Operation
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
 from tests.client.fakenode import FakeCluster
 

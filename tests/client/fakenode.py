@@ -40,6 +40,7 @@ from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
+from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.snapshots import (Part, Taken, decode_read_snapshot, decode_take_snapshot,
                                     encode_snapshot_part, encode_snapshot_taken)
 from raftnet.wire.watches import decode_unwatch, encode_watch_ended
@@ -67,7 +68,7 @@ class FakeCluster:
         self.names: dict[str, str] = {}     # address -> how that node calls itself, where not so
         self.lock = threading.RLock()
         self.machine = Machine(MachineConfig(), WireConfig())
-        self.machine.state_version = commands.STATE_VERSION
+        self.machine.state_version = STATE_VERSION
         self.entries = []
         self.bodies: list[bytes] = []       # every REQUEST body that any node received
         self.nodes: list[FakeNode] = []

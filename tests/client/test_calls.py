@@ -22,7 +22,8 @@ from raftnet.client.values.receipts import LeasedMessage
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, kvcommands, queueresults, requests
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 from raftnet.wire.requests import Reply
 
 TOO_OLD = (Status.UNKNOWN, b"")

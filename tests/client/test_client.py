@@ -23,6 +23,7 @@ from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedErro
 from raftnet.machine.closedsessions import ROW
 from raftnet.machine.machine import Machine
 from raftnet.wire import commands, queuecommands, requests
+from raftnet.wire.operations import STATE_VERSION
 from tests.client import fakenode
 from tests.client.fakenode import FakeCluster, Refuse
 
@@ -85,7 +86,7 @@ class ClientTest(unittest.TestCase):
     def test_queues_behind_many_that_hold_no_message(self):
         # a page ends early where more of them than this limit were passed over
         self.cluster.machine = Machine(MachineConfig(purge_count_max=50), WireConfig())
-        self.cluster.machine.state_version = commands.STATE_VERSION
+        self.cluster.machine.state_version = STATE_VERSION
         pieces = []
         for name in [b"h%03d" % number for number in range(110)]:
             pieces += [queuecommands.encode_enqueue_with(name, [b"x"], dedup_ids=[b"1"]),

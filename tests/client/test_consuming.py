@@ -22,7 +22,7 @@ from raftnet.client.blocking import stopping
 from raftnet.client.calls import consuming
 from raftnet.client.values.receipts import reason_of
 from raftnet.errors import ErrorCode
-from raftnet.wire.commands import Operation
+from raftnet.wire.operations import Operation
 from tests.client import fakenode
 from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import FakeCluster, Refuse

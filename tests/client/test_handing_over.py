@@ -13,7 +13,7 @@ from unittest import mock
 from raftnet.client import Client, MalformedError, NoAnswerError
 from raftnet.client.calls import consuming
 from raftnet.errors import ErrorCode
-from raftnet.wire.commands import Operation
+from raftnet.wire.operations import Operation
 from tests.client import asyncface, test_consuming
 from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import Refuse

@@ -16,7 +16,7 @@ from raftnet.client import (
     lockstate,
 )
 from raftnet.client.calls import locks
-from raftnet.wire.commands import Operation
+from raftnet.wire.operations import Operation
 from tests.client import asyncface
 from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import FakeCluster

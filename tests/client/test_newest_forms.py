@@ -8,7 +8,7 @@ from raftnet.client import Client, MalformedError, NoAnswerError
 from raftnet.client.calls import queues
 from raftnet.client.values import receipts
 from raftnet.wire import commands, queuecommands, requests
-from raftnet.wire.commands import Operation
+from raftnet.wire.operations import Operation
 from tests.cli import test_commandline
 from tests.client import fakenode
 from tests.client.clustertime import ClusterTime

@@ -7,8 +7,9 @@ from raftnet.client.transactions import split_document
 from raftnet.client.values.statuses import check_status
 from raftnet.errors import MalformedError, RefusedError, StateRefusedError
 from raftnet.wire import commands, kvcommands, queueresults, transactions
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
 from raftnet.wire.describe import describe_command
+from raftnet.wire.operations import Operation
 
 OPERATIONS = [
     ({"enqueue": "q", "messages": ["a", "b"]}, 'enqueue q "a" "b"'),

@@ -11,8 +11,9 @@ from raftnet.client.core.timeouts import Timeouts
 from raftnet.client.watching import GONE, KEY, PREFIX, QUEUE, Event, Watching
 from raftnet.errors import ErrorCode
 from raftnet.wire import kvcommands, requests, watches
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
+from raftnet.wire.operations import Operation
 from raftnet.wire.watches import Change, EventType
 
 # The changes of each entry from 2 on: (key, value), None: deleted.

@@ -19,8 +19,9 @@ from raftnet.client import Client, watching
 from raftnet.client.watching import Event, WatchExchange
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import kvcommands, requests, watches
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
+from raftnet.wire.operations import Operation
 from raftnet.wire.watches import Change, EventType, Watch, WatchWhat
 from tests.client.fakenode import FakeCluster, Refuse
 from tools.processes import wait_until

@@ -9,6 +9,7 @@ from raftnet.machine.queue import Level, Queue
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
+from raftnet.wire.operations import STATE_VERSION
 
 A, B, C = b"A" * 16, b"B" * 16, b"C" * 16
 
@@ -90,7 +91,7 @@ class MachineCase(unittest.TestCase):
         """A new machine with these limits."""
         self.machine = Machine(MachineConfig(**limits), WireConfig(
             result_bytes_max=result_bytes_max, message_bytes_max=message_bytes_max))
-        self.machine.state_version = commands.STATE_VERSION
+        self.machine.state_version = STATE_VERSION
 
     def tearDown(self):
         self.check_invariants()

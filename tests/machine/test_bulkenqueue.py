@@ -10,6 +10,7 @@ from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
+from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.queuecommands import (
     Overflow,
     Setting,
@@ -117,7 +118,7 @@ class SameTest(unittest.TestCase):
         bodies += [body[:at] + bytes(((body[at] + step) % 256,)) + body[at + 1:]
                    for at in range(len(body)) for step in (-1, 1)]
         for each in bodies:
-            self.tell(*twins(commands.STATE_VERSION), commands.encode_batch(1, [each]))
+            self.tell(*twins(STATE_VERSION), commands.encode_batch(1, [each]))
         self.assertIn(1, self.tries)
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from raftnet.machine import cost
 from raftnet.wire import commands, kvcommands, queuecommands, requests, transactions
-from raftnet.wire.commands import Operation
+from raftnet.wire.operations import STATE_VERSION, Operation
 from raftnet.wire.queuecommands import Overflow, Setting
 from tests.machine.driver import MachineCase
 
@@ -46,7 +46,7 @@ class WorkCase(MachineCase):
 
     def setUp(self) -> None:
         self.start()
-        self.machine.state_version = commands.STATE_VERSION
+        self.machine.state_version = STATE_VERSION
         self.apply(body_of(
             commands.encode_enqueue(b"q", [b"m"] * 3_000),
             queuecommands.encode_configure(b"ttl", {Setting.TTL_MS: 10**6}),

@@ -10,7 +10,8 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.machine import Machine
 from raftnet.machine.queue import Queue
 from raftnet.wire import commands, queuecommands, queueresults, requests
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Reason
 from tests.machine.driver import A, state_of
 from tests.machine.test_leases import QueueCase

@@ -5,8 +5,9 @@ import random
 
 from raftnet.machine.kv import DELETED, EXPIRED, PUT
 from raftnet.wire import commands, kvcommands, queuecommands, queueresults, requests, transactions
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind
+from raftnet.wire.operations import Operation
 from raftnet.wire.transactions import KeyCondition, LeasedCondition, QueueCondition
 from tests.machine.driver import A, MachineCase
 from tests.machine.test_kv import Model

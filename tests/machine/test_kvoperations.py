@@ -6,10 +6,12 @@ import unittest
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine.executor import Executor
+from raftnet.machine.handlers import handlers_of
 from raftnet.machine.kvoperations import KvOperations
 from raftnet.wire import kvcommands
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
+from raftnet.wire.operations import Operation
 
 ABSENT, PRESENT = Condition(ConditionKind.ABSENT), Condition(ConditionKind.PRESENT)
 
@@ -35,7 +37,7 @@ class KvCase(unittest.TestCase):
         self.executor.begin_request()
         self.executor.room = room
         self.kv = self.executor.kv
-        self.handlers = KvOperations(self.executor).handlers
+        self.handlers = handlers_of(KvOperations(self.executor))
 
     def do(self, command: bytes) -> tuple[int, bytes]:
         """(status, payload)."""

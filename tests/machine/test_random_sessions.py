@@ -10,7 +10,8 @@ from raftnet.machine.machine import Machine
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, encode_membership
 from raftnet.wire import commands, queuecommands, requests
-from raftnet.wire.commands import STATE_VERSION, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import STATE_VERSION
 from tests.machine.driver import MachineCase
 from tests.machine.test_state import copy_of
 from tests.thorough import runs

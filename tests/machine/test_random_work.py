@@ -11,6 +11,7 @@ from raftnet.machine.machine import Applied
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
+from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Reason
 from tests.machine.driver import contents_of
@@ -73,7 +74,7 @@ class RandomWorkTest(HistoryCase):
         work = super().begin(seed, result_bytes_max)
         self.model = Reference(MachineConfig(**LIMITS), WireConfig(
             result_bytes_max=result_bytes_max, message_bytes_max=29 + seed % 3))
-        self.model.version = commands.STATE_VERSION
+        self.model.version = STATE_VERSION
         for queue, settings in ((b"a", {4: 6, 6: 1}), (b"b", {1: b"c", 2: 3, 3: 60}),
                                 (b"c", {7: 8})):
             self.do(queuecommands.encode_configure(queue, settings))

@@ -9,6 +9,7 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.wire import commands, requests
+from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.queuecommands import encode_enqueue_with
 from tests.machine.driver import A, B, C, MachineCase, state_of
 from tests.machine.test_machine import apply
@@ -23,7 +24,7 @@ def put(message: bytes = b"m", queue: bytes = b"q") -> bytes:
 
 def newest(machine: Machine) -> Machine:
     """At this program's version of the replicated state."""
-    machine.state_version = commands.STATE_VERSION
+    machine.state_version = STATE_VERSION
     return machine
 
 

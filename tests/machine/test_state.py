@@ -15,6 +15,7 @@ from raftnet.machine.snapshot.sections import SECTIONS
 from raftnet.machine.snapshot.state import PIECE_ITEMS_MAX, StateLoader, encode_state
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
+from raftnet.wire.operations import STATE_VERSION
 from tests.machine.driver import A, B, C, MachineCase, state_of
 from tests.machine.test_machine import SESSIONS, Workload, apply, small_machine
 
@@ -231,7 +232,7 @@ class StrictTest(MachineCase):
         for layout, text in ((0, "layout 0.*older"), (2, "layout 2.*newer")):
             self.refuse([head[:5] + layout.to_bytes(2, "big"), *self.pieces[1:]], text)
         at = 5 + 2 + 8 + 4 + 8
-        for version in (0, commands.STATE_VERSION + 1):
+        for version in (0, STATE_VERSION + 1):
             other = head[:at] + version.to_bytes(2, "big") + head[at + 2:]
             self.refuse([other, *self.pieces[1:]], f"version {version}")
 
@@ -250,7 +251,7 @@ class StrictTest(MachineCase):
 
         class Newer(Machine):
             pass
-        following = commands.STATE_VERSION + 1
+        following = STATE_VERSION + 1
         newer = (*SECTIONS, sections.Section(99, following, items, Loader))
         with (mock.patch.object(sections, "SECTIONS", newer),
               mock.patch.object(state, "STATE_VERSION", following),

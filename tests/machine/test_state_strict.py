@@ -10,11 +10,12 @@ from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot import messagesection, sentsection
 from raftnet.machine.snapshot.sectionitems import column
-from raftnet.machine.snapshot.sections import SectionNumber as S
 from raftnet.machine.snapshot.sections import sections_of
+from raftnet.machine.snapshot.sections import SectionNumber as S
 from raftnet.machine.snapshot.sessionsections import SessionLoader
 from raftnet.machine.snapshot.state import StateLoader, encode_state
-from raftnet.wire import commands, queuecommands
+from raftnet.wire import queuecommands
+from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.queueresults import Event, encode_history
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, decode_reply
 from tests.machine.driver import A, B, MachineCase
@@ -407,7 +408,7 @@ class FlippedTest(MachineCase):
             loader.feed(piece)
         machine, self.machine = self.machine, loader.finish()
         self.check_invariants()
-        if self.machine.state_version == commands.STATE_VERSION and self.machine.time_ms < 1 << 60:
+        if self.machine.state_version == STATE_VERSION and self.machine.time_ms < 1 << 60:
             for delay in (10, 30, 60, 5_000, 1 << 42):
                 self.apply(at=self.machine.time_ms + delay)
         machine, self.machine = self.machine, machine

@@ -8,7 +8,8 @@ from raftnet.machine.snapshot.state import encode_state
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Membership, encode_membership
 from raftnet.wire import commands, queuecommands, queueresults, requests
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Expired, Setting
 from tests.machine.driver import A, B, contents_of
 from tests.machine.test_leases import QueueCase

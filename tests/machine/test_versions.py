@@ -11,14 +11,14 @@ from raftnet.machine.executor import OK, UNKNOWN, Executor
 from raftnet.machine.machine import Machine
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, encode_membership
-from raftnet.wire import commands, requests
-from raftnet.wire.commands import Operation
+from raftnet.wire import commands, operations, requests
 from raftnet.wire.kvcommands import Condition, ConditionKind
+from raftnet.wire.operations import OPERATION_SINCE, STATE_VERSION, Operation
 from raftnet.wire.transactions import KeyCondition, LeasedCondition, encode_transact
 from tests.machine.driver import A, state_of
 from tests.machine.test_machine import Workload
 
-THIS = commands.STATE_VERSION
+THIS = STATE_VERSION
 NEXT = THIS + 1
 NEWER = 40              # an operation that came with NEXT: appends a message
 NEWER_COMMAND = b"\0\0\0\3" + bytes((NEWER,)) + b"ab"
@@ -34,7 +34,7 @@ class NewerExecutor(Executor):
 
 
 def newer_machine() -> Machine:
-    with mock.patch.object(commands, "STATE_VERSION", NEXT):
+    with mock.patch.object(operations, "STATE_VERSION", NEXT):
         machine = Machine(MachineConfig(), WireConfig())
     machine.executor = NewerExecutor(MachineConfig(), WireConfig())
     machine.state_version = THIS
@@ -51,7 +51,7 @@ class NewerWorkload(Workload):
 class VersionsCase(unittest.TestCase):
 
     def setUp(self):
-        known = mock.patch.dict(commands.OPERATION_SINCE, {NEWER: NEXT})
+        known = mock.patch.dict(OPERATION_SINCE, {NEWER: NEXT})
         known.start()
         self.addCleanup(known.stop)
         self.old, self.new = Machine(MachineConfig(), WireConfig()), newer_machine()
@@ -159,10 +159,10 @@ class VersionsTest(VersionsCase):
                 self.apply(machine, EntryKind.BATCH, self.batch(NEWER_COMMAND))
 
     def test_every_operation_has_its_version(self):
-        del commands.OPERATION_SINCE[NEWER]
-        self.assertEqual(set(commands.OPERATION_SINCE), set(Operation))
-        self.assertNotIn(0, commands.OPERATION_SINCE)       # what newer ones are made into
-        self.assertLessEqual(max(commands.OPERATION_SINCE.values()), commands.STATE_VERSION)
+        del OPERATION_SINCE[NEWER]
+        self.assertEqual(set(OPERATION_SINCE), set(Operation))
+        self.assertNotIn(0, OPERATION_SINCE)       # what newer ones are made into
+        self.assertLessEqual(max(OPERATION_SINCE.values()), STATE_VERSION)
 
 
 if __name__ == "__main__":

@@ -6,8 +6,8 @@ import unittest
 from raftnet.errors import ErrorCode
 from raftnet.raft.membership import MEMBERS_MAX
 from raftnet.wire import joining, requests
-from raftnet.wire.commands import STATE_VERSION
 from raftnet.wire.frames import Kind
+from raftnet.wire.operations import STATE_VERSION
 from tests.node.test_identity import A, B, C, D, E, IdentityCase, members, voters
 
 

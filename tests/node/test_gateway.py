@@ -10,6 +10,7 @@ from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
+from raftnet.wire.operations import STATE_VERSION
 from tests.machine.test_cost import count_bytecodes
 
 SESSION = b"s" * 16
@@ -128,7 +129,7 @@ class TestSessions(GatewayCase):
 
     def test_a_retry_of_a_lease_is_answered_once_a_quorum_was_heard(self):
         """At another leader the lease may have ended."""
-        self.machine.state_version = commands.STATE_VERSION
+        self.machine.state_version = STATE_VERSION
         self.send(1, session=OTHER)
         lease = queuecommands.encode_lease(b"q", 100)
         self.send(1, command=lease)
@@ -140,7 +141,7 @@ class TestSessions(GatewayCase):
         self.assertEqual(self.answers(), [("b", 9, Kind.REPLY, first)])
 
     def test_a_closed_session_is_known(self):
-        self.machine.state_version = commands.STATE_VERSION
+        self.machine.state_version = STATE_VERSION
         self.send(1)
         self.send(2, 1, commands.encode_close())
         self.commit()

@@ -9,9 +9,9 @@ from raftnet.errors import ErrorCode
 from raftnet.node import state as state_module
 from raftnet.node.state import Start
 from raftnet.raft.types import Append, HardState, Vote
-from raftnet.wire import commands, joining, requests
-from raftnet.wire.commands import STATE_VERSION
+from raftnet.wire import commands, operations, joining, requests
 from raftnet.wire.frames import Kind
+from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.raftmessages import encode_message
 from tests.support.replicas import Node, Nodes, ReplicaCase
 
@@ -502,8 +502,8 @@ class TestStateVersions(IdentityCase):
     def newer_program() -> ExitStack:
         """Whoever starts inside knows the next version as well."""
         stack = ExitStack()
-        newer = commands.STATE_VERSION + 1
-        for module in (commands, state_module):
+        newer = STATE_VERSION + 1
+        for module in (operations, state_module):
             stack.enter_context(mock.patch.object(module, "STATE_VERSION", newer))
         return stack
 

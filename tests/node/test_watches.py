@@ -11,8 +11,9 @@ from raftnet.errors import ErrorCode
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
 from raftnet.wire import commands, kvcommands, requests
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
+from raftnet.wire.operations import Operation
 from raftnet.wire.watches import EventType, Watch, WatchWhat, decode_sizes, decode_watch_event
 
 KEY, PREFIX, QUEUE = WatchWhat

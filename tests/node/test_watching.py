@@ -4,6 +4,7 @@ from raftnet.config import Config
 from raftnet.errors import ErrorCode
 from raftnet.wire import commands, kvcommands, queuecommands, requests, watches
 from raftnet.wire.frames import Kind
+from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.watches import EventType, WatchWhat, decode_watch_event
 from tests.node.test_snapshots import small
 from tests.support.replicas import Nodes, ReplicaCase
@@ -24,7 +25,7 @@ class WatchingCase(ReplicaCase):
         self.nodes = Nodes(config=config)
         self.nodes.founders(A, B, C)
         self.nodes.run_until(lambda: self.nodes.settled() and all(
-            n.state.machine.state_version == commands.STATE_VERSION
+            n.state.machine.state_version == STATE_VERSION
             for n in self.nodes.alive()))
         self.leader = self.nodes.serving()
         self.followers = [n for n in self.nodes.alive() if n is not self.leader]

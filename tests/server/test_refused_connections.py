@@ -8,8 +8,8 @@ from raftnet.errors import ErrorCode
 from raftnet.server.loop import Loop
 from raftnet.wire import commands, requests
 from raftnet.wire.address import parse_address
-from raftnet.wire.commands import STATE_VERSION
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
+from raftnet.wire.operations import STATE_VERSION
 from tests.node.test_gateway import GatewayCase
 from tests.server.test_accepting import LIMIT_S, AcceptingCase
 

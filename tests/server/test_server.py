@@ -14,6 +14,7 @@ from raftnet.errors import ErrorCode
 from raftnet.wire import commands, requests
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
+from raftnet.wire.operations import STATE_VERSION
 from tests.support import forks, timelimits
 from tests.support.steadyleader import STEADY_LEADER
 from tools.processes import LocalCluster, NodeProcess, free_ports, wait_until
@@ -237,7 +238,7 @@ class TestHostileClients(ServerCase):
         leader = self.cluster.leader()
         status = leader.wait_ready()
         hello = requests.Hello(requests.ROLE_PEER, status.cluster_id, 99, 1, 0, "127.0.0.1:9",
-                               state_version=commands.STATE_VERSION)
+                               state_version=STATE_VERSION)
         greeting = encode_frame(Kind.HELLO, 1, requests.encode_hello(hello))
         with connect(leader.address) as older, connect(leader.address) as newer:
             for sock in (older, newer):

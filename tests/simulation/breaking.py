@@ -13,7 +13,7 @@ from unittest import mock
 
 from raftnet.config import Config
 from raftnet.node import state
-from raftnet.wire.commands import STATE_VERSION
+from raftnet.wire.operations import STATE_VERSION
 from tools.simulation import cluster as simulation
 from tools.simulation.cluster import Profile, SimulatedCluster
 from tools.simulation.invariants import InvariantError

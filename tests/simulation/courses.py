@@ -5,7 +5,7 @@ from raftnet.config import MachineConfig
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Membership, encode_membership
 from raftnet.wire import commands, requests
-from raftnet.wire.commands import STATE_VERSION
+from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.requests import INTERNAL_SESSION, Reply
 from raftnet.wire.watches import Change, Watch, WatchEvent
 from tools.simulation.reference import Reference

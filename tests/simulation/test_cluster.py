@@ -9,7 +9,8 @@ from unittest import mock
 
 from raftnet.machine.machine import Machine
 from raftnet.raft.core import Raft
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 from tests.thorough import only_thorough
 from tools.simulation.cluster import Profile, SimulatedCluster
 from tools.simulation.faults import KINDS

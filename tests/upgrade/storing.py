@@ -26,9 +26,13 @@ import zipfile
 from raftnet.client import Client, HeldSnapshot, NoAnswerError, Overflow
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.address import parse_address
-from raftnet.wire.commands import STATE_VERSION
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tools.processes import LocalCluster, NodeProcess, free_ports, wait_until
+
+try:
+    from raftnet.wire.operations import STATE_VERSION
+except ImportError:     # a release without the table of operations
+    from raftnet.wire.commands import STATE_VERSION
 
 # Nobody else is there. A node that has moved still looks for the others where they were.
 ADDRESSES = [f"127.77.0.{number}:15001" for number in (1, 2, 3)]

@@ -13,7 +13,7 @@ import unittest
 
 from raftnet.client import Client, LeasedMessage
 from raftnet.localcluster.rollingrestart import is_caught_up
-from raftnet.wire.commands import STATE_VERSION
+from raftnet.wire.operations import STATE_VERSION
 from tests.crash.history import History, violations
 from tests.support import forks
 from tests.thorough import only_thorough

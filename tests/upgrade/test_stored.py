@@ -25,7 +25,7 @@ from raftnet.storage.snapshot import SnapshotFile
 from raftnet.web.page.events import Events
 from raftnet.web.page.rings import Rings
 from raftnet.wire import commands, requests
-from raftnet.wire.commands import STATE_VERSION
+from raftnet.wire.operations import OPERATION_SINCE, STATE_VERSION
 from raftnet.wire.queuecommands import Expired, Setting
 from tests.support import forks
 from tests.thorough import runs
@@ -185,7 +185,7 @@ class Version3Test(StoredCase):
                 found.update(command[0] for body in commands.decode_batch(entry.payload) for command
                              in commands.split_commands(body, requests.REQUEST_HEAD_BYTES))
         self.assert_features(rebuild(self.disk("alone"), Config(), watch=watch).machine)
-        self.assertLessEqual({operation for operation, since in commands.OPERATION_SINCE.items()
+        self.assertLessEqual({operation for operation, since in OPERATION_SINCE.items()
                               if since == 3}, found)
 
     def test_the_snapshot_and_the_backup_have_every_section(self):

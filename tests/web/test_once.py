@@ -17,8 +17,8 @@ from raftnet.web.api.routes import Route, Router
 from raftnet.web.api.table import ROUTES
 from raftnet.web.http.messages import Problem, Request, Response
 from raftnet.wire import requests
-from raftnet.wire.commands import Operation
 from raftnet.wire.frames import Kind
+from raftnet.wire.operations import Operation
 from raftnet.wire.statistics import LIMITS, Statistics, Table, encode_statistics_reply
 from tests.client import fakenode
 from tests.client.fakenode import Refuse

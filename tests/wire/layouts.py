@@ -15,8 +15,8 @@ from raftnet.raft.types import Snapshot
 from raftnet.storage import damage, metafile, records, snapshot
 from raftnet.wire import (commands, frames, joining, memory, requests, snapshots, statistics,
                           watches)
-from raftnet.wire.commands import Operation
 from raftnet.wire.frames import FrameReader, Kind
+from raftnet.wire.operations import Operation
 from raftnet.wire.raftmessages import decode_message, encode_message
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import (Layout, of_command, of_message, of_object, of_tuple, prefixed)

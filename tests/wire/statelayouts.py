@@ -9,7 +9,7 @@ from raftnet.machine.machine import Machine
 from raftnet.machine.senttimes import runs
 from raftnet.machine.snapshot.sections import SECTIONS, SectionNumber
 from raftnet.machine.waits import Wait
-from raftnet.wire.commands import STATE_VERSION
+from raftnet.wire.operations import STATE_VERSION
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import Layout, of_tuple
 

@@ -5,9 +5,10 @@ import unittest
 
 from raftnet.wire import (commands, kvcommands, queuecommands, queueresults, requests,
                           transactions)
-from raftnet.wire.commands import Operation, Status
-from raftnet.wire.describe import describe_batch, describe_command, describe_request
-from raftnet.wire.describeresults import describe_result
+from raftnet.wire.commands import Status
+from raftnet.wire.describe import (describe_batch, describe_command, describe_request,
+                                   describe_result)
+from raftnet.wire.operations import Operation
 from tests.thorough import runs
 
 SESSION = b"s" * 16

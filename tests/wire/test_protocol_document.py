@@ -33,8 +33,9 @@ from raftnet.storage import metafile, records, snapshot
 from raftnet.wire import (address, commands, durations, frames, joining, kvcommands, limits,
                           queuecommands, queueresults, requests, snapshots, statistics,
                           transactions, watches)
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
+from raftnet.wire.operations import STATE_VERSION, Operation
 from tests.wire.document import DOCUMENT, FILES, ROOT, SIZES, Example, encode, fill, size_of
 from tests.wire.layouts import LAYOUTS
 from tests.wire.taking_apart import Parts
@@ -119,7 +120,7 @@ SENTENCES = [
     f"1: as a learner that stays one; 2: returning; both: "
     f"{joining.JOIN_STAYS | joining.JOIN_RETURNING}; other bits are 0",
     f"| flags | {joining.JOIN_STAYS}: as a learner that stays one; other bits are 0 |",
-    f"It is {commands.STATE_VERSION} now, and stands in every membership",
+    f"It is {STATE_VERSION} now, and stands in every membership",
     f"`meta` is {metafile.META_BYTES} bytes long",
     f"at the bytes {metafile.SLOT_OFFSETS[0]} and {metafile.SLOT_OFFSETS[1]};",
     f"the {records.PREFIX_BYTES - 8 + ENTRY_HEADER_BYTES} bytes after it",
@@ -298,7 +299,7 @@ class TablesTest(unittest.TestCase):
             command = samples[Operation(int(row["number"]))]
             allowed = row["allowed in"].split(", ")
             machine = Machine(MachineConfig(), WireConfig())
-            machine.state_version = commands.STATE_VERSION
+            machine.state_version = STATE_VERSION
             status = {
                 "REQUEST": status_of(machine, requests.NO_SESSION, command),
                 "REQUEST with a session": status_of(machine, b"s" * 16, command),
@@ -434,7 +435,7 @@ class ExamplesTest(unittest.TestCase):
     def test_results_are_what_a_machine_answers(self):
         """All examples are one story, in the order of the document."""
         machine = Machine(MachineConfig(), WireConfig())
-        machine.state_version = commands.STATE_VERSION
+        machine.state_version = STATE_VERSION
         machine.time_ms = EXAMPLE_TIME_MS
         expected, sequence, pairs = None, 1, 0
         for example in DOCUMENT.examples:

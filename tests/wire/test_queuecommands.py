@@ -8,6 +8,7 @@ import unittest
 from raftnet.errors import MalformedError
 from raftnet.wire import commands, kvcommands, queuecommands, queueresults, transactions
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
+from raftnet.wire.operations import OPERATION_SINCE
 from raftnet.wire.queueresults import (Description, Event, Inspected, Leased, LeaseUnderWay,
                                        Outcome)
 from raftnet.wire.transactions import KeyCondition, LeasedCondition, QueueCondition
@@ -124,7 +125,7 @@ class CodecsTest(unittest.TestCase):
                 self.assertEqual(decode(command), value)
 
     def test_every_operation_is_there(self):
-        since = {operation for operation, version in commands.OPERATION_SINCE.items()
+        since = {operation for operation, version in OPERATION_SINCE.items()
                  if version >= 2}
         self.assertEqual({encoded[4] for encoded, _, _ in COMMANDS}, since)
 

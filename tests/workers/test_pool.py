@@ -14,7 +14,7 @@ from unittest import mock
 
 from raftnet.client import Client, Description, MalformedError
 from raftnet.client.workers import functions, orphans
-from raftnet.wire.commands import Operation
+from raftnet.wire.operations import Operation
 from tests.cli.commandlines import ROOT, CommandLineCase
 from tests.client.clustertime import ClusterTime
 from tests.thorough import only_thorough

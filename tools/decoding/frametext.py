@@ -13,10 +13,12 @@ from raftnet.raft.membership import QUORUM_RULE_NAMES
 from raftnet.report.entries import entry_lines
 from raftnet.wire import (commands, joining, kvcommands, memory, queuecommands, queueresults,
                           requests, snapshots, statistics, watches)
-from raftnet.wire.commands import Operation, Status
-from raftnet.wire.describe import describe_bytes, describe_command, describe_name
-from raftnet.wire.describeresults import describe_result, describe_status
+from raftnet.wire.commands import Status
+from raftnet.wire.describe import describe_command, describe_result
+from raftnet.wire.describeresults import describe_status
+from raftnet.wire.describevalues import describe_bytes, describe_name
 from raftnet.wire.frames import HEADER_BYTES, PEER_KINDS_FROM, FrameReader, Kind
+from raftnet.wire.operations import Operation
 from raftnet.wire.raftmessages import decode_message
 from raftnet.wire.requests import UNKNOWN_AGE
 

@@ -20,7 +20,7 @@ from raftnet.machine.machine import Applied
 from raftnet.machine.message import later
 from raftnet.node.snapshots.rebuild import Rebuilt, rebuild
 from raftnet.raft.entry import Entry
-from raftnet.wire.describe import describe_bytes, describe_name
+from raftnet.wire.describevalues import describe_bytes, describe_name
 from raftnet.wire.queueresults import Event, Reason
 from tools.decoding.messagespot import (IS_DELAYED, IS_LEASED, IS_READY, Spot, delivery, find,
                                         is_at, position)

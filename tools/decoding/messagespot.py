@@ -9,7 +9,7 @@ from raftnet.machine.describe import ready_messages
 from raftnet.machine.machine import Machine
 from raftnet.machine.message import Message
 from raftnet.machine.queue import Queue
-from raftnet.wire.describe import describe_name
+from raftnet.wire.describevalues import describe_name
 
 IS_READY, IS_DELAYED, IS_LEASED = "ready", "delayed", "leased"
 

@@ -14,7 +14,8 @@ from raftnet.errors import MalformedError
 from raftnet.machine.machine import Applied
 from raftnet.raft.entry import Entry
 from raftnet.wire import commands, queuecommands, queueresults, requests, transactions
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.requests import NO_SESSION, REQUEST_HEAD_BYTES
 

@@ -13,7 +13,8 @@ from raftnet.errors import ErrorCode, MalformedError
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.membership import decode_membership
 from raftnet.wire import commands, queueresults, requests, transactions
-from raftnet.wire.commands import OPERATION_SINCE, Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
 from raftnet.wire.watches import encode_sizes

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 
 from raftnet.config import MachineConfig
 from raftnet.wire import commands, requests
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 from raftnet.wire.transactions import decode_transact
 
 REPLY_BYTES = 100           # what a kept reply counts beside its bytes

@@ -10,7 +10,8 @@ from copy import copy
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire import commands, queuecommands, queueresults
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import SETTING_DEFAULTS, SETTING_SINCE, Setting
 from raftnet.wire.queueresults import Outcome, Reason
 from raftnet.wire.transactions import KeyCondition, QueueCondition, TransactCondition

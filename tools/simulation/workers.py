@@ -11,10 +11,11 @@ from collections import deque
 
 from raftnet.errors import MalformedError
 from raftnet.wire import commands, kvcommands, queuecommands, queueresults
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
 from raftnet.wire.describe import describe_command
 from raftnet.wire.fields import encode_command
 from raftnet.wire.kvcommands import Condition, ConditionKind
+from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.requests import Reply
 from raftnet.wire.transactions import (KeyCondition, LeasedCondition, QueueCondition,

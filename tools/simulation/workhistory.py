@@ -18,9 +18,9 @@ from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError
 from raftnet.raft.entry import Entry
 from raftnet.wire import commands, kvcommands, queuecommands, queueresults
-from raftnet.wire.commands import Operation, Status
-from raftnet.wire.describe import describe_command
-from raftnet.wire.describeresults import describe_result
+from raftnet.wire.commands import Status
+from raftnet.wire.describe import describe_command, describe_result
+from raftnet.wire.operations import Operation
 from raftnet.wire.requests import Reply
 from tools.simulation.histories import Operation as PlainOperation
 from tools.simulation.promises import InvariantError

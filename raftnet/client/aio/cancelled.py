@@ -25,7 +25,8 @@ from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import RESEND_S
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire import commands
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 
 SPARE_S = 0.2           # for the next call to come
 

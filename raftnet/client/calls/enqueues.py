@@ -11,7 +11,7 @@ from raftnet.client.values.messages import Enqueued, read_ids
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError
 from raftnet.wire import commands, queuecommands, queueresults
-from raftnet.wire.commands import Operation
+from raftnet.wire.operations import Operation
 
 _encoder = functools.lru_cache(enqueue_encoder)     # single calls in a loop have the same queue
 

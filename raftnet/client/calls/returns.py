@@ -12,9 +12,10 @@ from raftnet.client.calls.steps import OPERATION_AT, Command
 from raftnet.client.values.receipts import read_leased
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire import commands
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation, select
 
-_TAKING = (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH)
+_TAKING = select(lambda row: row.takes)
 _FIRST = MachineConfig().priorities - 1
 _PIECE_BYTES = WireConfig().message_bytes_max       # a request has room for two of these
 _REASON = "the call that leased it was cancelled"

@@ -11,9 +11,9 @@ from raftnet.client.calls.state import Known
 from raftnet.client.values.statuses import check_status
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.wire import commands, queuecommands, requests
-from raftnet.wire.commands import Operation as Code
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
+from raftnet.wire.operations import Operation as Code
 from raftnet.wire.requests import Reply
 
 OPERATION_AT = 4            # in a command, behind its length

@@ -23,7 +23,7 @@ from zlib import crc32
 
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.wire import frames, requests
-from raftnet.wire.commands import Operation
+from raftnet.wire.operations import Operation
 from raftnet.wire.requests import Reply
 
 FRAME_COMMANDS_MAX = 1_000

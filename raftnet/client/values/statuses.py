@@ -3,8 +3,9 @@
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, RefusedError, StateRefusedError
 from raftnet.wire import kvcommands, queueresults, transactions
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
 from raftnet.wire.describeresults import describe_status
+from raftnet.wire.operations import LISTS
 from raftnet.wire.queueresults import Outcome
 
 _LIMITS = WireConfig()
@@ -62,7 +63,7 @@ def check_status(status: int, payload: bytes, operation: int | None = None) -> N
     if status in _STATE_REFUSALS:
         raise _state_refusal(status, payload, operation)
     code, meaning = _STATUS_MEANING.get(status, (ErrorCode.BAD_REQUEST, "refused"))
-    if status == Status.REPLY_FULL and operation in _LISTS:
+    if status == Status.REPLY_FULL and operation in LISTS:
         meaning = _LIST_TOO_LARGE
     detail = payload.decode("utf-8", "backslashreplace") if payload else meaning
     limit = None
@@ -75,7 +76,6 @@ def check_status(status: int, payload: bytes, operation: int | None = None) -> N
 
 
 _STATE_REFUSALS = (Status.STALE, Status.FULL, Status.CONFLICT, Status.IN_USE, Status.ABORTED)
-_LISTS = (Operation.EXECUTE, Operation.TRANSACT)
 _MAXIMA = {"messages_max": "max_messages", "bytes_max": "max_bytes"}     # and how users call them
 _LIST_TOO_LARGE = (
     f"nothing of the list was done: it would remove, lease or send to the dead letters more than "
@@ -86,7 +86,7 @@ _LIST_TOO_LARGE = (
 
 def _state_refusal(status: int, payload: bytes, operation: int | None) -> StateRefusedError:
     name = describe_status(status)
-    if status == Status.CONFLICT and operation in _LISTS:
+    if status == Status.CONFLICT and operation in LISTS:
         position = transactions.decode_conflict_result(payload)
         return StateRefusedError(status, f"{name}: condition {position + 1} does not hold: nothing "
                                  "was done", position=position)

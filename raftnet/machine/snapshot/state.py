@@ -15,7 +15,7 @@ from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES, PIECE_HEAD_BYTES
 from raftnet.machine.snapshot.sections import Loader, SectionNumber, sections_of
-from raftnet.wire.commands import STATE_VERSION
+from raftnet.wire.operations import STATE_VERSION
 
 LAYOUT_VERSION = 1              # of head, pieces and items; raised when one of them changes
 PIECE_ITEMS_MAX = 250           # so that a piece of many small items is loaded as quickly

@@ -16,9 +16,9 @@ from raftnet.machine.cost import SIMPLE, guess
 from raftnet.machine.machine import Applied, Machine
 from raftnet.node.serving.costly import CostlyRequests
 from raftnet.wire import commands
-from raftnet.wire.commands import Operation
 from raftnet.wire.durations import QUICK_MS, Durations
 from raftnet.wire.frames import Kind
+from raftnet.wire.operations import Operation
 from raftnet.wire.requests import (
     INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, encode_error, encode_request)
 

@@ -13,7 +13,8 @@ from raftnet.errors import (
 )
 from raftnet.web.api.problems import OF_CODE, OF_STATUS, problem_of
 from raftnet.wire import kvcommands, transactions
-from raftnet.wire.commands import Operation, Status
+from raftnet.wire.commands import Status
+from raftnet.wire.operations import Operation
 
 
 class ProblemsTest(unittest.TestCase):

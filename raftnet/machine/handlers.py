@@ -1,0 +1,31 @@
+"""The table of handlers. Each operation has one: a method that is marked with `@handles`.
+
+A handler decodes and checks a command, and raises nothing but MalformedError. It returns (OK,
+(function, name, argument)), where `function(name, argument)` performs the command, or (status,
+text) to refuse it.
+"""
+
+import inspect
+from collections.abc import Callable
+from typing import TypeVar
+
+from raftnet.wire.operations import Operation
+
+Result = tuple[int, bytes]
+Prepared = tuple[int, tuple | bytes]
+Method = TypeVar("Method")
+
+
+def handles(*operations: Operation) -> Callable[[Method], Method]:
+    """Mark a method as the handler of these operations."""
+    def mark(method: Method) -> Method:
+        vars(method)["operations"] = operations
+        return method
+    return mark
+
+
+def handlers_of(*parts: object) -> dict[int, Callable[[bytes], Prepared]]:
+    """Return the marked methods of these objects, by operation number."""
+    return {int(operation): getattr(part, name) for part in parts
+            for name, method in inspect.getmembers(type(part), inspect.isfunction)
+            for operation in getattr(method, "operations", ())}

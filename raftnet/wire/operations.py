@@ -1,0 +1,125 @@
+"""The table of operations: one row for each, with the facts that the layers share.
+
+Other modules do not list operations. They derive their sets from the table with `select`, once, at
+import time. Two things are kept by operation elsewhere because they are code: the handler that
+executes it (machine/handlers.py) and its text form (describe.py).
+"""
+
+from collections.abc import Callable
+from enum import Enum, IntEnum, auto, unique
+from typing import Any, NamedTuple, Self
+
+# The highest version of the replicated state that this program knows (peers.md, Programs of several
+# versions). An operation is added with a version of its own, and is refused everywhere until the
+# membership says that every member knows that version.
+STATE_VERSION = 3
+
+
+class Per(Enum):
+    """The unit in which machine/cost.py counts the work of a command."""
+
+    BYTE = auto()       # never more work than the size of the command suggests
+    COMMAND = auto()    # a fixed amount; its request is always counted in full
+    ENQUEUED = auto()   # each message in the command
+    RECEIPT = auto()    # each receipt in the command
+    READY = auto()      # each ready message of the queue, up to the count after the queue's name
+    HELD = auto()       # like READY, including delayed and leased messages
+    MOVED = auto()      # each dead letter that may be moved, up to the limit that ends the command
+    SCANNED = auto()    # like MOVED, and each message that REDRIVE_WITH may skip
+    LISTED = auto()     # each queue or key, up to the limit that ends the command
+
+
+class Cost(NamedTuple):
+    """The work of a command. RECEIPT, READY and HELD need weights, on machine/cost.py's scale."""
+
+    per: Per
+    weight: int = 0
+    special_weight: int = 0     # replaces `weight` if the queue is not ordinary
+
+
+class Memory(Enum):
+    """The effect that node/memorygrowth.py counts when the nodes have no memory left."""
+
+    NONE = auto()       # neither adds nor frees anything that counts
+    ADDS = auto()       # stores about as many bytes as the command has
+    ACKS = auto()       # frees the messages of its receipts
+    PUTS = auto()       # like ADDS, and frees the old value of its key
+    DELETES = auto()    # frees the value of its key
+
+
+class Row(NamedTuple):
+    """The facts about one operation. A list has the cost and memory of its commands as well."""
+
+    number: int                 # part of the protocol: never renumber
+    since: int                  # the version of the replicated state that introduces it
+    display_name: str           # in `request_log`
+    cost: Cost
+    memory: Memory
+    newer_form: int = 0         # the operation with the same arguments and a fuller result
+    reads: bool = False         # changes nothing, so it is allowed in a READ
+    waits: bool = False         # may wait for messages
+    takes: bool = False         # returns messages that nobody else gets
+    leases: bool = False        # takes them only for a time
+    is_list: bool = False       # contains other commands
+    may_miss: bool = False      # `request_log` shows the status EMPTY as "nothing"
+    hidden: bool = False        # has no line in `request_log`
+
+
+@unique
+class Operation(IntEnum):
+    """The first byte of a command. A member is its number, and has the other columns in `row`."""
+
+    row: Row
+
+    def __new__(cls, *columns: Any) -> Self:
+        member = int.__new__(cls, columns[0])
+        member._value_, member.row = columns[0], Row(*columns)
+        return member
+
+    ENQUEUE = Row(1, 1, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS)
+    DEQUEUE = Row(2, 1, "dequeue", Cost(Per.READY, 25, 100), Memory.NONE,
+                  waits=True, takes=True, may_miss=True)
+    EXECUTE = Row(3, 1, "execute", Cost(Per.COMMAND), Memory.NONE, is_list=True)
+    PEEK = Row(4, 1, "peek", Cost(Per.READY, 25, 50), Memory.NONE, reads=True)
+    SIZE = Row(5, 1, "size", Cost(Per.BYTE), Memory.NONE, reads=True)
+    QUEUES = Row(6, 1, "queues", Cost(Per.LISTED), Memory.NONE, reads=True)
+    CLOSE = Row(7, 1, "close", Cost(Per.COMMAND), Memory.NONE, hidden=True)
+    ENQUEUE_WITH = Row(8, 2, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS)
+    LEASE = Row(9, 2, "lease", Cost(Per.READY, 120, 150), Memory.NONE,
+                newer_form=25, waits=True, takes=True, leases=True, may_miss=True)
+    ACK = Row(10, 2, "ack", Cost(Per.RECEIPT, 100), Memory.ACKS)
+    NACK = Row(11, 2, "nack", Cost(Per.RECEIPT, 250), Memory.NONE)
+    EXTEND = Row(12, 2, "extend", Cost(Per.RECEIPT, 100), Memory.NONE)
+    CONFIGURE = Row(13, 2, "configure", Cost(Per.COMMAND), Memory.NONE)
+    DELETE_QUEUE = Row(14, 2, "delete", Cost(Per.COMMAND), Memory.NONE)
+    PURGE = Row(15, 2, "purge", Cost(Per.HELD, 50, 60), Memory.NONE)
+    REDRIVE = Row(16, 2, "redrive", Cost(Per.MOVED), Memory.NONE)
+    DESCRIBE = Row(17, 2, "describe", Cost(Per.BYTE), Memory.NONE, newer_form=29, reads=True)
+    LEASES = Row(18, 2, "leases", Cost(Per.HELD, 50, 50), Memory.NONE, reads=True)
+    INSPECT = Row(19, 2, "inspect", Cost(Per.READY, 100, 400), Memory.NONE,
+                  newer_form=26, reads=True)
+    KV_GET = Row(20, 2, "kv get", Cost(Per.BYTE), Memory.NONE, reads=True, may_miss=True)
+    KV_PUT = Row(21, 2, "kv put", Cost(Per.BYTE), Memory.PUTS)
+    KV_DELETE = Row(22, 2, "kv delete", Cost(Per.BYTE), Memory.DELETES, may_miss=True)
+    KV_LIST = Row(23, 2, "kv list", Cost(Per.LISTED), Memory.NONE, reads=True)
+    TRANSACT = Row(24, 2, "execute", Cost(Per.COMMAND), Memory.NONE, is_list=True)
+    LEASE_WITH = Row(25, 3, "lease", Cost(Per.READY, 130, 160), Memory.NONE,
+                     waits=True, takes=True, leases=True, may_miss=True)
+    INSPECT_WITH = Row(26, 3, "inspect", Cost(Per.READY, 110, 410), Memory.NONE, reads=True)
+    PURGE_WITH = Row(27, 3, "purge", Cost(Per.HELD, 100, 110), Memory.NONE)
+    REDRIVE_WITH = Row(28, 3, "redrive", Cost(Per.SCANNED), Memory.NONE)
+    DESCRIBE_WITH = Row(29, 3, "describe_with", Cost(Per.BYTE), Memory.NONE, reads=True)
+    CANCEL = Row(32, 1, "cancel", Cost(Per.COMMAND), Memory.NONE, hidden=True)
+    TIME = Row(33, 1, "time", Cost(Per.COMMAND), Memory.NONE, hidden=True)
+
+
+ROWS = tuple(operation.row for operation in Operation)
+
+
+def select(condition: Callable[[Row], bool]) -> frozenset[int]:
+    """Return the numbers of the operations whose row meets the condition."""
+    return frozenset(row.number for row in ROWS if condition(row))
+
+
+LISTS = select(lambda row: row.is_list)
+OPERATION_SINCE = {row.number: row.since for row in ROWS}
