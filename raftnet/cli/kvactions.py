@@ -11,7 +11,6 @@ from collections.abc import Callable
 from raftnet.cli.arguments import means_stdin
 from raftnet.cli.lineinput import read_all
 from raftnet.cli.output import Output
-from raftnet.client.calls.keys import time_left_ms
 from raftnet.client.client import Client
 from raftnet.client.values.checks import key_name, message_data, to_bytes
 from raftnet.client.values.units import seconds_text
@@ -164,12 +163,8 @@ def _time_left_ms(client: Client, key: bytes, found: KvItem, local: str | None,
     may be old, and where nothing can be written."""
     if local is not None:
         return None
-    left_ms, index, timeout_s = None, client.read_index, client._timeout_s
-    client._timeout_s = min(timeout_s, TIME_WAIT_S)
     try:
-        left_ms = client._perform(time_left_ms(key_name(key), found.expires_ms, index))
+        return client.kv_time_left_ms(key, found, TIME_WAIT_S)
     except (RefusedError, NoAnswerError) as error:
         output.say(f"the time that is left is not known: {error}")
-    finally:
-        client._timeout_s = timeout_s
-    return left_ms
+        return None

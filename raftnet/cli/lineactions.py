@@ -17,17 +17,22 @@ from raftnet.cli.again import command_again
 from raftnet.cli.interrupts import INTERRUPTED, Interrupts
 from raftnet.cli.lineinput import read_lines, stdin_descriptor
 from raftnet.cli.lineplace import LinePlace
-from raftnet.cli.linestream import OVER, LineStream, OpenLines, Outcome, ask_for_lines
 from raftnet.cli.output import Output
+from raftnet.client.blocking.stream import OUTCOME_LOST, Stream, resume_stream
 from raftnet.client.calls.enqueues import stream_encoder
 from raftnet.client.client import Client
+from raftnet.client.core.clocks import clock
 from raftnet.client.core.session import FRAME_COMMAND_BYTES_MAX, FRAME_COMMANDS_MAX
+from raftnet.client.values.checks import queue_name
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
 
 IDS_HELD_MAX = 1_000            # until they are printed
 _DONE, _REFUSED = 0, 1
 _END = object()
+_GRACE_S = 3.0                  # after Ctrl-C, for the answers to what was sent
+
+Outcome = int | RefusedError    # of a line: the id of its message, or why there is none
 
 
 def enqueue_lines(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -40,9 +45,8 @@ class _Lines:
         self._client = client
         self._arguments = arguments
         self._output = output
-        queue = client.queue(arguments.queue)
-        self._encode = stream_encoder(queue._name, arguments.priority, arguments.delay,
-                                      arguments.ttl)
+        self._encode = stream_encoder(queue_name(arguments.queue), arguments.priority,
+                                      arguments.delay, arguments.ttl)
         place = arguments.resume or LinePlace()
         self._begin = place.line            # the first line that this command deals with
         self._earlier = place               # lines whose outcome another command left open
@@ -61,7 +65,7 @@ class _Lines:
         self._checks: deque[int] = deque()
         self._known_check = place.check if place.line > 1 else self._check
         self._interrupts = Interrupts()
-        self._stream: LineStream | None = None
+        self._stream: Stream | None = None
 
     def run(self) -> int:
         """Until stdin ends, cannot be read, or nobody takes the ids."""
@@ -106,19 +110,23 @@ class _Lines:
         self._ask_for_earlier(given)
         if self._interrupts.count:
             return
-        self._stream = stream = LineStream(self._client, self._encode, self._take,
-                                           self._interrupts)
+        self._stream = Stream(self._client, self._encode, True, self._check_interrupts)
+        for outcome in self._stream.ids(self._printing_between(given)):
+            self._take(outcome)
+
+    def _printing_between(self, given: Iterator[bytes | None]) -> Iterator[bytes | None]:
+        """Pass the lines on, and print the ids so far when many are held or input is awaited."""
         for line in given:
-            if line is None:
-                stream.settle()             # the ids so far, before input is waited for
-            else:
-                stream.send(line)
+            yield line
             if line is None or len(self._ids) >= IDS_HELD_MAX:
                 self._tell_all()
             if self._output.failed is not None:
-                break
-        stream.settle()
-        stream.close()
+                return
+
+    def _check_interrupts(self) -> None:
+        interrupts = self._interrupts
+        if interrupts.count > 1 or interrupts.count and clock() - interrupts.since > _GRACE_S:
+            raise KeyboardInterrupt
 
     def _lines(self, lines: Iterator[bytes | None]) -> Iterator[bytes | None]:
         """Stdin's lines, up to its end or Ctrl-C; a None each time when nothing has come yet."""
@@ -212,11 +220,10 @@ class _Lines:
                                  "earlier command enqueued more: give the same input")
 
     def _outcomes(self, place: LinePlace, commands: list[bytes]) -> list[Outcome]:
-        lines = OpenLines(place.session, place.sequence, place.count)
         try:
-            return ask_for_lines(self._client, lines, place.late, commands)
+            return resume_stream(self._client, place.session, place.sequence, place.late, commands)
         except RefusedError as error:
-            if error.code not in OVER:
+            if error.code not in OUTCOME_LOST:
                 raise
             self._nobody_knows = True
             last = place.line + place.count - 1
@@ -251,7 +258,11 @@ class _Lines:
 
     def _place(self) -> LinePlace:
         """Where the next command goes on. Takes the last answers."""
-        open_lines = None if self._stream is None else self._stream.open_lines()
+        open_lines = None
+        if self._stream is not None:
+            for outcome in self._stream.take_ids():
+                self._take(outcome)
+            open_lines = self._stream.in_flight()
         self._pass_too_long()
         if self._earlier.session:
             return self._earlier
@@ -259,7 +270,7 @@ class _Lines:
         if open_lines is None:
             return place
         return replace(place, session=open_lines.session, sequence=open_lines.sequence,
-                       count=open_lines.count).sent_now()
+                       count=open_lines.messages).sent_now()
 
     def _say_how_to_go_on(self, place: LinePlace) -> None:
         """In the last line, unless that cannot be, or is to begin anew, or somebody types."""

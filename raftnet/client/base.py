@@ -12,7 +12,7 @@ from raftnet.client.values.times import Time, to_seconds
 from raftnet.wire.requests import NodeStatus
 
 
-class Face:
+class ClientBase:
     """`_known` is that of the present thread or task."""
 
     _known: Known

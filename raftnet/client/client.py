@@ -4,12 +4,13 @@ Rules: it is thin. What the calls ask and give is defined in calls/, without I/O
 blocking/runner.py performs it. Loops, locks and pools have files of their own.
 """
 
+import math
 from collections.abc import Callable, Iterator
 
 from raftnet.client import watching
 from raftnet.client.admin.backup import Backups, HeldSnapshot
 from raftnet.client.admin.changes import Changed, Changes, Progress
-from raftnet.client.blocking.runner import Performer
+from raftnet.client.blocking.runner import Runner
 from raftnet.client.calls import cluster, execute, keys, leases, queues
 from raftnet.client.core.endpoint import Endpoint, endpoint_of
 from raftnet.client.core.nodes import Nodes
@@ -20,7 +21,7 @@ from raftnet.client.queue import Queue
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.payloads import json_data
 from raftnet.client.values.receipts import Receipts
-from raftnet.client.values.times import Time
+from raftnet.client.values.times import Time, to_seconds
 from raftnet.client.watching import Watching
 from raftnet.raft.entry import Entry
 from raftnet.wire.kvcommands import NO_CONDITION, Condition
@@ -35,7 +36,7 @@ def _say_nothing(text: str) -> None:
     """For whoever wants no texts."""
 
 
-class Client(Performer):
+class Client(Runner):
     """A client of one cluster, and a context manager:
 
         with Client(["10.0.0.1:5001", "10.0.0.2:5001"]) as client:
@@ -108,6 +109,12 @@ class Client(Performer):
         configured, in order of their names."""
         return self._perform(queues.names(local))
 
+    def queues_page(self, after: str | bytes = b"", limit: int = 1000,
+                    local: str | None = None) -> tuple[list[tuple[bytes, int]], bytes]:
+        """Return up to `limit` queues that follow the name `after`, with their names as bytes, and
+        the `after` of the next page, which is empty at the end."""
+        return self._perform(queues.page(after, limit, local))
+
     def execute(self, operations_: list[dict], when: list[dict] | None = None) -> list:
         """All of the operations, atomically, where all conditions of `when` hold: dicts, such as
         {"enqueue": "b", "messages": ["x"]} and {"kv": "colour", "equals": "blue"}. All forms are
@@ -166,6 +173,18 @@ class Client(Performer):
         """(key, version, value) of every key that begins so, in byte order, read page by page: each
         page is of its own moment."""
         return self._iterate(keys.pages(prefix, local))
+
+    def kv_page(self, prefix: str | bytes = b"", after: str | bytes = b"", limit: int = 1000,
+                local: str | None = None) -> tuple[bool, list[tuple[bytes, int, bytes]]]:
+        """Return whether more follow, and up to `limit` items of kv_list after the key `after`."""
+        return self._perform(keys.page(prefix, after, limit, local))
+
+    def kv_time_left_ms(self, key: str | bytes, item: KeyItem,
+                        timeout_s: Time = math.inf) -> int | None:
+        """Return in how many ms an item expires that kv_get has just returned; None if that is not
+        known. It writes to the log. `timeout_s` may shorten the client's time limit."""
+        wait_s = min(0.0, to_seconds(timeout_s, "timeout_s") - self._timeout_s)
+        return self._perform(keys.time_left_ms(key, item.expires_ms, self.read_index or 0, wait_s))
 
     @property
     def kv(self) -> KeyMapping:

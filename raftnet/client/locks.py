@@ -10,12 +10,12 @@ from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls.locks import Hold
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
-from raftnet.client.lockstate import FREES, Ownership
+from raftnet.client.lockstate import FREES, LockState
 from raftnet.client.values.times import Time
 from raftnet.errors import RaftnetError
 
 
-class Lock(Ownership):
+class Lock(LockState):
     """What Client.lock gives, and says: a context manager. One object may be used again and again,
     by one thread at a time.
 

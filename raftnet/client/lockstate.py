@@ -1,4 +1,4 @@
-"""Ownership: what a Lock and an AsyncLock have in common, which is all but waiting.
+"""LockState: what a Lock and an AsyncLock have in common, which is all but waiting.
 
 Rules: what is asked for: calls/locks.py. Whoever waits for a lock watches its key. The owner renews
 it in the background, and notes when it is lost. The child of a fork has none of its parent's.
@@ -22,7 +22,7 @@ RENEWALS = 3                # within the time to live
 FREES = (watching.DELETED, watching.EXPIRED, watching.GONE)     # events after which it may be free
 
 
-class Ownership:
+class LockState:
     """`number`: the fencing number; `lost`: the event that says that it was lost."""
 
     lost: Any

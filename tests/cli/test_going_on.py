@@ -14,7 +14,7 @@ import unittest
 from unittest import mock
 from zlib import crc32
 
-from raftnet.cli import following, linestream
+from raftnet.cli import following, lineactions
 from raftnet.cli.lineplace import LinePlace, parse_line_place
 from raftnet.client import Client, Queue
 from raftnet.client.core.session import ClientSession, enqueue_encoder
@@ -41,7 +41,7 @@ class Lines(GoingOn):
 
     def setUp(self):
         super().setUp()
-        patch = mock.patch.object(linestream, "_GRACE_S", 0.05)
+        patch = mock.patch.object(lineactions, "_GRACE_S", 0.05)
         patch.start()
         self.addCleanup(patch.stop)
 

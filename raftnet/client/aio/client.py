@@ -21,7 +21,7 @@ from raftnet.client.aio.methods import absent, awaited, in_thread, iterated
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.aio.slots import Lane
 from raftnet.client.aio.watching import AsyncWatching
-from raftnet.client.base import Face
+from raftnet.client.base import ClientBase
 from raftnet.client.calls.state import Known, Shared
 from raftnet.client.calls.steps import (
     Command,
@@ -55,7 +55,7 @@ class _OfTask(Known):
         self.unsettled: list[Callable[[], Awaitable[object]]] = []
 
 
-class AsyncClient(Face):
+class AsyncClient(ClientBase):
     """A client of one cluster for asyncio, and an asynchronous context manager:
 
         async with AsyncClient(["10.0.0.1:5001", "10.0.0.2:5001"]) as client:
@@ -138,6 +138,10 @@ class AsyncClient(Face):
         if self._spares is not None:
             self._spares.line.leave_sessions()
 
+    def keep_connections(self) -> None:
+        """Keep the connections of questions to single nodes open, for a program that asks often."""
+        self._idle_wires = self._idle_wires or IdleWires()
+
     def blocking(self) -> Client:
         """A blocking client of the same cluster, to be closed by the caller."""
         endpoint = self.endpoint
@@ -151,6 +155,7 @@ class AsyncClient(Face):
         return AsyncQueue(self, name)
 
     queues = awaited(Client.queues)
+    queues_page = awaited(Client.queues_page)
     execute = awaited(Client.execute)
 
     ack = awaited(Client.ack)
@@ -162,6 +167,8 @@ class AsyncClient(Face):
     kv_cas = awaited(Client.kv_cas)
     kv_delete = awaited(Client.kv_delete)
     kv_list = iterated(Client.kv_list)
+    kv_page = awaited(Client.kv_page)
+    kv_time_left_ms = awaited(Client.kv_time_left_ms)
 
     def watch(self, key: str | bytes | None = None, *, prefix: str | bytes | None = None,
               queue: str | None = None, from_index: int = 0, local: str | None = None,
@@ -372,8 +379,8 @@ class AsyncClient(Face):
 
     async def _ask(self, question: Question) -> Any:
         """What a question gives."""
-        kind, body, reply_kind, read, address, of_leader = question
-        known = self._known
+        kind, body, reply_kind, read, address, of_leader, wait_s = question
+        known, limit_s = self._known, wait_s + self._timeout_s
         if address is None:
             line = self._here.line
             if known.unsettled:
@@ -381,12 +388,12 @@ class AsyncClient(Face):
             lane = line.take()
             exchange = Read(kind, body, reply_kind, lane.next_id(), of_leader)
             try:
-                await line.begin(lane, exchange, self._timeout_s)
+                await line.begin(lane, exchange, limit_s)
             finally:
                 line.under_way.pop(lane.slot, None)
                 line.give_back(lane)
             return read(known, exchange.answer)         # type: ignore[arg-type]
-        nodes, limit_s = self._nodes, self._timeout_s
+        nodes = self._nodes
         way = nodes.way_to(address)
         try:
             reply = await ask_node(nodes.endpoint.only(way), kind, body, reply_kind, limit_s,

@@ -9,7 +9,7 @@ from raftnet.client.aio.cancelled import Spares
 from raftnet.client.calls.locks import Hold
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
-from raftnet.client.lockstate import FREES, Ownership
+from raftnet.client.lockstate import FREES, LockState
 from raftnet.client.values.times import Time
 from raftnet.errors import RaftnetError
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from raftnet.client.aio.client import AsyncClient
 
 
-class AsyncLock(Ownership):
+class AsyncLock(LockState):
     """What AsyncClient.lock gives, and says: an asynchronous context manager. One object may be
     used again and again, by one task at a time.
 

@@ -1,4 +1,4 @@
-"""Performer: how a blocking client has its operations performed.
+"""Runner: how a blocking client has its operations performed.
 
 Rules: each call has a channel of its own (pool.py), so that none waits for another, in any number
 of threads and in processes that a fork makes. What a retry may repeat is session.py's affair, where
@@ -9,14 +9,13 @@ import functools
 import itertools
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
-from raftnet.client.base import Face
+from raftnet.client.base import ClientBase
 from raftnet.client.blocking.link import Link, ask_node
 from raftnet.client.blocking.pool import Channel, Pool
 from raftnet.client.blocking.stopping import Stop
-from raftnet.client.blocking.stream import Stream
 from raftnet.client.calls.state import Known, Shared
 from raftnet.client.calls.steps import Command, Items, Question, result_of
 from raftnet.client.core.clocks import clock
@@ -34,7 +33,7 @@ class _OfThread(Known):
 
     def __init__(self, shared: Shared) -> None:
         super().__init__(shared)
-        self.streams: list[Stream] = []         # under way
+        self.unsettled: list[Callable[[], None]] = []       # waits for each running stream
 
 
 @functools.cache
@@ -43,7 +42,7 @@ def _thread_local(local: type) -> type[_OfThread]:
     return type("_OfThread", (_OfThread, local), {})
 
 
-class Performer(Face):
+class Runner(ClientBase):
     """What a Client is made of."""
 
     _known: _OfThread
@@ -109,7 +108,7 @@ class Performer(Face):
     def _send(self, request: Command, stop: Stop | None = None) -> Any:
         """What a command gives, under the session of a channel."""
         known, shared, pool = self._known, self._shared, self._pool
-        if known.streams:
+        if known.unsettled:
             self._settle_streams()
         command, _, wait_s, marked = request
         if marked is None:
@@ -155,13 +154,13 @@ class Performer(Face):
 
     def _settle_streams(self) -> None:
         """What this thread has given to its streams comes before what it asks for now."""
-        for stream in list(self._known.streams):
-            stream.settle()
+        for settle in list(self._known.unsettled):
+            settle()
 
     def _ask(self, question: Question) -> Any:
         """What a question gives."""
-        kind, body, reply_kind, read, address, of_leader = question
-        deadline = clock() + self._timeout_s
+        kind, body, reply_kind, read, address, of_leader, wait_s = question
+        deadline = clock() + wait_s + self._timeout_s
         if address is None:
             exchange: Any = Read(kind, body, reply_kind, next(self._request_ids) & 0xFFFFFFFF,
                                  of_leader)
@@ -181,7 +180,7 @@ class Performer(Face):
 
     def _exchange(self, exchange: Any, deadline: float) -> None:
         """Perform one that needs no session."""
-        if self._known.streams:
+        if self._known.unsettled:
             self._settle_streams()
         pool = self._pool
         channel = pool.take()

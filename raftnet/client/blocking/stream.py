@@ -1,45 +1,58 @@
-"""A stream of messages into one queue, pipelined: many are on their way at once.
+"""A stream of messages into one queue, pipelined: many are in flight at once.
 
-Rules: a stream has a channel of its own while it lasts. The thread that began it may call the
-client between two ids, and so may the iterator that gives the messages: what the stream was given
-before is then in the queue first. The lock is held wherever the session is touched, never while
-somebody else's code runs.
+Rules: a stream has a channel of its own while it lasts. Each message is a command of its own, so it
+has the same sequence however the requests were cut. The thread that began the stream may call the
+client between two ids, and so may the iterator of the messages: the messages so far are then
+enqueued first. The lock is held whenever the session is used, never while the caller's code runs.
 """
 
 import threading
 from collections.abc import Callable, Iterable, Iterator
+from typing import NamedTuple
 
-from raftnet.client.blocking.pool import Pool
+from raftnet.client.blocking.runner import Runner
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.exchange import EarlierRequest
 from raftnet.client.values.checks import message_data
 from raftnet.client.values.messages import read_ids
 from raftnet.client.values.statuses import check_status
-from raftnet.errors import RefusedError
+from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.wire import queueresults
-from raftnet.wire.requests import Reply
+from raftnet.wire.requests import Reply, decode_reply
 
+OUTCOME_LOST = (ErrorCode.SESSION_EXPIRED, ErrorCode.ALREADY_ACKNOWLEDGED)
 _PLAIN_ID_BYTES = 8         # of an ENQUEUE's result; an ENQUEUE_WITH's is longer
 
 
-class Stream:
-    """`encode` makes the command of one message; the rest is Queue.enqueue_stream's to explain."""
+class InFlight(NamedTuple):
+    """Messages that were sent and not answered, and may have been enqueued."""
 
-    def __init__(self, pool: Pool, streams: "list[Stream]", timeout_s: float,
-                 encode: Callable[[bytes], bytes], refusals: bool):
-        self._pool = pool
-        self._streams = streams         # those of this thread that are under way
-        self._timeout_s = timeout_s     # between two answers
+    session: bytes
+    sequence: int           # of the first
+    messages: int
+
+
+class Stream:
+    """The work behind Queue.enqueue_stream. `encode` makes the command for one message.
+    `after_turn` is called after each wait for the node, and may raise to end the stream."""
+
+    def __init__(self, client: Runner, encode: Callable[[bytes], bytes], refusals: bool,
+                 after_turn: Callable[[], None] = lambda: None):
+        self._pool = client._pool
+        self._unsettled = client._known.unsettled
+        self._timeout_s = client.timeout_s      # between two answers
         self._encode = encode
         self._refusals = refusals
+        self._after_turn = after_turn
         self._lock = threading.Lock()
 
     def ids(self, messages: Iterable[str | bytes | None]) -> Iterator[int | RefusedError]:
-        """The id of each message, in order."""
+        """Yield the id of each message, in order."""
         encode, lock = self._encode, self._lock
-        self._channel = channel = self._pool.take()
-        timeouts = channel.link.timeouts
-        session = channel.session
-        self._streams.append(self)
+        channel = self._pool.take()
+        self._link = channel.link
+        self._session = session = channel.session
+        self._unsettled.append(self._settle)
         try:
             for message in messages:
                 if message is None:
@@ -49,45 +62,89 @@ class Stream:
                     session.submit(encode(message_data(message)))
                     if not session.full:
                         continue
-                    deadline = clock() + self._timeout_s
-                    channel.link.turn(session, deadline, block=False)
-                    while session.full:         # no room for more: wait for answers
-                        channel.link.turn(session, deadline + timeouts.extra_s)
-                    answers = session.take_answers()
-                for reply in answers:
-                    yield from _reply_ids(reply, self._refusals)
+                    self._turn(clock() + self._timeout_s, block=False)
+                    while session.full:
+                        self._await_answer()
+                yield from self.take_ids()
             yield from self._drain()
         except BaseException:
-            # Nobody will ask for what is on its way: it goes on, and later answers are passed over.
+            # The requests in flight continue, and the next user of the link ignores their answers.
             channel.session = self._pool.new_session()
             raise
         finally:
-            self._streams.remove(self)
+            self._unsettled.remove(self._settle)
             self._pool.give_back(channel)
 
-    def settle(self) -> None:
-        """Have all answered that was given to the stream, unless it is doing so now."""
+    def take_ids(self) -> Iterator[int | RefusedError]:
+        """Yield the ids that have arrived and that `ids` has not yielded, as after an error."""
+        with self._lock:
+            answers = self._session.take_answers()
+        for reply in answers:
+            yield from _reply_ids(reply, self._refusals)
+
+    def in_flight(self) -> InFlight | None:
+        """Return the messages whose outcome is unknown after an error; see `resume_stream`."""
+        session = self._session
+        if session.known:
+            return None
+        return InFlight(session.session, session.lowest_unanswered,
+                        session.next_sequence - session.lowest_unanswered)
+
+    def _settle(self) -> None:
+        """Wait until all messages so far are answered, unless the stream is waiting already."""
         if self._lock.acquire(blocking=False):
             try:
-                self._channel.link.finish(self._channel.session, clock() + self._timeout_s)
+                self._link.finish(self._session, clock() + self._timeout_s)
             finally:
                 self._lock.release()
 
     def _drain(self) -> Iterator[int | RefusedError]:
-        session, link = self._channel.session, self._channel.link
         while True:
             with self._lock:
-                answers = session.take_answers()
-                # while we yielded, another call may have brought the rest
-                if not answers and session.unanswered:
-                    before, deadline = session.acknowledged, clock() + self._timeout_s
-                    while session.unanswered and session.acknowledged == before:
-                        link.turn(session, deadline + link.timeouts.extra_s)
+                # while we yielded, another call may have received the rest
+                answers = self._session.take_answers()
+                if not answers and self._session.unanswered:
+                    self._await_answer()
                     continue
             if not answers:
                 return
             for reply in answers:
                 yield from _reply_ids(reply, self._refusals)
+
+    def _await_answer(self) -> None:
+        session = self._session
+        before, deadline = session.acknowledged, clock() + self._timeout_s
+        while session.unanswered and session.acknowledged == before:
+            self._turn(deadline)
+
+    def _turn(self, deadline: float, block: bool = True) -> None:
+        link = self._link
+        link.nodes.awaited = link.awaited
+        try:
+            link.turn(self._session, deadline + link.timeouts.extra_s, block)
+        finally:
+            link.nodes.awaited = None
+        self._after_turn()
+
+
+def resume_stream(client: Runner, session: bytes, sequence: int, late: bool,
+                  commands: list[bytes]) -> list[int | RefusedError]:
+    """Return the outcomes of messages that another process had in flight, enqueueing those that it
+    had not. The two processes may even race.
+
+    `commands` are those of the first messages. The result covers the request in which the first one
+    was sent, which may have had more. Raises RefusedError with a code of OUTCOME_LOST if nobody
+    can tell any more."""
+    request = EarlierRequest(session, sequence, late, commands,
+                             next(client._request_ids) & 0xFFFFFFFF)
+    try:
+        client._exchange(request, clock() + client.timeout_s)
+    except NoAnswerError as error:
+        if request.refused in OUTCOME_LOST:
+            raise RefusedError(request.refused, str(error)) from error
+        raise
+    assert request.answer is not None
+    return list(_reply_ids(decode_reply(request.answer), True))
 
 
 def _reply_ids(reply: Reply, refusals: bool) -> Iterable[int | RefusedError]:

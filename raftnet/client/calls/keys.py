@@ -4,6 +4,7 @@ from raftnet.client.calls.cluster import read_log
 from raftnet.client.calls.steps import Command, Given, Items, Question, Steps, read
 from raftnet.client.calls.transactions import ABSENT, key_condition
 from raftnet.client.values.checks import (
+    check_count,
     key_name,
     message_data,
     milliseconds,
@@ -53,7 +54,7 @@ def delete(key: str | bytes, condition: Condition | dict) -> Command[int | None]
 
 def pages(prefix: str | bytes, local: str | None) -> Given:
     """(key, version, value) of every key that begins so: Items, a page at a time."""
-    prefix, after, more = short_text(prefix, "prefix"), b"", True
+    after, more = b"", True
     while more:
         more, items = yield page(prefix, after, KEYS_PAGE, local)
         if items:
@@ -62,18 +63,19 @@ def pages(prefix: str | bytes, local: str | None) -> Given:
         more = more and bool(items)
 
 
-def page(prefix: bytes, after: bytes, limit: int,
+def page(prefix: str | bytes, after: str | bytes, limit: int,
          local: str | None) -> Question[tuple[bool, list[tuple[bytes, int, bytes]]]]:
     """(whether more follow, up to `limit` of these behind that key)."""
-    return read(kvcommands.encode_kv_list(prefix, after, limit), _read_page, local)
+    return read(kvcommands.encode_kv_list(short_text(prefix, "prefix"), short_text(after, "after"),
+                                          check_count(limit)), _read_page, local)
 
 
-def time_left_ms(key: bytes, expires_ms: int, index: int) -> Steps[int | None]:
+def time_left_ms(key: str | bytes, expires_ms: int, index: int, wait_s: float) -> Steps[int | None]:
     """How long a key stays that was read at that index. The time of a read stands still in an idle
     cluster. That of a request does not, and is in the log."""
-    yield Command(kvcommands.encode_kv_get(key), lambda status, _: status)
+    yield Command(kvcommands.encode_kv_get(key_name(key)), lambda status, _: status, wait_s)
     _, _, entries = yield Question(Kind.LOG, requests.encode_log(False, index + 1, _LOG_PAGE),
-                                   Kind.LOG_REPLY, read_log)
+                                   Kind.LOG_REPLY, read_log, wait_s=wait_s)
     stamps = [batch_stamp(entry.payload) for entry in entries if entry.kind == EntryKind.BATCH]
     return max(expires_ms - stamps[-1], 0) if stamps else None
 

@@ -5,7 +5,7 @@ from typing import Self
 
 from raftnet.client.calls.state import Known
 from raftnet.client.calls.steps import Command, Question, Steps, in_newest_form, read
-from raftnet.client.values.checks import check_count, check_ids, queue_name
+from raftnet.client.values.checks import check_count, check_ids, queue_name, short_text
 from raftnet.client.values.messages import Message, QueueSize, read_messages
 from raftnet.client.values.settings import Settings, setting_value, setting_values
 from raftnet.client.values.statuses import TOO_OLD_MEANING
@@ -55,10 +55,11 @@ def names(local: str | None) -> Steps[list[tuple[str, int]]]:
         found += some
 
 
-def page(after: bytes, limit: int, local: str | None) -> Steps[tuple[Names, bytes]]:
+def page(after: str | bytes, limit: int, local: str | None) -> Steps[tuple[Names, bytes]]:
     """Up to `limit` of these behind that name, perhaps none; and the name to go on behind, which is
     empty at the end."""
-    found = yield read(commands.encode_queues(after, limit), _read_names, local)
+    command = commands.encode_queues(short_text(after, "after"), check_count(limit))
+    found = yield read(command, _read_names, local)
     if not found:               # a page may end early: only one without any is the last
         return [], b""
     last = found[-1][0]

@@ -39,6 +39,7 @@ class Question(NamedTuple, Generic[Result]):
     read: Callable[[Known, bytes], Result]  # the reply's body
     address: str | None = None
     of_leader: bool = False         # a STATUS that only the leader's answer satisfies
+    wait_s: float = 0.0             # added to the time limit
 
 
 class Items(NamedTuple):

@@ -52,6 +52,7 @@ class Read:
         self._request_id = request_id
         self._send = True
         self.answer: bytes | None = None    # the reply's body
+        self.refused = 0                    # the code of the newest refusal
 
     @property
     def unanswered(self) -> bool:
@@ -75,16 +76,46 @@ class Read:
             return None
         if kind == Kind.ERROR:
             code, leader, text = requests.decode_error(body)
-            self._send = True
-            return Refusal(code, text, leader)
-        if kind != self._reply_kind:
+            refusal: Refusal | None = Refusal(code, text, leader)
+        elif kind == self._reply_kind:
+            refusal = self._check(body)
+        else:
             raise MalformedError(f"a frame of kind {kind} does not answer that")
-        if self._of_leader:
-            status = requests.decode_status(body)
-            if status.role != "leader":
-                self._send = True
-                return Refusal(ErrorCode.NOT_LEADER, "", status.leader)
-        self.answer = body
+        if refusal is None:
+            self.answer = body
+        else:
+            self._send, self.refused = True, refusal.code
+        return refusal
+
+    def _check(self, body: bytes) -> Refusal | None:
+        """Return a Refusal if this reply does not answer the request."""
+        if self._of_leader and (status := requests.decode_status(body)).role != "leader":
+            return Refusal(ErrorCode.NOT_LEADER, "", status.leader)
+        return None
+
+
+class EarlierRequest(Read):
+    """A request of a session that another process began, sent again with the same sequences.
+
+    Commands that were executed return their kept replies, and the others are executed now. If the
+    session may have ended (`late`), nothing is executed unless it still exists."""
+
+    known = False
+
+    def __init__(self, session: bytes, sequence: int, late: bool, commands: list[bytes],
+                 request_id: int) -> None:
+        # a session that has ended refuses a request that acknowledges anything
+        body = requests.encode_request(session, sequence, sequence if late else sequence - 1,
+                                       commands)
+        super().__init__(Kind.REQUEST, body, Kind.REPLY, request_id)
+        self._sequence = sequence
+
+    def _check(self, body: bytes) -> Refusal | None:
+        reply = requests.decode_reply(body)
+        if reply.refusal is not None:
+            return Refusal(*reply.refusal, "")
+        if reply.first_sequence != self._sequence:
+            raise MalformedError("REPLY: its sequences are not those of the request")
         return None
 
 

@@ -8,7 +8,7 @@ from hashlib import sha256
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.aio.stream import Stream
 from raftnet.client.calls.enqueues import encode_enqueue
-from raftnet.client.values.checks import check_request_bytes
+from raftnet.client.values.checks import check_request_bytes, queue_name
 from raftnet.client.values.messages import Enqueued
 from raftnet.config import WireConfig
 from raftnet.errors import (
@@ -130,9 +130,8 @@ def _lines(body: bytes) -> Iterator[bytes]:
 
 def _encoder(queue: AsyncQueue, options: tuple[int, float, float],
              dedup: bytes) -> Callable[[bytes], bytes]:
-    numbers = itertools.count(1)
-    return lambda line: encode_enqueue(queue._name, [line], *options,
-                                       [_line_id(dedup, next(numbers))])
+    name, numbers = queue_name(queue.name), itertools.count(1)
+    return lambda line: encode_enqueue(name, [line], *options, [_line_id(dedup, next(numbers))])
 
 
 def _line_id(dedup: bytes, number: int) -> bytes:

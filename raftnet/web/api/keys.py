@@ -5,7 +5,6 @@ import re
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Any, NamedTuple
 
-from raftnet.client.calls import keys as calls
 from raftnet.client.calls.transactions import ABSENT
 from raftnet.client.values.checks import U64_MAX, key_name
 from raftnet.client.values.messages import KeyItem
@@ -108,9 +107,7 @@ async def _time_left_ms(call: Call, key: bytes, item: KeyItem) -> int | None:
     """How long it stays; None where that can't be known now."""
     try:
         async with asyncio.timeout(_TIME_WAIT_S):
-            left: int | None = await call.client._perform(
-                calls.time_left_ms(key, item.expires_ms, call.client.read_index or 0))
-            return left
+            return await call.client.kv_time_left_ms(key, item)
     except (RaftnetError, TimeoutError):
         return None
 
@@ -186,7 +183,7 @@ async def _pages(call: Call) -> AsyncIterator[list[tuple[bytes, int, bytes]]]:
     left, more = call.given.get("limit"), True
     while more and left != 0:
         count = _PAGE if left is None else min(left, _PAGE)
-        more, page = await call.client._perform(calls.page(prefix, last, count, None))
+        more, page = await call.client.kv_page(prefix, last, count)
         if not page:
             return
         yield page

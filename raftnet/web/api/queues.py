@@ -110,7 +110,7 @@ async def _pages(call: Call) -> AsyncIterator[calls.Names]:
     prefix, part = given.get("prefix", b""), given.get("search", b"")
     last, left = max(given.get("after", b""), _before(prefix)), given.get("limit")
     while left != 0:
-        page, last = await call.client._perform(calls.page(last, _PAGE, None))
+        page, last = await call.client.queues_page(last, _PAGE)
         found = [item for item in page if item[0].startswith(prefix) and part in item[0]][:left]
         if found:
             yield found

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.aio.connection import IdleWires, ask_node
+from raftnet.client.aio.connection import ask_node
 from raftnet.errors import RaftnetError
 from raftnet.report import why
 from raftnet.report.clusterview import ClusterView, Look
@@ -30,7 +30,7 @@ class Asking:
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
-        client._idle_wires = IdleWires()
+        client.keep_connections()
         self._limits_s: dict[str, float] = {}       # by address, where it is not the usual one
 
     async def statuses(self, found: dict[str, NodeStatus | str],

@@ -4,7 +4,6 @@ folder the next one asked for is the first behind the whole folder."""
 import codecs
 from typing import Any
 
-from raftnet.client.calls import keys as calls
 from raftnet.config import WireConfig
 from raftnet.report.jsonforms import printable
 from raftnet.web.page.queues import path_of
@@ -24,7 +23,7 @@ async def list_folder(stream: Stream, prefix: bytes, after: bytes) -> dict[str, 
     keys: list[dict[str, Any]] = []
     more = True
     while more and len(folders) + len(keys) < _SHOWN:
-        more, found = await client._perform(calls.page(prefix, after, _ASKED, leader))
+        more, found = await client.kv_page(prefix, after, _ASKED, leader)
         more = more and bool(found)
         for place, (key, version, value) in enumerate(found, 1):
             if key <= after:
