@@ -132,7 +132,7 @@ def _result_text(command: bytes, status: int, payload: bytes) -> str:
 
 def _results_text(command: bytes, payload: bytes) -> str:
     """Of a list of commands."""
-    inner = transactions.commands_in(command)
+    inner = transactions.decode_list(command)[1]
     found = [_result_text(piece, *result) or "done"
              for piece, result in zip(inner, commands.decode_execute_result(payload), strict=True)]
     return f"[{'; '.join(found)}]"

@@ -6,7 +6,8 @@ command sets off anything else: nobody waits at the queue, and no message has to
 enqueue adds all of its messages or none, so after a refusal the commands can be tried one by one.
 """
 
-from raftnet.machine.executor import OK, Executor, Result
+from raftnet.machine.executor import Executor
+from raftnet.machine.handlers import OK, Result
 from raftnet.wire import commands, queuecommands, queueresults
 
 _LENGTH_BYTES = 4           # before a command

@@ -12,17 +12,16 @@ from operator import attrgetter
 from raftnet.machine.deadlines import DueQueues
 from raftnet.machine.eventcounts import (DELIVERY_LIMIT, DONE, EXPIRED, add_events,
                                          count_events)
+from raftnet.machine.handlers import LIMIT, OK, REPLY_FULL, Result
 from raftnet.machine.leases import Lease
 from raftnet.machine.message import Message, later, longer_history
 from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES, Queue
-from raftnet.machine.settings import Settings, default_dead_letter, defaults_of
 from raftnet.machine.senttimes import SPARE, Finder, forget
-from raftnet.wire.commands import Status
+from raftnet.machine.settings import Settings, default_dead_letter, defaults_of
 from raftnet.wire.queuecommands import Expired
 from raftnet.wire.queueresults import (Event, Reason, encode_lease_result,
                                        encode_lease_with_result)
 
-OK, LIMIT, REPLY_FULL = int(Status.OK), int(Status.LIMIT), int(Status.REPLY_FULL)
 _DROP = int(Expired.DROP)
 _LEASE_EXPIRED, _TTL_EXPIRED = int(Reason.LEASE_EXPIRED), int(Reason.TTL_EXPIRED)
 # What a leased message costs beside its bytes: MESSAGE_OVERHEAD_BYTES, delivery, deliveries.
@@ -30,8 +29,6 @@ LEASED_OVERHEAD_BYTES = MESSAGE_OVERHEAD_BYTES + 12
 TOLD_OVERHEAD_BYTES = LEASED_OVERHEAD_BYTES + 12        # and when it was sent, and a length
 _DOUBLINGS_MAX = 63         # of a back-off: more than any maximum
 _TEXTS_BOUNDED_SINCE = 3    # version of the replicated state: before, only events were counted
-
-Result = tuple[int, bytes]
 
 
 class Deliveries:

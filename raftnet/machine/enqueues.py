@@ -11,17 +11,15 @@ live begins when the message is first ready.
 from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.eventcounts import count_events
-from raftnet.machine.handlers import Prepared, Result, handles
+from raftnet.machine.handlers import FULL, LIMIT, OK, REPLY_FULL, Prepared, Result, handles
 from raftnet.machine.message import Message, later
 from raftnet.machine.queue import Queue
 from raftnet.machine.settings import defaults_of
 from raftnet.wire import commands, queuecommands
-from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Overflow
 from raftnet.wire.queueresults import Event, Reason, encode_enqueue_with_result
 
-OK, LIMIT, REPLY_FULL, FULL = map(int, (Status.OK, Status.LIMIT, Status.REPLY_FULL, Status.FULL))
 _REFUSE = int(Overflow.REFUSE)
 _OVERFLOW = int(Reason.OVERFLOW)
 _RESULT_BYTES = 4           # of an ENQUEUE_WITH, and

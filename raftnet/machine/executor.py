@@ -28,7 +28,8 @@ from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.enqueues import Enqueues
 from raftnet.machine.eventcounts import DONE, add_events
-from raftnet.machine.handlers import Prepared, Result, handlers_of, handles
+from raftnet.machine.handlers import (EMPTY, LIMIT, MALFORMED, OK, REPLY_FULL, UNKNOWN, Prepared,
+                                      Result, handlers_of, handles)
 from raftnet.machine.kv import KeyValue
 from raftnet.machine.kvoperations import KvOperations
 from raftnet.machine.leases import Leases
@@ -40,13 +41,9 @@ from raftnet.machine.queues import Queues
 from raftnet.machine.senttimes import SPARE, forget
 from raftnet.machine.waits import Wait, Waits
 from raftnet.wire import commands, queuecommands
-from raftnet.wire.commands import Status
-from raftnet.wire.operations import Operation
+from raftnet.wire.operations import LISTS, Operation
 
-# Plain numbers: looking a member up in an enum class costs more than a command may.
 _DEQUEUE, _LEASE_WITH = int(Operation.DEQUEUE), int(Operation.LEASE_WITH)
-_EXECUTE, _TRANSACT = int(Operation.EXECUTE), int(Operation.TRANSACT)
-OK, EMPTY, MALFORMED, UNKNOWN, LIMIT, REPLY_FULL, CANCELLED = map(int, list(Status)[:7])
 _COUNT_TEXT = b"count: 1 to dequeue_count_max"
 
 
@@ -139,10 +136,8 @@ class Executor:
         if command == self._single[0]:
             return self._dequeue_one(self._single[1])
         operation = command[0] if command else 0
-        if operation == _EXECUTE:
-            result = transactions.execute(self, command)
-        elif operation == _TRANSACT:
-            result = transactions.transact(self, command)
+        if operation in LISTS:
+            result = transactions.perform(self, command)
         else:
             handler = self._handlers.get(operation)
             if handler is None:

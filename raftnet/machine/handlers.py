@@ -9,7 +9,12 @@ import inspect
 from collections.abc import Callable
 from typing import TypeVar
 
+from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
+
+# Plain numbers: looking a member up in an enum class costs more than a command may.
+(OK, EMPTY, MALFORMED, UNKNOWN, LIMIT, REPLY_FULL, CANCELLED, STALE, FULL, CONFLICT, IN_USE,
+ ABORTED) = map(int, Status)
 
 Result = tuple[int, bytes]
 Prepared = tuple[int, tuple | bytes]

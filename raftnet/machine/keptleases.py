@@ -30,7 +30,7 @@ from raftnet.wire.requests import (
     decode_results,
     encode_reply_results,
 )
-from raftnet.wire.transactions import commands_in
+from raftnet.wire.transactions import decode_list
 
 KEPT, LEASED, LIST, LEASED_WITH = 255, 255, 254, 253
 _KEPT = bytes((KEPT,))
@@ -90,7 +90,7 @@ def _shortened(commands: list[bytes], results: list[Result]) -> list[Result]:
             payload = _REFERENCE.pack(delivery, count)
         elif operation in LISTS:
             before = decode_execute_result(payload)
-            after = _shortened(commands_in(command), before)
+            after = _shortened(decode_list(command)[1], before)
             if after != before:
                 status, payload = LIST, encode_execute_result(after)
         kept.append((status, payload))

@@ -6,17 +6,14 @@ eight of a version: its command has as many, and so no change of a key fails for
 keys that a LIST passes over count against what the request may move.
 """
 
-from raftnet.machine.handlers import Prepared, Result, handles
+from raftnet.machine.handlers import (CONFLICT, EMPTY, LIMIT, OK, REPLY_FULL, Prepared,
+                                      Result, handles)
 from raftnet.machine.kv import Item
 from raftnet.machine.message import later
 from raftnet.wire import kvcommands
-from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.operations import Operation
 
-OK, EMPTY, LIMIT, REPLY_FULL, CONFLICT = (
-    int(Status.OK), int(Status.EMPTY), int(Status.LIMIT), int(Status.REPLY_FULL),
-    int(Status.CONFLICT))
 _NONE, _ABSENT, _PRESENT, _EQUALS, _VERSION = map(int, ConditionKind)
 _LIST_TEXT = b"limit: 1 to list_count_max"
 _GET_BYTES = 16             # of its result beside the value: version, expiry

@@ -26,15 +26,16 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError
 from raftnet.machine import bulkenqueue, cost, keptleases
 from raftnet.machine.cost import Runs
-from raftnet.machine.executor import CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN, Executor
+from raftnet.machine.executor import Executor
+from raftnet.machine.handlers import CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN
 from raftnet.machine.keptleases import Done
 from raftnet.machine.kv import Change
 from raftnet.machine.sessions import Session, Sessions
-from raftnet.machine.versions import hide_newer, hide_newer_operations
+from raftnet.machine.versions import hide_newer
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.membership import decode_membership
 from raftnet.wire import commands, operations, requests
-from raftnet.wire.operations import Operation
+from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.requests import (
     INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, SESSION_BYTES)
 
@@ -194,9 +195,8 @@ class Machine:
             return MALFORMED, b""
         if len(pieces) != 1 or not pieces[0]:
             return MALFORMED, b""
-        if self.state_version < self._state_version_max:
-            pieces = hide_newer_operations(pieces, self.state_version)
-        if pieces[0][0] not in _READS:
+        operation = pieces[0][0]
+        if operation not in _READS or OPERATION_SINCE[operation] > self.state_version:
             return UNKNOWN, b""
         self.executor.now_ms = self.time_ms
         self.executor.begin_request()

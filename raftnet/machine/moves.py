@@ -11,14 +11,12 @@ from typing import Any
 from raftnet.machine import middle
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.eventcounts import PURGED, PURGED_LEASED, count_events
-from raftnet.machine.handlers import Prepared, Result, handles
+from raftnet.machine.handlers import LIMIT, OK, REPLY_FULL, Prepared, Result, handles
 from raftnet.machine.queue import Item, Queue
 from raftnet.wire import queuecommands, queueresults
-from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event, Reason
 
-OK, LIMIT, REPLY_FULL = int(Status.OK), int(Status.LIMIT), int(Status.REPLY_FULL)
 _REDRIVEN = int(Reason.REDRIVEN)
 _MOVED_BYTES = 16           # the result of PURGE and REDRIVE
 _PASSED_PER_MOVED = 10      # messages that REDRIVE looks at for each that it may move

@@ -10,18 +10,16 @@ from itertools import islice
 
 from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
-from raftnet.machine.handlers import Prepared, Result, handles
+from raftnet.machine.handlers import (EMPTY, IN_USE, LIMIT, OK, REPLY_FULL, STALE, Prepared,
+                                      Result, handles)
 from raftnet.machine.leases import Lease
 from raftnet.machine.queue import Queue
 from raftnet.machine.settings import Settings, defaults_of
 from raftnet.wire import queuecommands, queueresults
-from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Description, Outcome, Reason
 
-OK, EMPTY, LIMIT, REPLY_FULL, STALE, IN_USE = map(int, (
-    Status.OK, Status.EMPTY, Status.LIMIT, Status.REPLY_FULL, Status.STALE, Status.IN_USE))
 _, _STALE, _DEAD_LETTERED = map(int, Outcome)       # 0 is DONE
 _NACKED = int(Reason.NACKED)
 _DEAD_LETTER = int(Setting.DEAD_LETTER)
@@ -128,20 +126,18 @@ class QueueOperations:
 
     @handles(Operation.LEASES)
     def _prepare_leases(self, command: bytes) -> Prepared:
-        return self._limited(self._leases, *queuecommands.decode_leases(command),
-                             self._config.shown_count_max, b"limit: 1 to shown_count_max")
+        name, limit = queuecommands.decode_leases(command)
+        return self._limited(self._leases, name, limit, limit)
 
     @handles(Operation.INSPECT, Operation.INSPECT_WITH)
     def _prepare_inspect(self, command: bytes) -> Prepared:
         name, limit = queuecommands.decode_inspect(command)
-        return self._limited(self._inspect, name, limit, self._config.shown_count_max,
-                             b"limit: 1 to shown_count_max", (limit, command[0] == _INSPECT_WITH))
+        return self._limited(self._inspect, name, limit, (limit, command[0] == _INSPECT_WITH))
 
-    def _limited(self, function, name: bytes, limit: int, most: int, text: bytes,
-                 argument: tuple | None = None) -> Prepared:
-        if not 1 <= limit <= most:
-            return LIMIT, text
-        return OK, (function, name, argument or limit)
+    def _limited(self, function, name: bytes, limit: int, argument: object) -> Prepared:
+        if not 1 <= limit <= self._config.shown_count_max:
+            return LIMIT, b"limit: 1 to shown_count_max"
+        return OK, (function, name, argument)
 
     # --- deliveries
 

@@ -13,46 +13,26 @@ position of the command.
 """
 
 from raftnet.errors import MalformedError
+from raftnet.machine.handlers import (ABORTED, CONFLICT, FULL, IN_USE, LIMIT, MALFORMED, OK,
+                                      REPLY_FULL, STALE, UNKNOWN, Result)
 from raftnet.machine.kvoperations import holds
 from raftnet.wire import commands
-from raftnet.wire.commands import Status
-from raftnet.wire.transactions import (KeyCondition, QueueCondition, TransactCondition,
-                                       decode_transact, encode_aborted_result,
-                                       encode_conflict_result)
+from raftnet.wire.transactions import (KeyCondition, QueueCondition, TransactCondition, decode_list,
+                                       encode_aborted_result, encode_conflict_result)
 
-OK, MALFORMED, UNKNOWN, LIMIT, REPLY_FULL, CONFLICT, ABORTED = map(int, (
-    Status.OK, Status.MALFORMED, Status.UNKNOWN, Status.LIMIT, Status.REPLY_FULL, Status.CONFLICT,
-    Status.ABORTED))
-_UNDOING = frozenset(map(int, (
-    Status.MALFORMED, Status.UNKNOWN, Status.LIMIT, Status.REPLY_FULL, Status.STALE, Status.FULL,
-    Status.CONFLICT, Status.IN_USE)))
+_UNDOING = frozenset((MALFORMED, UNKNOWN, LIMIT, REPLY_FULL, STALE, FULL, CONFLICT, IN_USE))
 _PLAIN = (MALFORMED, UNKNOWN, LIMIT, REPLY_FULL)    # answered as they are, without the position
 _HEAD_BYTES = 4             # of the result: a count, or the position of a condition
 
-Result = tuple[int, bytes]
 
-
-def execute(executor, command: bytes) -> Result:
-    """An EXECUTE."""
+def perform(executor, command: bytes) -> Result:
+    """An EXECUTE, or a TRANSACT: the same, where all of its conditions hold."""
     try:
-        operations = commands.decode_execute(command)
-    except MalformedError:
-        return MALFORMED, b""
-    return _perform(executor, [], operations)
-
-
-def transact(executor, command: bytes) -> Result:
-    """A TRANSACT: as EXECUTE, where all of its conditions hold."""
-    try:
-        conditions, operations = decode_transact(command)
+        conditions, operations = decode_list(command)
     except MalformedError:
         return MALFORMED, b""
     if len(conditions) > executor.config.conditions_max:
         return executor.text(LIMIT, b"conditions_max")
-    return _perform(executor, conditions, operations)
-
-
-def _perform(executor, conditions: list, operations: list[bytes]) -> Result:
     if len(operations) > executor.config.execute_operations_max:
         return executor.text(LIMIT, b"execute_operations_max")
     status, actions = executor.prepare_all(operations)

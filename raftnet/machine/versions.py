@@ -10,11 +10,10 @@ this program; else it costs a comparison a batch.
 """
 
 from raftnet.wire import queuecommands
-from raftnet.wire.operations import OPERATION_SINCE, Operation
+from raftnet.wire.operations import LISTS, OPERATION_SINCE, Operation
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
 
 _NEVER_GIVEN = 0                # no operation and no setting has or will have that number
-_EXECUTE = int(Operation.EXECUTE)
 _TRANSACT = int(Operation.TRANSACT)
 _CONFIGURE = int(Operation.CONFIGURE)
 _SETTING_BYTES = 9
@@ -28,48 +27,28 @@ def hide_newer(body: bytes, version: int) -> bytes:
     return bytes(data)
 
 
-def hide_newer_operations(pieces: list[bytes], version: int) -> list[bytes]:
-    """The same for commands without their lengths."""
-    hidden = []
-    for piece in pieces:
-        data = bytearray(piece)
-        _hide_one(data, 0, len(data), version)
-        hidden.append(bytes(data))
-    return hidden
-
-
-def _hide(data: bytearray, offset: int, end: int, version: int) -> None:
-    """In the commands from `offset` to `end`; what is cut short there is malformed anyhow."""
+def _hide(data: bytearray, offset: int, end: int, version: int, in_list: bool = False) -> None:
+    """In the commands from `offset` to `end`; what is cut short there is malformed anyhow. Lists
+    are entered one level deep: a list in a list is refused whatever is in it."""
     while offset + 4 <= end:
         start = offset + 4
         offset = start + int.from_bytes(data[offset:start], "big")
-        if offset > end:
-            return
-        _hide_one(data, start, offset, version)
+        if start < offset <= end:
+            _hide_newer(data, start, offset, version)
+            if not in_list and data[start] in LISTS:
+                _hide(data, _first_command(data, start, offset), offset, version, in_list=True)
 
 
-def _hide_one(data: bytearray, start: int, stop: int, version: int) -> None:
-    if start == stop:
-        return
-    _hide_newer(data, start, stop, version)
-    if data[start] == _EXECUTE:
-        _hide_list(data, start + _LIST_HEAD_BYTES, stop, version)
-    elif data[start] == _TRANSACT:
-        offset = start + _LIST_HEAD_BYTES
-        for _ in range(int.from_bytes(data[start + 1:offset], "big")):
-            if offset >= stop:
-                return
-            offset += 4 + int.from_bytes(data[offset:offset + 4], "big")
-        _hide_list(data, offset + 4, stop, version)
-
-
-def _hide_list(data: bytearray, offset: int, stop: int, version: int) -> None:
-    """In the commands of a list. One level: a list in a list is refused whatever is in it."""
-    while offset + 4 <= stop:
-        inner = offset + 4
-        offset = inner + int.from_bytes(data[offset:inner], "big")
-        if inner < offset <= stop:
-            _hide_newer(data, inner, offset, version)
+def _first_command(data: bytearray, start: int, stop: int) -> int:
+    """Return the offset of a list's first command, or one from `stop` on if it is cut short."""
+    offset = start + _LIST_HEAD_BYTES
+    if data[start] != _TRANSACT:
+        return offset
+    for _ in range(int.from_bytes(data[start + 1:offset], "big")):      # the conditions
+        if offset >= stop:
+            break
+        offset += 4 + int.from_bytes(data[offset:offset + 4], "big")
+    return offset + 4
 
 
 def _hide_newer(data: bytearray, start: int, stop: int, version: int) -> None:

@@ -63,7 +63,7 @@ def _deleted(command: bytes, machine: Machine) -> tuple[int, int]:
 
 
 def _listed(command: bytes, machine: Machine) -> tuple[int, int]:
-    return _sum(transactions.commands_in(command), machine)
+    return _sum(transactions.decode_list(command)[1], machine)
 
 
 # An effect that is missing here fails the import.

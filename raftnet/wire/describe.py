@@ -1,5 +1,5 @@
-"""The one-line text form of commands, results, requests and batches, for `mqclient log` and the
-tools. The parts of a text come from describevalues.py and describeresults.py.
+"""The one-line text form of commands, results and batches, for `mqclient log` and the tools. The
+parts of a text come from describevalues.py and describeresults.py.
 
 Rules: each text is one printable line, and nothing here raises: what cannot be read is shown as
 what it is. Long messages and long lists are cut, with a note of how much was left out.
@@ -14,6 +14,7 @@ from raftnet.wire import describeresults as results
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import (MESSAGES_SHOWN, describe_bytes, describe_list,
                                          describe_name, describe_settings)
+from raftnet.wire.fields import decode_name
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.operations import LISTS, Operation
 from raftnet.wire.transactions import U64_MAX, KeyCondition, QueueCondition, TransactCondition
@@ -159,8 +160,8 @@ def _redrive_with(command: bytes) -> str:
     return text + (f" ids {describe_list(map(str, ids), len(ids))}" if ids else "")
 
 
-def _queue(command: bytes) -> str:
-    return describe_name(queuecommands.decode_describe(command))
+def _name(command: bytes) -> str:
+    return describe_name(decode_name(command))
 
 
 # --- commands on keys
@@ -176,10 +177,6 @@ def _condition(condition: Condition) -> str:
 
 def _if(condition: Condition) -> str:
     return f" if {_condition(condition)}" if condition.kind else ""
-
-
-def _kv_get(command: bytes) -> str:
-    return describe_name(kvcommands.decode_kv_get(command))
 
 
 def _kv_put(command: bytes) -> str:
@@ -202,10 +199,6 @@ def _kv_list(command: bytes) -> str:
 # --- lists of commands
 
 
-def _execute(command: bytes) -> str:
-    return _command_list(commands.decode_execute(command))
-
-
 def _command_list(inner: list[bytes]) -> str:
     shown = []
     for piece in inner[:MESSAGES_SHOWN]:
@@ -216,8 +209,8 @@ def _command_list(inner: list[bytes]) -> str:
     return f"[{_clauses(shown, len(inner))}]"
 
 
-def _transact(command: bytes) -> str:
-    conditions, inner = transactions.decode_transact(command)
+def _list(command: bytes) -> str:
+    conditions, inner = transactions.decode_list(command)
     shown = [_transact_condition(condition) for condition in conditions[:MESSAGES_SHOWN]]
     return ((f"when [{_clauses(shown, len(conditions))}] " if conditions else "")
             + _command_list(inner))
@@ -261,14 +254,14 @@ _CONFLICT = {Status.CONFLICT: results.found_instead}
 _TEXTS = {
     Operation.ENQUEUE: _Texts(_enqueue, results.enqueued),
     Operation.DEQUEUE: _Texts(_dequeue, results.message_list),
-    Operation.EXECUTE: _Texts(_execute, _executed, {Status.ABORTED: _aborted}),
+    Operation.EXECUTE: _Texts(_list, _executed, {Status.ABORTED: _aborted}),
     Operation.PEEK: _Texts(_peek, results.message_list),
     Operation.SIZE: _Texts(_size, results.queue_size),
     Operation.QUEUES: _Texts(_queues, results.queue_list),
     Operation.CLOSE: _Texts(_nothing, results.in_hex),
     Operation.CANCEL: _Texts(_cancel, results.in_hex),
     Operation.TIME: _Texts(_nothing, results.in_hex),
-    Operation.TRANSACT: _Texts(_transact, _executed, {
+    Operation.TRANSACT: _Texts(_list, _executed, {
         Status.ABORTED: _aborted, Status.CONFLICT: results.failing_condition}),
     Operation.ENQUEUE_WITH: _Texts(_enqueue_with, results.enqueued_with),
     Operation.LEASE: _Texts(_lease, results.delivered),
@@ -277,38 +270,24 @@ _TEXTS = {
     Operation.NACK: _Texts(_nack, results.outcomes, {Status.STALE: results.outcomes}),
     Operation.EXTEND: _Texts(_extend, results.outcomes, {Status.STALE: results.outcomes}),
     Operation.CONFIGURE: _Texts(_configure, results.in_hex),
-    Operation.DELETE_QUEUE: _Texts(_queue, results.in_hex),
+    Operation.DELETE_QUEUE: _Texts(_name, results.in_hex),
     Operation.PURGE: _Texts(_limited, results.purged),
     Operation.REDRIVE: _Texts(_redrive, results.redriven),
     Operation.PURGE_WITH: _Texts(_purge_with, results.purged),
     Operation.REDRIVE_WITH: _Texts(_redrive_with, results.redriven_with),
-    Operation.DESCRIBE: _Texts(_queue, results.description),
-    Operation.DESCRIBE_WITH: _Texts(_queue, results.description_with),
+    Operation.DESCRIBE: _Texts(_name, results.description),
+    Operation.DESCRIBE_WITH: _Texts(_name, results.description_with),
     Operation.LEASES: _Texts(_limited, results.lease_list),
     Operation.INSPECT: _Texts(_limited, results.inspected),
     Operation.INSPECT_WITH: _Texts(_limited, results.inspected_with),
-    Operation.KV_GET: _Texts(_kv_get, results.key_value),
+    Operation.KV_GET: _Texts(_name, results.key_value),
     Operation.KV_PUT: _Texts(_kv_put, results.key_version, _CONFLICT),
     Operation.KV_DELETE: _Texts(_kv_delete, results.key_version, _CONFLICT),
     Operation.KV_LIST: _Texts(_kv_list, results.key_list),
 }
 
 
-# --- requests and batches
-
-
-def describe_request(body: bytes) -> list[str]:
-    """A REQUEST's body: a line for each command, `session:sequence command`."""
-    try:
-        session, first, _, count = requests.decode_request_head(body)
-        pieces = commands.split_commands(body, requests.REQUEST_HEAD_BYTES)
-    except MalformedError as error:
-        return [f"malformed request: {error}"]
-    lines = [f"{session.hex()}:{first + place} {describe_command(piece)}"
-             for place, piece in enumerate(pieces)]
-    if len(pieces) != count:
-        lines.append(f"malformed request: {count} commands announced, {len(pieces)} there")
-    return lines
+# --- batches
 
 
 def describe_batch(payload: bytes) -> list[str]:

@@ -82,3 +82,10 @@ def check_end(data: bytes, offset: int) -> None:
     """Raise MalformedError where something follows."""
     if offset != len(data):
         raise MalformedError("bytes follow the end")
+
+
+def decode_name(command: bytes) -> bytes:
+    """Return the name that is a command's only argument."""
+    name, offset = take_name(command)
+    check_end(command, offset)
+    return name

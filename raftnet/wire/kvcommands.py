@@ -18,8 +18,9 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire.fields import (check_end, encode_command, encode_counted, encode_name,
-                                 encode_text, take, take_counted, take_name, take_rest, take_text)
+from raftnet.wire.fields import (check_end, decode_name, encode_command, encode_counted,
+                                 encode_name, encode_text, take, take_counted, take_name, take_rest,
+                                 take_text)
 from raftnet.wire.operations import Operation
 
 
@@ -87,11 +88,7 @@ def encode_kv_get(key: bytes) -> bytes:
     return encode_command(Operation.KV_GET, encode_name(key))
 
 
-def decode_kv_get(command: bytes) -> bytes:
-    """The key."""
-    key, offset = take_name(command)
-    check_end(command, offset)
-    return key
+decode_kv_get = decode_name
 
 
 def encode_kv_put(key: bytes, value: bytes, ttl_ms: int = 0,
@@ -170,10 +167,6 @@ def decode_version_result(payload: bytes) -> int:
     if len(payload) != _U64.size:
         raise MalformedError("not a version")
     return _U64.unpack(payload)[0]
-
-
-encode_kv_put_result = encode_kv_delete_result = encode_version_result
-decode_kv_put_result = decode_kv_delete_result = decode_version_result
 
 
 def encode_kv_conflict(version: int, value: bytes) -> bytes:

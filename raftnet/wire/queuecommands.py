@@ -28,9 +28,9 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire.commands import split_messages
-from raftnet.wire.fields import (check_end, encode_command, encode_name, encode_text, take,
-                                 take_name, take_rest, take_text)
+from raftnet.wire.commands import decode_peek, split_messages
+from raftnet.wire.fields import (check_end, decode_name, encode_command, encode_name, encode_text,
+                                 take, take_name, take_rest, take_text)
 from raftnet.wire.operations import ROWS, Operation
 
 QUEUE_BACKOFF = 0xFFFF_FFFF_FFFF_FFFF       # delay of a NACK: the one that the queue's settings say
@@ -289,11 +289,7 @@ def encode_delete_queue(queue: bytes) -> bytes:
     return encode_command(Operation.DELETE_QUEUE, encode_name(queue))
 
 
-def decode_delete_queue(command: bytes) -> bytes:
-    """The queue."""
-    queue, offset = take_name(command)
-    check_end(command, offset)
-    return queue
+decode_delete_queue = decode_describe = decode_name
 
 
 def encode_purge(queue: bytes, limit: int) -> bytes:
@@ -301,10 +297,7 @@ def encode_purge(queue: bytes, limit: int) -> bytes:
     return encode_command(Operation.PURGE, encode_name(queue), _U32.pack(limit))
 
 
-def decode_purge(command: bytes) -> tuple[bytes, int]:
-    """(queue, limit)."""
-    queue, offset = take_name(command)
-    return queue, take_rest(_U32, command, offset)[0]
+decode_purge = decode_leases = decode_inspect = decode_peek     # (queue, limit)
 
 
 def encode_redrive(queue: bytes, to: bytes = b"", limit: int = 1_000) -> bytes:
@@ -367,20 +360,11 @@ def encode_describe(queue: bytes) -> bytes:
     return encode_command(Operation.DESCRIBE, encode_name(queue))
 
 
-decode_describe = decode_delete_queue       # the same layout, as the next ones have PURGE's
-
-
 def encode_leases(queue: bytes, limit: int) -> bytes:
     """Result: the oldest deliveries under way (queueresults.LeaseUnderWay)."""
     return encode_command(Operation.LEASES, encode_name(queue), _U32.pack(limit))
 
 
-decode_leases = decode_purge
-
-
 def encode_inspect(queue: bytes, limit: int) -> bytes:
     """Result: the first messages with what is known of them (queueresults.Inspected)."""
     return encode_command(Operation.INSPECT, encode_name(queue), _U32.pack(limit))
-
-
-decode_inspect = decode_purge

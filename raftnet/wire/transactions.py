@@ -60,6 +60,7 @@ TransactCondition = KeyCondition | QueueCondition | LeasedCondition
 _U32 = struct.Struct(">I")
 _TWO_U64 = struct.Struct(">QQ")
 _ABORTED = struct.Struct(">IB")         # position, status
+_EXECUTE = int(Operation.EXECUTE)
 _KEY, _QUEUE, _LEASED = map(int, Subject)
 
 
@@ -94,11 +95,9 @@ def decode_transact(command: bytes) -> tuple[list[TransactCondition], list[bytes
     return conditions, commands
 
 
-def commands_in(command: bytes) -> list[bytes]:
-    """Return the commands of an EXECUTE or a TRANSACT, without their lengths."""
-    if command[0] == Operation.EXECUTE:
-        return decode_execute(command)
-    return decode_transact(command)[1]
+def decode_list(command: bytes) -> tuple[list[TransactCondition], list[bytes]]:
+    """Decode a TRANSACT, or an EXECUTE as one without conditions."""
+    return ([], decode_execute(command)) if command[0] == _EXECUTE else decode_transact(command)
 
 
 def _decode_subject(piece: bytes) -> TransactCondition:

@@ -7,7 +7,8 @@ from unittest import mock
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import RaftnetError
 from raftnet.machine import machine as machine_module
-from raftnet.machine.executor import OK, UNKNOWN, Executor
+from raftnet.machine.executor import Executor
+from raftnet.machine.handlers import OK, UNKNOWN
 from raftnet.machine.machine import Machine
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, encode_membership

@@ -6,7 +6,7 @@ import unittest
 from raftnet.wire import (commands, kvcommands, queuecommands, queueresults, requests,
                           transactions)
 from raftnet.wire.commands import Status
-from raftnet.wire.describe import (describe_batch, describe_command, describe_request,
+from raftnet.wire.describe import (describe_batch, describe_command,
                                    describe_result)
 from raftnet.wire.operations import Operation
 from tests.thorough import runs
@@ -114,16 +114,13 @@ class DescribeTest(unittest.TestCase):
             data = bytearray(chance.choice(samples))
             data[chance.randrange(len(data))] = chance.randrange(256)
             data = bytes(data[:chance.randrange(len(data) + 1)])
-            for text in (describe_command(data), *describe_batch(data), *describe_request(data),
+            for text in (describe_command(data), *describe_batch(data),
                          *(describe_result(status, data, operation) for operation in Operation
                            for status in (Status.OK, Status.CONFLICT, Status.ABORTED))):
                 self.assertTrue(text.isprintable(), text)
 
-    def test_requests_and_batches(self):
+    def test_batches(self):
         body = requests.encode_request(SESSION, 4, 3, [ENQUEUE, commands.encode_close()])
-        lines = describe_request(body)
-        self.assertTrue(lines[0].startswith(f"{SESSION.hex()}:4 enqueue q"))
-        self.assertEqual(lines[1], f"{SESSION.hex()}:5 close")
         lines = describe_batch(commands.encode_batch(9, [body, b"short", body]))
         self.assertEqual(lines[1], "close")
         self.assertEqual(len(lines), 4)     # too short for a head is too short for a command
