@@ -18,7 +18,7 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 from raftnet.cli import (actions, kvactions, memberactions, queueactions, statsactions,
                          watchactions)
 from raftnet.cli.arguments import mark_literals, means_stdin
-from raftnet.cli.lineinput import read_lines
+from raftnet.cli.lines.lineinput import read_lines
 from raftnet.cli.parsers import add_commands
 from raftnet.client.calls.transactions import encode_list
 from raftnet.client.transactions import split_document

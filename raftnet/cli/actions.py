@@ -13,10 +13,10 @@ from collections.abc import Callable
 
 from raftnet.cli import queueactions
 from raftnet.cli.arguments import means_stdin
-from raftnet.cli.following import follow
-from raftnet.cli.lineactions import enqueue_lines
-from raftnet.cli.lineinput import read_all
-from raftnet.cli.lineplace import LinePlace
+from raftnet.cli.lines.following import follow
+from raftnet.cli.lines.lineactions import enqueue_lines
+from raftnet.cli.lines.lineinput import read_all
+from raftnet.cli.lines.lineplace import LinePlace
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.core.resume import is_of
@@ -229,7 +229,7 @@ def log(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 def _log_for_people(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """The same with results, which need all entries from the first on."""
-    from raftnet.cli import readablelog, replayed   # slow to load, seldom needed
+    from raftnet.cli.display import readablelog, replayed   # slow to load, seldom needed
     first, limit = arguments.first, arguments.limit
     readable, replay = readablelog.ReadableLog(), replayed.Replay()
     begins = 1 if first <= replayed.ENTRIES_MAX else first

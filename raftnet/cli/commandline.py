@@ -10,12 +10,13 @@ import os
 import sys
 
 from raftnet import CLIENT_NAME
-from raftnet.cli import actions, arguments as kinds, helptopics, slips
-from raftnet.cli.interrupts import INTERRUPTED
-from raftnet.cli.notation import split_arguments, without_execute
+from raftnet.cli import actions, arguments as kinds, helptopics
+from raftnet.cli.editing import typos
+from raftnet.cli.editing.notation import split_arguments, without_execute
 from raftnet.cli.output import Output
 from raftnet.cli.parsers import CommandParser, build_parser, commands_of
 from raftnet.cli.run import open_client, run, run_steps
+from raftnet.cli.terminal.interrupts import INTERRUPTED
 from raftnet.client.core.endpoint import default_servers
 from raftnet.errors import MalformedError
 
@@ -76,7 +77,7 @@ def _parse(argv: list[str]) -> tuple[CommandParser, list[list[str]], list[argpar
     """(parser, words of each command, what they are parsed to)."""
     words = argv
     try:
-        argv = slips.meant(argv, lambda: build_parser(argv))
+        argv = typos.meant(argv, lambda: build_parser(argv))
         general, steps = split_arguments(argv)
         words = [word for step in steps for word in step]
         parser = build_parser(words)

@@ -8,7 +8,7 @@ years is never out of date. Whatever goes wrong offers nothing, and is silent.
 import argparse
 
 from raftnet import CLIENT_COMMAND, IS_CHECKOUT
-from raftnet.cli import completion, typedline
+from raftnet.cli.editing import completion, typedline
 from raftnet.cli.output import Output
 from raftnet.cli.parsers import PROGRAMS, UNLISTED, build_parser
 from raftnet.client.client import Client

@@ -5,7 +5,8 @@ import os
 import sys
 
 import raftnet
-from raftnet.cli import completion, parsers
+from raftnet.cli import parsers
+from raftnet.cli.editing import completion
 from raftnet.input.suggestions import did_you_mean
 
 OTHER_WORDS = "words"       # help words

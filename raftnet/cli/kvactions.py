@@ -9,7 +9,7 @@ import itertools
 from collections.abc import Callable
 
 from raftnet.cli.arguments import means_stdin
-from raftnet.cli.lineinput import read_all
+from raftnet.cli.lines.lineinput import read_all
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.values.checks import key_name, message_data, to_bytes

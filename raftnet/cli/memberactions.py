@@ -7,7 +7,7 @@ Progress of what is waited for goes to stderr, a line about once a second.
 import argparse
 import time
 
-from raftnet.cli import membertable
+from raftnet.cli.display import membertable
 from raftnet.cli.output import Output
 from raftnet.client.admin.backup import HeldSnapshot
 from raftnet.client.admin.changes import Changed

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import BinaryIO, TextIO
 
 from raftnet import CLIENT_NAME
-from raftnet.cli.text import columns, one_line
+from raftnet.cli.terminal.text import columns, one_line
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.messages import Message
 from raftnet.report.jsonforms import message_object
@@ -32,7 +32,7 @@ class Output:
         self.resumed_with = ""      # further arguments where the command is resumed
         self.printed_token: str | None = None   # of the last request whose messages are printed
         self.last = ""              # a line behind all others: how to go on
-        # Of the line that says how far a command is (waitingline.py):
+        # Of the line that says how far a command is (terminal/progress.py):
         self.hide: Callable[[], None] = lambda: None    # called before anything is written
         self.show: Callable[[], None] = lambda: None    # and after it
         self.count: Callable[[str, Callable[[], int]], None] = lambda what, number: None

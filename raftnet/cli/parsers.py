@@ -4,12 +4,12 @@ import argparse
 import functools
 
 from raftnet import CLIENT_COMMAND, CLIENT_NAME, IS_CHECKOUT, NODE_COMMAND, VERSION
-from raftnet.cli import (
-    actions, arguments as kinds, completion, helptexts, memberactions, slips, statsactions,
-    watchactions, workaction, zattactions)
-from raftnet.cli.again import PROGRAM
+from raftnet.cli import (actions, arguments as kinds, helptexts, memberactions, statsactions,
+                         watchactions, workaction, zattactions)
+from raftnet.cli.editing import completion, typos
+from raftnet.cli.nextcommand import PROGRAM
 from raftnet.cli.queueparsers import QUEUE, QUEUE_NEEDED, add_kv_commands, add_queue_commands
-from raftnet.cli.text import one_line
+from raftnet.cli.terminal.text import one_line
 from raftnet.client.core.endpoint import SERVERS_DEFAULT, SERVERS_VARIABLE
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
@@ -73,11 +73,11 @@ class CommandParser(RepeatWarningParser):
                  and (word in message if "unrecognized" in message
                       else word not in self._option_string_actions)]
         like = self._like_an_option(message) if "unrecognized" in message else ""
-        if taken and slips.TAKE_TEXT.intersection((*self.prog.split(), *words)) and (
+        if taken and typos.TAKE_TEXT.intersection((*self.prog.split(), *words)) and (
                 "required: " in message or "unrecognized" in message):
             message += f"{like} (put a text that begins with - after --, as in: -- {taken[0]})"
         else:
-            message += like or slips.hint(message, [*self.prog.split()[1:], *words])
+            message += like or typos.hint(message, [*self.prog.split()[1:], *words])
         if self.prog[:1] in ("", " "):      # at the prompt
             self.exit(2, f"{CLIENT_NAME}: {one_line(message)}; help "
                       f"{self.prog.strip() or 'COMMAND'} shows what it takes\n")

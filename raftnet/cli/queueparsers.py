@@ -7,8 +7,9 @@ the same parsers.
 
 import argparse
 
-from raftnet.cli import actions, arguments, kvactions, lineplace, queueactions
-from raftnet.cli.following import Unsaid
+from raftnet.cli import actions, arguments, kvactions, queueactions
+from raftnet.cli.lines import lineplace
+from raftnet.cli.lines.following import Unsaid
 from raftnet.client.values.settings import WORDS
 from raftnet.wire.kvcommands import ConditionKind
 

@@ -9,12 +9,14 @@ import shlex
 from collections.abc import Iterator
 
 from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND
-from raftnet.cli import actions, deadletterhint, memberactions, slips, workaction
-from raftnet.cli.following import MOMENT_S, ask_again
-from raftnet.cli.interrupts import INTERRUPTED
-from raftnet.cli.lineplace import LinePlace
+from raftnet.cli import actions, memberactions, workaction
+from raftnet.cli.display import deadletterhint
+from raftnet.cli.editing import typos
+from raftnet.cli.lines.following import MOMENT_S, ask_again
+from raftnet.cli.lines.lineplace import LinePlace
 from raftnet.cli.output import Output
-from raftnet.cli.waitingline import WaitingLine
+from raftnet.cli.terminal.interrupts import INTERRUPTED
+from raftnet.cli.terminal.progress import WaitingLine
 from raftnet.client.client import Client
 from raftnet.errors import FrameError, MalformedError, NoAnswerError, RaftnetError, RefusedError
 
@@ -50,7 +52,7 @@ def _run(arguments: argparse.Namespace, options: argparse.Namespace, output: Out
     if isinstance(resume, LinePlace):
         resume = None               # enqueue - has sessions of its own
     try:
-        slips.check(arguments, output.say)
+        typos.check(arguments, output.say)
         if client is not None and resume is None:
             return _perform(client, arguments, output)
         with open_client(options, output, resume) as own:

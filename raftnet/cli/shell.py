@@ -11,9 +11,9 @@ import os
 import textwrap
 import threading
 
-from raftnet.cli import (
-    arguments as kinds, completion, helptexts, helptopics, parsers, run, slips, typedline)
-from raftnet.cli.notation import split_line, without_execute
+from raftnet.cli import arguments as kinds, helptexts, helptopics, parsers, run
+from raftnet.cli.editing import completion, typedline, typos
+from raftnet.cli.editing.notation import split_line, without_execute
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.errors import RaftnetError
@@ -104,7 +104,7 @@ class Prompt(cmd.Cmd):
                 self.stdout.write("\n")
             return True
         try:
-            steps = [without_execute(slips.meant(words, lambda: self._parser), self._commands)
+            steps = [without_execute(typos.meant(words, lambda: self._parser), self._commands)
                      for words in split_line(line)]
         except ValueError as error:
             self._output.say(str(error))

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.output import Output
-from raftnet.cli.text import columns
+from raftnet.cli.terminal.text import columns
 from raftnet.client.client import Client
 from raftnet.client.values.checks import COUNT_MAX
 from raftnet.client.values.statistics import ORDERS

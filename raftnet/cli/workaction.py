@@ -5,8 +5,8 @@ import signal
 from collections.abc import Callable
 
 from raftnet.cli import arguments as kinds
-from raftnet.cli.interrupts import INTERRUPTED
 from raftnet.cli.output import Output
+from raftnet.cli.terminal.interrupts import INTERRUPTED
 from raftnet.client.client import Client
 
 _DONE = 0
@@ -36,7 +36,7 @@ def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Until a signal: 0 after SIGTERM."""
     import logging  # slow to load, seldom needed
 
-    from raftnet.cli.poollines import PoolLines
+    from raftnet.cli.display.poollines import PoolLines
     from raftnet.client.workers.pool import WorkerPool
     pool = WorkerPool(client.queue(arguments.queue), arguments.function, arguments.processes,
                       arguments.lease, arguments.prefetch, arguments.grace)

@@ -71,7 +71,7 @@ FLOORS = {
     "raftnet.client": _CLIENT,
     "raftnet.report": _REPORT,
     "raftnet.cli": {"raftnet.cli"} | _REPORT,
-    "raftnet.cli.replayed": {"raftnet.machine"} | _REPORT,
+    "raftnet.cli.display.replayed": {"raftnet.machine"} | _REPORT,
     "raftnet.web": {"raftnet.web", "raftnet.server.descriptors", "raftnet.storage.defaultpaths"}
                    | _REPORT,
     "raftnet.zatt": {"raftnet.zatt"} | _CLIENT,

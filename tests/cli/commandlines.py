@@ -12,8 +12,8 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from raftnet.cli import lineinput
 from raftnet.cli.commandline import main
+from raftnet.cli.lines import lineinput
 from raftnet.cli.output import Output
 from raftnet.cli.shell import Prompt
 from raftnet.client import Client

@@ -11,9 +11,10 @@ import unittest.mock
 from collections.abc import Iterator
 from dataclasses import replace
 
-from raftnet.cli import completion, helptexts, parsers, typedline
-from raftnet.cli.completion import Names
-from raftnet.cli.text import columns, width
+from raftnet.cli import helptexts, parsers
+from raftnet.cli.editing import completion, typedline
+from raftnet.cli.editing.completion import Names
+from raftnet.cli.terminal.text import columns, width
 from raftnet.client import Client
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.input.suggestions import did_you_mean

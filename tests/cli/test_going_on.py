@@ -14,8 +14,8 @@ import unittest
 from unittest import mock
 from zlib import crc32
 
-from raftnet.cli import following, lineactions
-from raftnet.cli.lineplace import LinePlace, parse_line_place
+from raftnet.cli.lines import following, lineactions
+from raftnet.cli.lines.lineplace import LinePlace, parse_line_place
 from raftnet.client import Client, Queue
 from raftnet.client.core.session import ClientSession, enqueue_encoder
 from raftnet.wire import requests

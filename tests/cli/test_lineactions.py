@@ -4,8 +4,8 @@ import os
 import unittest
 from unittest import mock
 
-from raftnet.cli import lineinput
-from raftnet.cli.lineinput import read_lines
+from raftnet.cli.lines import lineinput
+from raftnet.cli.lines.lineinput import read_lines
 from raftnet.cli.shell import split_line
 from raftnet.errors import ErrorCode, RefusedError
 from tests.cli.commandlines import CommandLineCase

@@ -6,7 +6,7 @@ import tempfile
 import unittest
 
 from raftnet.cli import memberactions
-from raftnet.cli.notation import split_arguments, split_line
+from raftnet.cli.editing.notation import split_arguments, split_line
 from raftnet.cli.parsers import build_parser
 from raftnet.errors import ErrorCode
 from tests.cli.commandlines import CommandLineCase

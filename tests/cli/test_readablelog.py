@@ -4,9 +4,9 @@ import json
 import unittest
 from unittest import mock
 
-from raftnet.cli import replayed
-from raftnet.cli.readablelog import ReadableLog, heading
-from raftnet.cli.replayed import Replay
+from raftnet.cli.display import replayed
+from raftnet.cli.display.readablelog import ReadableLog, heading
+from raftnet.cli.display.replayed import Replay
 from raftnet.raft.entry import Entry, EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, QuorumRule, encode_membership
 from raftnet.wire import commands, kvcommands, queuecommands, requests

@@ -16,7 +16,7 @@ from tests.thorough import runs
 
 KILL_LINE = "\x15"
 # Tab offers no names if the node does not answer at once, which a busy machine cannot promise.
-PATIENT = f"from raftnet.cli import completion\ncompletion.LIMIT_S = {LIMIT_S}\n"
+PATIENT = f"from raftnet.cli.editing import completion\ncompletion.LIMIT_S = {LIMIT_S}\n"
 BASH, ZSH = ["bash", "--norc", "--noprofile", "-i"], ["zsh", "-f", "-i"]
 BREAKS = "\"'@><=;|&(: "    # $COMP_WORDBREAKS, without tab and newline
 

@@ -9,8 +9,8 @@ import threading
 import unittest
 from unittest import mock
 
-from raftnet.cli import waitingline
-from raftnet.cli.waitingline import WaitingLine
+from raftnet.cli.terminal import progress
+from raftnet.cli.terminal.progress import WaitingLine
 from raftnet.errors import ErrorCode
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind
@@ -47,8 +47,8 @@ class Terminal(CommandLineCase):
             shown.wait(20)
             return Kind.READ_REPLY, requests.encode_read_reply(1, 0, bytes(16))
         self.leader.handlers[Kind.READ] = answer
-        with (mock.patch.object(waitingline, "FIRST_S", 0.02),
-              mock.patch.object(waitingline, "_LOOK_S", 0.01),
+        with (mock.patch.object(progress, "FIRST_S", 0.02),
+              mock.patch.object(progress, "_LOOK_S", 0.01),
               mock.patch.object(WaitingLine, "_write", note)):
             status, text = self.run_on_terminal("size")
             self.assertEqual(status, 0)
@@ -61,8 +61,8 @@ class Terminal(CommandLineCase):
             shown.set()
 
     def test_a_message_is_awaited(self):
-        with (mock.patch.object(waitingline, "FIRST_S", 0.02),
-              mock.patch.object(waitingline, "_LOOK_S", 0.01)):
+        with (mock.patch.object(progress, "FIRST_S", 0.02),
+              mock.patch.object(progress, "_LOOK_S", 0.01)):
             status, text = self.run_on_terminal("dequeue", "--wait", "0.5")
         self.assertEqual(status, 3)
         self.assertIn("still waiting for a message, ", text)
@@ -70,8 +70,8 @@ class Terminal(CommandLineCase):
     def test_a_node_that_knows_no_leader(self):
         self.follower.script += [Refuse(ErrorCode.NOT_LEADER)] * 1_000
         self.leader.script += [Refuse(ErrorCode.NOT_LEADER)] * 1_000
-        with (mock.patch.object(waitingline, "FIRST_S", 0.02),
-              mock.patch.object(waitingline, "_LOOK_S", 0.01)):
+        with (mock.patch.object(progress, "FIRST_S", 0.02),
+              mock.patch.object(progress, "_LOOK_S", 0.01)):
             status, text = self.run_on_terminal("--timeout", "0.5", "size")
         self.assertEqual(status, 4)
         self.assertIn(f"still waiting for a leader ({self.follower.address} knows none), ", text)

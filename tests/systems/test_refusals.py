@@ -13,7 +13,7 @@ import unittest
 from types import SimpleNamespace
 from unittest import mock
 
-from raftnet.cli.lineinput import read_lines
+from raftnet.cli.lines.lineinput import read_lines
 from raftnet.cli.output import Output
 from raftnet.client import Client
 from raftnet.client.admin.partialfile import PartialFile

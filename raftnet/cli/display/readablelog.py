@@ -7,7 +7,7 @@ line.
 
 from collections.abc import Iterator
 
-from raftnet.cli.replayed import Done
+from raftnet.cli.display.replayed import Done
 from raftnet.errors import MalformedError
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.membership import Membership, decode_membership

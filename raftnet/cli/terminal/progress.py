@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Self, TextIO
 
 from raftnet import CLIENT_NAME
-from raftnet.cli.text import one_line
+from raftnet.cli.terminal.text import one_line
 
 FIRST_S = 2.0               # without a word until then; and a text stays so long at least
 SAME_S = 5.0                # a text stays so long where only the time has changed

@@ -13,11 +13,11 @@ from collections.abc import Iterator
 from dataclasses import replace
 from zlib import crc32
 
-from raftnet.cli.again import command_again
-from raftnet.cli.interrupts import INTERRUPTED, Interrupts
-from raftnet.cli.lineinput import read_lines, stdin_descriptor
-from raftnet.cli.lineplace import LinePlace
+from raftnet.cli.lines.lineinput import read_lines, stdin_descriptor
+from raftnet.cli.lines.lineplace import LinePlace
+from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
+from raftnet.cli.terminal.interrupts import INTERRUPTED, Interrupts
 from raftnet.client.blocking.stream import OUTCOME_LOST, Stream, resume_stream
 from raftnet.client.calls.enqueues import stream_encoder
 from raftnet.client.client import Client

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from raftnet.cli import arguments as kinds
-from raftnet.cli.again import command_again
-from raftnet.cli.interrupts import INTERRUPTED, Interrupts
+from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
+from raftnet.cli.terminal.interrupts import INTERRUPTED, Interrupts
 from raftnet.client.client import Client
 from raftnet.client.values.messages import Message
 from raftnet.config import MachineConfig

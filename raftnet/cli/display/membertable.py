@@ -3,7 +3,7 @@
 import re
 import textwrap
 
-from raftnet.cli.text import columns, width
+from raftnet.cli.terminal.text import columns, width
 
 _ROUND_TRIP = "ROUND TRIP"
 _OPTIONAL = ("SILENT", _ROUND_TRIP, "MATCH", "NODE")        # in the order in which they are dropped

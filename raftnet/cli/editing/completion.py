@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from raftnet.cli.typedline import TypedLine
+from raftnet.cli.editing.typedline import TypedLine
 from raftnet.client.client import Client
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import RaftnetError, RefusedError

@@ -1,0 +1,1 @@
+"""Output for people that single commands need: tables, hints and the readable log."""

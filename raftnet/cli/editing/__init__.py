@@ -1,0 +1,1 @@
+"""Help with typing commands: Tab completion, alternative notations and hints about typos."""

@@ -1,0 +1,1 @@
+"""Streams of messages, one per line: `enqueue -` and `dequeue --follow`."""

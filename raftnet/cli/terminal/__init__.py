@@ -1,0 +1,1 @@
+"""The terminal: text widths, the progress line and Ctrl-C."""
