@@ -21,6 +21,7 @@ from collections.abc import Iterator
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.cli import arguments as kinds
+from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import MalformedError, RaftnetError
 from tools.measure.benchdelay import CLIENTS, MTU, OUTSTANDING, RUNS, measure_delays, parse_delays
 from tools.measure.benchload import measure
@@ -134,9 +135,9 @@ def _results(arguments: argparse.Namespace) -> Iterator[dict]:
     elif arguments.local:
         with LocalCluster(arguments.local).start() as cluster:
             pids = [cluster.node(address).pid for address in cluster.addresses]
-            yield measure(cluster.addresses, pids, arguments)
+            yield measure(cluster.endpoint, pids, arguments)
     else:
-        yield measure(arguments.servers, [], arguments)
+        yield measure(endpoint_of(arguments.servers), [], arguments)
 
 
 def main() -> int:

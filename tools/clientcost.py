@@ -11,6 +11,7 @@ import contextlib
 import importlib.util
 import json
 import os
+import pickle
 import shutil
 import signal
 import statistics
@@ -21,6 +22,7 @@ from collections.abc import Iterator
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import RaftnetError
 from tools.measure import clientcostprobe
 from tools.measure.clientcostprobe import (
@@ -54,16 +56,18 @@ Figures = dict[tuple[str, int, str], dict[str, float]]      # face, tasks, opera
 class Probe:
     """A client in its process."""
 
-    def __init__(self, name: str, face: str, address: str) -> None:
+    def __init__(self, name: str, face: str, server: Endpoint | str) -> None:
         self.name = name
         self.face = face
         self._process = subprocess.Popen(
-            [sys.executable, os.path.abspath(clientcostprobe.__file__), name, face, address],
+            [sys.executable, os.path.abspath(clientcostprobe.__file__), name, face],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True)
-        self.version = self._line()
+        self.version = self._ask(pickle.dumps(server).hex())
 
-    def _line(self) -> str:
-        assert self._process.stdout is not None
+    def _ask(self, question: str) -> str:
+        assert self._process.stdin is not None and self._process.stdout is not None
+        with contextlib.suppress(BrokenPipeError):      # then there is no answer either
+            print(question, file=self._process.stdin, flush=True)
         line = self._process.stdout.readline()
         if not line:
             raise RaftnetError(f"the {self.face} client of {self.name} has ended: why stands above")
@@ -71,11 +75,7 @@ class Probe:
 
     def measure(self, operation: str, tasks: int, count: int) -> float:
         """CPU microseconds of one operation."""
-        assert self._process.stdin is not None
-        with contextlib.suppress(BrokenPipeError):      # then there is no answer either
-            self._process.stdin.write(f"{operation} {tasks} {count}\n")
-            self._process.stdin.flush()
-        return float(self._line()) / count * 1e6
+        return float(self._ask(f"{operation} {tasks} {count}")) / count * 1e6
 
     def close(self) -> None:
         """End the process."""
@@ -125,10 +125,10 @@ def _server(name: str) -> Iterator[str]:
 
 
 @contextlib.contextmanager
-def _cluster(nodes: int) -> Iterator[str]:
+def _cluster(nodes: int) -> Iterator[Endpoint]:
     with LocalCluster(nodes) as cluster:
         cluster.start()
-        yield ",".join(cluster.addresses)
+        yield cluster.endpoint
 
 
 # --- the measurement
@@ -139,11 +139,11 @@ def measure(names: list[str], nodes: int, rounds: int,
     with contextlib.ExitStack() as stack:
         probes: list[Probe] = []
         for name in names:
-            address = stack.enter_context(_cluster(nodes) if name == "raftnet"
-                                          else _server(name))
+            server = (stack.enter_context(_cluster(nodes)) if name == "raftnet"
+                      else stack.enter_context(_server(name)))
             for face, begin in zip(FACES, CLIENTS[name], strict=True):
                 if begin is not None:
-                    probes.append(Probe(name, face, address))
+                    probes.append(Probe(name, face, server))
                     stack.callback(probes[-1].close)
         found: dict[tuple[str, int, str], dict[str, list[float]]] = {}
         for number in range(rounds + 1):

@@ -157,7 +157,7 @@ class Demo:
 
     def enqueue(self, node: NodeProcess, messages: list[str]) -> list[int]:
         """Each message by a request of its own, to that node at first; the ids."""
-        with Client([node.address], self._client_s) as client:
+        with Client(node.endpoint, self._client_s) as client:
             ids = []
             for message in messages:
                 ids.append(client.queue(QUEUE).enqueue(message))
@@ -347,7 +347,7 @@ class Demo:
         return (after, log, copies) if len(ends) == 1 else None
 
     def _log(self, local: str | None = None) -> list[Entry]:
-        with Client([self._leader().address], self._client_s) as client:
+        with Client(self._leader().endpoint, self._client_s) as client:
             return list(client.log(local=local))
 
     def stop_all(self) -> None:

@@ -102,7 +102,7 @@ class ExactlyOnceRun:
             cluster = stack.enter_context(LocalCluster(arguments.nodes, data=arguments.data))
             try:
                 cluster.start()
-                client = stack.enter_context(Client(cluster.addresses))
+                client = stack.enter_context(Client(cluster.endpoint))
                 self._fill(client)
                 self._start_workers(cluster, stack)
                 began = time.monotonic()

@@ -10,6 +10,7 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.session import ClientSession
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader
@@ -42,7 +43,7 @@ def measure_some(cluster: LocalCluster, of: argparse.Namespace) -> dict:
             took += real(load, seconds)
         return took
     with mock.patch.object(Load, "run", run):
-        return measure(cluster.addresses, [cluster.nodes[0].pid], of)
+        return measure(cluster.endpoint, [cluster.nodes[0].pid], of)
 
 
 class ArgumentsTest(unittest.TestCase):
@@ -124,7 +125,7 @@ class OutstandingTest(unittest.TestCase):
                 of = arguments(clients=None, outstanding=None, **changed)
                 count = choose_outstanding(of, self.plain, 1.0)[1]
                 self.assertLessEqual(count, session_limit(of))
-                load = Load([], arguments(**changed))
+                load = Load(Endpoint(()), arguments(**changed))
                 self.addCleanup(load.close)
                 session = ClientSession(bytes(15) + b"1")
                 session.submit_many(load.commands(load.clients[0], count))
@@ -138,7 +139,7 @@ class LatencyTest(unittest.TestCase):
 
     def latencies(self, submitted: list, replies: list, now: float) -> list[float]:
         """`submitted`: (first sequence, when), `replies`: (first sequence, count)."""
-        load = Load([], arguments())
+        load = Load(Endpoint(()), arguments())
         self.addCleanup(load.close)
         client = load.clients[0]
         client.sent.extend(submitted)

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from threading import Event, Thread
 
 from raftnet.client import Client
+from raftnet.client.core.endpoint import Endpoint
 from tools.experiments.load import Load
 from tools.experiments.plan import Experiment
 from tools.experiments.raftnetsystem import Raftnet
@@ -50,17 +51,17 @@ class _Known:
 class _QueueUser(Thread):
     """Enqueues numbers, and takes one out after every second."""
 
-    def __init__(self, addresses: list[str]) -> None:
+    def __init__(self, endpoint: Endpoint) -> None:
         super().__init__(name="queue user", daemon=True)
         self.left: deque[tuple[int, bytes]] = deque()       # what must be in the queue
         self.error: BaseException | None = None
         self.wrong = 0                  # messages that came in another order
         self.ends = Event()
-        self._addresses = addresses
+        self._endpoint = endpoint
 
     def run(self) -> None:
         try:
-            with Client(self._addresses, timeout_s=_CLIENT_S) as client:
+            with Client(self._endpoint, timeout_s=_CLIENT_S) as client:
                 queue = client.queue(_QUEUE)
                 number = 0
                 while not self.ends.is_set():
@@ -86,7 +87,7 @@ def measure(experiment: Experiment) -> None:
 
 def _measure(experiment: Experiment, system: System) -> None:
     known = _Known()
-    user = _QueueUser([node.address for node in system.nodes])
+    user = _QueueUser(system.nodes[0].endpoint.at(node.address for node in system.nodes))
     with Load(system, [known.writes(client) for client in range(_CLIENTS)]) as load:
         if isinstance(system, Raftnet):
             user.start()

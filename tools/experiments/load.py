@@ -17,8 +17,8 @@ from string import ascii_lowercase
 from typing import NamedTuple, Self
 
 from raftnet.errors import RaftnetError
-from raftnet.wire.address import parse_address
 from tools.experiments.system import Conversation, System, Write
+from tools.measure.dialer import dial
 
 _READ_BYTES = 256 * 1024
 _LOOK_S = 0.05              # for a wish to stop
@@ -166,9 +166,7 @@ class Load(threading.Thread):
                 continue
             with contextlib.suppress(OSError):
                 for client in lost:
-                    client.sock = socket.create_connection(parse_address(node.address), _CONNECT_S)
-                    client.sock.setblocking(False)
-                    client.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    client.sock = dial(self._system.dial_target(node), _CONNECT_S)
                     self._selector.register(client.sock, selectors.EVENT_READ, client)
                     if client.outstanding:
                         self._advance(client)

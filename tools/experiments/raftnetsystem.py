@@ -8,6 +8,7 @@ from raftnet import VERSION
 from raftnet.client import Client
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession
 from raftnet.errors import FrameError, MalformedError, RaftnetError
 from raftnet.wire import commands, kvcommands, requests
@@ -129,10 +130,14 @@ class Raftnet(System):
         self.nodes.remove(node)
 
     def _client(self) -> Client:
-        return Client([node.address for node in self.running])
+        assert self._cluster is not None
+        return Client(self._cluster.endpoint.at(node.address for node in self.running))
 
     def conversation(self) -> Conversation:
         return _Session()
+
+    def dial_target(self, node: NodeProcess) -> Endpoint:
+        return node.endpoint
 
     def writer(self) -> NodeProcess | None:
         found = {node.address: status for node in self.running

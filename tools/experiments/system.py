@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import ClassVar, NamedTuple
 
+from raftnet.client.core.endpoint import Endpoint
 from tools.measure.benchload import cpu_s
 from tools.processes import NodeProcess, wait_until
 
@@ -103,6 +104,10 @@ class System(ABC):
     @abstractmethod
     def conversation(self) -> Conversation:
         """For one more client."""
+
+    def dial_target(self, node: NodeProcess) -> Endpoint | str:
+        """Return the argument of `dial` for a client of this node."""
+        return node.address
 
     @abstractmethod
     def writer(self) -> NodeProcess | None:

@@ -108,7 +108,7 @@ def _run(arguments: argparse.Namespace, delay_s: float, clients: int, outstandin
             pids = [node.pid for node in cluster.nodes]
 
             def load(**changed) -> dict:
-                return measure(cluster.addresses, pids,
+                return measure(cluster.endpoint, pids,
                                argparse.Namespace(**vars(arguments) | changed), delay_s)
             result = {"delay_ms": round(1000 * delay_s, 3)}
             if alone:

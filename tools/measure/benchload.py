@@ -13,12 +13,15 @@ import socket
 import time
 from collections import deque
 
+from raftnet.client.blocking.link import ask_node
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.session import RETRY_HERE, ClientSession
-from raftnet.errors import MalformedError, RaftnetError
+from raftnet.errors import RaftnetError
 from raftnet.wire import commands, requests
-from raftnet.wire.address import parse_address
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tools.measure import benchworks
+from tools.measure.dialer import dial
 
 _LEADER_WAIT_S = 15.0
 _NODE_WAIT_S = 1.0
@@ -29,29 +32,22 @@ _RETRY_S = 0.02
 _PATIENCE_DELAYS = 10       # every wait is longer by so many times what a packet takes
 
 
-def find_leader(addresses: list[str], wait_s: float = _LEADER_WAIT_S,
-                node_s: float = _NODE_WAIT_S) -> str:
-    """The address of the leader; raises RaftnetError when out of time. One node may take `node_s`
-    to connect, and again to answer."""
+def find_leader(endpoint: Endpoint, wait_s: float = _LEADER_WAIT_S,
+                node_s: float = _NODE_WAIT_S) -> Endpoint:
+    """Return the leader's Endpoint; raises RaftnetError when out of time. One node may take twice
+    `node_s` to connect and answer."""
     deadline = time.monotonic() + wait_s
     while time.monotonic() < deadline:
-        for address in addresses:
+        for node in map(endpoint.only, endpoint.servers):
             try:
-                with socket.create_connection(parse_address(address), node_s) as sock:
-                    sock.sendall(encode_frame(Kind.STATUS, 1, b""))
-                    reader, frames = FrameReader(), []
-                    while not frames:
-                        data = sock.recv(65536)
-                        if not data:
-                            raise ConnectionError("closed")
-                        frames = reader.feed(data)
-                status = requests.decode_status(frames[0][2])
-            except (OSError, MalformedError):
+                status = requests.decode_status(
+                    ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY, clock() + 2 * node_s))
+            except RaftnetError:
                 continue
             if status.role == "leader" and status.founded:
-                return address
+                return node
         time.sleep(_RETRY_S)
-    raise RaftnetError(f"no leader among {', '.join(addresses)} within {wait_s:.0f} s")
+    raise RaftnetError(f"no leader among {', '.join(endpoint.servers)} within {wait_s:.0f} s")
 
 
 class LoadClient:
@@ -68,7 +64,7 @@ class LoadClient:
         self.sent: deque[tuple[int, float]] = deque()   # first sequence submitted, and when
         benchworks.reset_client(self)
 
-    def connect(self, address: str) -> None:
+    def connect(self, node: Endpoint) -> None:
         """A new connection; what was unanswered is sent again."""
         if self.sock is not None:
             self.load.selector.unregister(self.sock)
@@ -76,10 +72,7 @@ class LoadClient:
             self.session.connection_lost()
         self.reader = FrameReader()
         self.out = b""
-        self.sock = socket.create_connection(parse_address(address),
-                                             _CONNECT_WAIT_S + self.load.patience_s)
-        self.sock.setblocking(False)
-        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.sock = dial(node, _CONNECT_WAIT_S + self.load.patience_s)
         self.load.selector.register(self.sock, selectors.EVENT_READ, self)
 
     def fill(self) -> None:
@@ -153,8 +146,8 @@ class ReadClient(LoadClient):
         self._asked: dict[int, float] = {}      # request ids, and when they were sent
         self._next_id = 1
 
-    def connect(self, address: str) -> None:
-        super().connect(address)
+    def connect(self, node: Endpoint) -> None:
+        super().connect(node)
         self._asked.clear()
         self.outstanding = 0
 
@@ -180,7 +173,9 @@ class ReadClient(LoadClient):
             raise ConnectionError("closed by the node")
         now = time.monotonic()
         for kind, request_id, body in self.reader.feed(bytes(self.load.read_buffer[:size])):
-            sent = self._asked.pop(request_id)
+            sent = self._asked.pop(request_id, None)
+            if sent is None:        # the reply to the greeting
+                continue
             self.outstanding -= 1
             if kind == Kind.READ_REPLY:
                 self.load.read(requests.decode_read_reply(body)[1], now, now - sent)
@@ -196,8 +191,8 @@ class ReadClient(LoadClient):
 class Load:
     """The whole load: its work, its clients, what was counted."""
 
-    def __init__(self, addresses: list[str], arguments: argparse.Namespace, delay_s: float = 0.0):
-        self.addresses = addresses
+    def __init__(self, endpoint: Endpoint, arguments: argparse.Namespace, delay_s: float = 0.0):
+        self.endpoint = endpoint
         self.patience_s = _PATIENCE_DELAYS * delay_s
         self.selector = selectors.DefaultSelector()
         self.read_buffer = memoryview(bytearray(_READ_BYTES))
@@ -254,7 +249,7 @@ class Load:
 
     def connect(self) -> None:
         """All clients to the leader."""
-        leader = find_leader(self.addresses, _LEADER_WAIT_S + self.patience_s,
+        leader = find_leader(self.endpoint, _LEADER_WAIT_S + self.patience_s,
                              _NODE_WAIT_S + self.patience_s)
         for client in self.clients:
             client.connect(leader)
@@ -329,11 +324,11 @@ def percentile(latencies: list[tuple[float, int]], share: float) -> float:
     return 0.0
 
 
-def measure(addresses: list[str], pids: list[int], arguments: argparse.Namespace,
+def measure(endpoint: Endpoint, pids: list[int], arguments: argparse.Namespace,
             delay_s: float = 0.0) -> dict:
     """Run one load; the figures as interface.md names them. `pids`: the nodes', where they are on
     this machine; `delay_s`: how long a packet takes, where that is much."""
-    load = Load(addresses, arguments, delay_s)
+    load = Load(endpoint, arguments, delay_s)
     try:
         return _measured(load, pids, arguments)
     finally:
@@ -341,7 +336,7 @@ def measure(addresses: list[str], pids: list[int], arguments: argparse.Namespace
 
 
 def _measured(load: Load, pids: list[int], arguments: argparse.Namespace) -> dict:
-    load.work.prepare(load.addresses)
+    load.work.prepare(load.endpoint)
     if load.work.fills:
         load.fill_queue(arguments.fill)
     load.connect()
@@ -356,7 +351,7 @@ def _measured(load: Load, pids: list[int], arguments: argparse.Namespace) -> dic
               "p99_ms": percentile(load.latencies, 0.99), "errors": load.errors,
               "empty": load.empty, "clients": arguments.clients,
               "outstanding": arguments.outstanding, "batch": arguments.batch,
-              "payload": arguments.payload, "nodes": len(load.addresses),
+              "payload": arguments.payload, "nodes": len(load.endpoint.servers),
               "requests_per_frame": round(load.requests / max(1, load.frames), 1),
               "longest_gap_ms": round(load.longest_gap * 1000, 1),
               "load_cpu_us_per_op": round((time.process_time() - own) / operations * 1e6, 2)}

@@ -11,6 +11,7 @@ import struct
 from collections import deque
 
 from raftnet.client import Client
+from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.session import enqueue_encoder
 from raftnet.wire import commands, kvcommands, queuecommands, requests, transactions
 from raftnet.wire.commands import Status
@@ -40,7 +41,7 @@ class Work:
         self.message = bytes(ord("a") + i % 26 for i in range(payload))
         self.fill = commands.encode_enqueue(QUEUE, [self.message] * fill_messages(payload))
 
-    def prepare(self, addresses: list[str]) -> None:
+    def prepare(self, endpoint: Endpoint) -> None:
         """What has to be there before, beside messages."""
 
     def commands(self, client, count: int) -> list[bytes]:
@@ -171,9 +172,9 @@ class Get(Work):
         self._gets = [requests.encode_read(False, kvcommands.encode_kv_get(key))
                       for key in _keys()]
 
-    def prepare(self, addresses: list[str]) -> None:
+    def prepare(self, endpoint: Endpoint) -> None:
         puts = [{"put": key.decode(), "value": self.message} for key in _keys()]
-        with Client(addresses) as client:
+        with Client(endpoint) as client:
             for start in range(0, KEYS, _KEYS_A_LIST):
                 client.execute(puts[start:start + _KEYS_A_LIST])
 

@@ -1,10 +1,11 @@
 """The part of clientcost.py that runs in the measured process: one client of one system.
 
-    clientcostprobe.py NAME FACE ADDRESS
+    clientcostprobe.py NAME FACE
 
-NAME is one of CLIENTS, FACE `blocking` or `asyncio`. The first line of stdout has the version of
-the client's package. Then a line of stdin, `OPERATION TASKS COUNT`, asks for so many operations, in
-so many tasks at once, and a line of stdout gives the CPU seconds that this process took for them.
+NAME is one of CLIENTS, FACE `blocking` or `asyncio`. The first line of stdin is a pickle in hex:
+raftnet's Endpoint, or another server's address. The first line of stdout has the version of the
+client's package. Then a line of stdin, `OPERATION TASKS COUNT`, asks for so many operations, in so
+many tasks at once, and a line of stdout gives the CPU seconds that this process took for them.
 
 It needs the packages `redis` and `nats-py` only for their clients.
 """
@@ -13,13 +14,18 @@ import asyncio
 import importlib
 import importlib.metadata
 import os
+import pickle
 import sys
 import time
 from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))))
 
 import raftnet
+
+if TYPE_CHECKING:           # the processes of other clients do not load raftnet's
+    from raftnet.client.core.endpoint import Endpoint
 
 OPERATIONS = {"put": "a message put in, acknowledged", "take": "a message taken out",
               "set": "a key set"}
@@ -34,19 +40,19 @@ Asyncio = dict[str, Callable[[], Awaitable[object]]]
 
 # --- the clients; every operation gives something true
 
-def _raftnet(address: str) -> Blocking:
+def _raftnet(endpoint: "Endpoint") -> Blocking:
     from raftnet.client import Client
 
-    client = Client(address)
+    client = Client(endpoint)
     queue = client.queue(_NAME)
     return {"put": lambda: queue.enqueue(_MESSAGE), "take": queue.dequeue,
             "set": lambda: client.kv_put(_NAME, _MESSAGE)}
 
 
-async def _raftnet_asyncio(address: str) -> Asyncio:
+async def _raftnet_asyncio(endpoint: "Endpoint") -> Asyncio:
     from raftnet.client import AsyncClient
 
-    client = AsyncClient(address)
+    client = AsyncClient(endpoint)
     queue = client.queue(_NAME)
     return {"put": lambda: queue.enqueue(_MESSAGE), "take": queue.dequeue,
             "set": lambda: client.kv_put(_NAME, _MESSAGE)}
@@ -83,8 +89,8 @@ async def _nats_asyncio(address: str) -> Asyncio:
             "set": lambda: keys.put("key", _MESSAGE)}
 
 
-CLIENTS: dict[str, tuple[Callable[[str], Blocking] | None,
-                         Callable[[str], Awaitable[Asyncio]]]] = {
+CLIENTS: dict[str, tuple[Callable[[Any], Blocking] | None,
+                         Callable[[Any], Awaitable[Asyncio]]]] = {
     "raftnet": (_raftnet, _raftnet_asyncio),
     "redis": (_redis, _redis_asyncio),
     "nats": (None, _nats_asyncio)}
@@ -113,8 +119,8 @@ def _serve(operations: Blocking) -> None:
         print(time.process_time() - began, flush=True)
 
 
-async def _serve_asyncio(begin: Callable[[str], Awaitable[Asyncio]], address: str) -> None:
-    operations = await begin(address)
+async def _serve_asyncio(begin: Callable[[Any], Awaitable[Asyncio]], server: object) -> None:
+    operations = await begin(server)
     while line := await asyncio.to_thread(sys.stdin.readline):
         name, tasks, count = line.split()
         each = int(count) // int(tasks)
@@ -129,14 +135,15 @@ async def _serve_asyncio(begin: Callable[[str], Awaitable[Asyncio]], address: st
 
 def main() -> None:
     """Serve until stdin ends."""
-    name, face, address = sys.argv[1:]
+    name, face = sys.argv[1:]
+    server = pickle.loads(bytes.fromhex(sys.stdin.readline()))
     print(importlib.metadata.version(PACKAGES[name]) if name in PACKAGES else raftnet.VERSION,
           flush=True)
     begin, begin_asyncio = CLIENTS[name]
     if face == "asyncio":
-        asyncio.run(_serve_asyncio(begin_asyncio, address))
+        asyncio.run(_serve_asyncio(begin_asyncio, server))
     elif begin is not None:
-        _serve(begin(address))
+        _serve(begin(server))
 
 
 if __name__ == "__main__":

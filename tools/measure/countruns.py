@@ -174,7 +174,7 @@ def measure_cpu(checkout: str) -> Figures:
 @contextlib.contextmanager
 def _load(cluster: MeasuredCluster, series: Series) -> Iterator[Load]:
     """The clients of a series, connected to the leader; they have sent nothing yet."""
-    load = Load(cluster.addresses, argparse.Namespace(
+    load = Load(cluster.endpoint, argparse.Namespace(
         work=series.work, clients=series.clients, outstanding=series.outstanding, batch=1,
         payload=_PAYLOAD_BYTES))
     load.draining = True
@@ -225,7 +225,7 @@ def _change_members(cluster: MeasuredCluster) -> set[str]:
     assert node.pid is not None
     cluster.controls.ask(node.pid, "mark")
     cluster.mark("mark")
-    with Client(cluster.addresses) as client:
+    with Client(cluster.endpoint) as client:
         client.add(address)
         newcomer = cluster.controls.ask(node.pid, "mark")
         client.remove(address)

@@ -8,15 +8,14 @@ does not say that the work was done ends the measurement.
 
 import re
 import selectors
-import socket
 import time
 from collections.abc import Sequence
 from math import inf
 from typing import NamedTuple, Self
 
 from raftnet.errors import RaftnetError
-from raftnet.wire.address import parse_address
 from tools.measure.benchload import cpu_s
+from tools.measure.dialer import dial
 
 _ANSWER_WAIT_S = 10.0
 _READ_BYTES = 64 * 1024
@@ -97,9 +96,7 @@ class _Client:
     """`asked`: when."""
 
     def __init__(self, address: str) -> None:
-        self.sock = socket.create_connection(parse_address(address), _ANSWER_WAIT_S)
-        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.sock.setblocking(False)
+        self.sock = dial(address, _ANSWER_WAIT_S)
         self.asked = 0.0
         self._begin = b""           # of an answer
 
