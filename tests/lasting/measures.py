@@ -5,7 +5,6 @@ Of processes only on Linux, from /proc; `AVAILABLE` says whether that is there. 
 
 import os
 import stat
-import threading
 import time
 from dataclasses import dataclass, field
 
@@ -14,6 +13,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import RaftnetError
 from raftnet.wire.frames import Kind, encode_frame
+from tests.support.load import LoadThread
 
 AVAILABLE = os.path.exists("/proc/self/io")
 MIB = 1024 * 1024
@@ -115,37 +115,30 @@ class Samples:
         return max(getattr(sample, name) for sample in self.found if low <= sample.at_s <= high)
 
 
-class Pinger(threading.Thread):
+class Pinger(LoadThread):
     """Asks one node for its status every few milliseconds, and keeps the longest time that an
-    answer took: so long the node's loop stood, at most. A context manager; `error` is what ended
-    it early."""
+    answer took: so long the node's loop stood, at most. A context manager."""
 
     def __init__(self, address: str):
-        super().__init__(name=f"pinger of {address}")
+        super().__init__(f"pinger of {address}")
         self.address = address
         self.longest_s = 0.0
         self.count = 0
-        self.error: Exception | None = None
-        self._stop_event = threading.Event()
 
     def __enter__(self) -> "Pinger":
         self.start()
         return self
 
     def __exit__(self, *_) -> None:
-        self._stop_event.set()
-        self.join()
+        self.end()
 
-    def run(self) -> None:
+    def work(self) -> None:
+        connection = Connection(endpoint_of(self.address), clock() + _ANSWER_S)
         try:
-            connection = Connection(endpoint_of(self.address), clock() + _ANSWER_S)
-            try:
-                while not self._stop_event.wait(PING_S):
-                    self._ask(connection)
-            finally:
-                connection.close()
-        except (OSError, RaftnetError) as error:
-            self.error = error
+            while not self._stop_event.wait(PING_S):
+                self._ask(connection)
+        finally:
+            connection.close()
 
     def _ask(self, connection: Connection) -> None:
         began = time.monotonic()

@@ -197,32 +197,26 @@ class BigSender(LoadThread):
                 self._stop_event.wait(BIG_S)
 
 
-class LeaderWatcher(threading.Thread):
+class LeaderWatcher(LoadThread):
     """Asks one node only for the size of the numbered queue, leader or not, all the time, and
     keeps its connection while nothing passes. What it answers is judged, and noted down."""
 
     def __init__(self, address: str, known: Known, answers: list[Answer], stop: threading.Event):
-        super().__init__(name=f"watcher of {address}")
-        self.error: BaseException | None = None
+        super().__init__(f"watcher of {address}", stop)
         self._address = address
         self._known = known
         self._answers = answers
-        self._stop_event = stop
         self._ids = itertools.count(1)
         self._open: dict[int, tuple[float, Bounds]] = {}    # request id -> when, known then
         self._question = requests.encode_read(False, commands.encode_size(NUMBERED.encode()))
 
-    def run(self) -> None:
-        try:
-            while not self._stop_event.is_set():
-                self._open.clear()
-                try:
-                    self._watch(Connection(endpoint_of(self._address), clock() + _DIAL_S))
-                except (OSError, FrameError):
-                    self._stop_event.wait(ASK_S)        # out of reach just now
-        except BaseException as error:
-            self.error = error
-            self._stop_event.set()
+    def work(self) -> None:
+        while not self._stop_event.is_set():
+            self._open.clear()
+            try:
+                self._watch(Connection(endpoint_of(self._address), clock() + _DIAL_S))
+            except (OSError, FrameError):
+                self._stop_event.wait(ASK_S)        # out of reach just now
 
     def _watch(self, connection: Connection) -> None:
         try:
