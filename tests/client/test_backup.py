@@ -19,8 +19,7 @@ from raftnet.client import Client
 from raftnet.client.admin import backup, partialfile
 from raftnet.client.admin.backup import PART_BYTES, PARTS_IN_FLIGHT, Transfer
 from raftnet.client.admin.partialfile import PartialFile
-from raftnet.client.blocking import link
-from raftnet.client.core import timeouts
+from raftnet.client.core import liveness, timeouts
 from raftnet.errors import (DiskFullError, ErrorCode, MalformedError, NoAnswerError, RefusedError,
                             StorageError)
 from raftnet.storage.snapshot import MAGIC as SNAPSHOT_MAGIC
@@ -173,7 +172,7 @@ class SnapshotTest(ClusterTest):
     def test_a_node_at_work_has_time_while_it_lives(self):
         self.cluster.making_s = 0.55
         with (mock.patch.object(timeouts, "QUIET_S_MIN", 0.02),     # a node is asked that early
-              mock.patch.object(link, "QUIET_S_MAX", 0.02),         # and that often
+              mock.patch.object(liveness, "QUIET_S_MAX", 0.02),     # and that often
               mock.patch.object(timeouts.Timeouts, "round_trip_s", lambda *_: 0.0)):
             self.assertEqual(self.client(0.4).snapshot().index, 0)
         self.assertEqual(self.leader.taken, 1)

@@ -12,11 +12,9 @@ from unittest import mock
 
 from raftnet.client import Client, QueueSize
 from raftnet.client import client as clients
-from raftnet.client.aio import pulse
 from raftnet.client.blocking import pool
-from raftnet.client.blocking import link as links
 from raftnet.client.calls import dequeues, queues
-from raftnet.client.core import clocks, timeouts
+from raftnet.client.core import clocks, liveness, timeouts
 from raftnet.client.core import session as sessions
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
@@ -278,8 +276,8 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(waiting, commands.encode_dequeue(b"default", 1, 120_000))
 
     def test_a_long_wait_outlives_its_leader(self):
-        for module, name, value in ((sessions, "RESEND_S", 0.5), (links, "QUIET_S_MAX", 0.05),
-                                    (pulse, "QUIET_S_MAX", 0.05), (timeouts, "QUIET_S_MIN", 0.05),
+        for module, name, value in ((sessions, "RESEND_S", 0.5), (liveness, "QUIET_S_MAX", 0.05),
+                                    (timeouts, "QUIET_S_MIN", 0.05),
                                     (timeouts, "ANSWER_S_MIN", 0.2),
                                     (timeouts.Timeouts, "round_trip_s", lambda *_: 0.0),
                                     (clocks, "_WALL_CLOCK_AHEAD", math.inf)):

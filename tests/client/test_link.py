@@ -12,8 +12,8 @@ from raftnet.client.aio import link as line
 from raftnet.client.blocking import connection as connections
 from raftnet.client.blocking import link as links
 from raftnet.client.blocking.connection import Connection
-from raftnet.client.core import leadersearch, timeouts
-from raftnet.client.core.clocks import clock, session_clock
+from raftnet.client.core import leadersearch, liveness, timeouts
+from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.wire import requests
@@ -165,11 +165,11 @@ class TestSilence(LinkTest):
     def test_only_what_is_asked_behind_a_request_says_that_it_waits(self):
         for quiet_s, behind in ((0.05, True), (5.0, False)):
             self.patch(timeouts, "QUIET_S_MIN", quiet_s)
-            self.patch(links, "LOOK_S_FIRST", 5.0 if behind else 0.0)
+            self.patch(liveness, "REFRESH_S_FIRST", 5.0 if behind else 0.0)
             client = self.client(self.leader)
             client.queue("none").dequeue(wait_s=0.2)
             self.assertGreater(client._link.alive_at, 0.0)
-            self.assertEqual(client._link.heard_at > 0.0, behind)
+            self.assertEqual(client._link.liveness.received_until > 0.0, behind)
 
     def test_half_a_reply_and_no_more_is_unknown_in_the_end(self):
         self.leader.script += [fakenode.HALF] * 100
@@ -199,16 +199,26 @@ class TestSilence(LinkTest):
 
     def test_a_living_node_is_waited_for_and_asked_ever_more_rarely(self):
         self.be_near()
-        self.patch(timeouts, "ANSWER_S_MIN", 10.0)
+        self.patch(liveness, "REFRESH_S_FIRST", math.inf)
+        client = self.client(self.leader, timeout_s=20.0)
+        client.queue().enqueue("a")
         self.leader.script.append(fakenode.SILENT_BEFORE)
-        client = self.client(self.leader, timeout_s=0.6)
-        with mock.patch.object(Connection, "send", autospec=True,
-                               side_effect=Connection.send) as send:
-            with self.assertRaises(NoAnswerError):
-                client.queue().enqueue("b")
+        link, waits, began, real_is_ready = client._link, [], clock() + 1, Connection._is_ready
+
+        def is_ready(connection, seconds, to_write=False):
+            """Wait for the replies to probes. Step the clock over every other wait."""
+            if link.liveness.is_probing:
+                return real_is_ready(connection, 10.0, to_write)
+            waits.append(seconds + 1e-6)
+            return False
+
+        self.patch(Connection, "_is_ready", is_ready)
+        for module in (links, connections):
+            self.patch(module, "clock", lambda: began + sum(waits))
+        self.assertRaises(NoAnswerError, client.queue().enqueue, "b")
         self.assertEqual(len(self.leader.connections), 1)
-        asked = [call for call in send.call_args_list if call.args[1] == links.PROBE]
-        self.assertIn(len(asked), (2, 3, 4))        # after 0.05, 0.1, 0.2 s
+        self.assertEqual([round(wait, 3) for wait in waits[:8]],
+                         [0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.0, 3.0])
 
     def test_a_path_that_takes_no_more_bytes_is_given_up(self):
         def serve(stub, sock, number):
@@ -393,7 +403,7 @@ class TestLeaving(LinkTest):
         self.assertEqual(len(set(self.cluster.bodies)), 1)
 
     def test_members_are_learned_in_use(self):
-        self.patch(links, "LOOK_S_FIRST", 0.0)
+        self.patch(liveness, "REFRESH_S_FIRST", 0.0)
         client = self.client(self.leader)
         client.queue().enqueue("a")
         self.cluster.leader = self.follower.address
@@ -414,7 +424,7 @@ class TestLeaving(LinkTest):
         self.assertEqual((len(stranger.connections), other.bodies), (1, []))
 
     def test_an_answer_that_lay_unread_is_no_measure(self):
-        self.patch(links, "LOOK_S_FIRST", 0.0)
+        self.patch(liveness, "REFRESH_S_FIRST", 0.0)
         self.patch(timeouts, "QUIET_S_MIN", 10.0)
         self.leader.handlers[Kind.STATUS] = lambda body: None
         client = self.client(self.leader)
@@ -425,7 +435,7 @@ class TestLeaving(LinkTest):
         while not client._link.connection.readable:
             self.assertLess(time.monotonic(), deadline)
         before = client._link.timeouts.round_trip_s(self.leader.address)
-        with mock.patch.object(links, "session_clock", lambda: session_clock() + 5.0):
+        with mock.patch.object(links, "clock", lambda: clock() + 5.0):
             client.queue().enqueue("b")
         self.assertEqual(client._nodes.learned, [self.follower.address])
         self.assertEqual(client._link.timeouts.round_trip_s(self.leader.address), before)

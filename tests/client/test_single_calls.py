@@ -5,10 +5,9 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client
-from raftnet.client.blocking import link
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.blocking.link import Link
-from raftnet.client.core import timeouts
+from raftnet.client.core import liveness, timeouts
 from raftnet.errors import ErrorCode, NoAnswerError, StateRefusedError
 from tests.client import fakenode
 from tests.client.fakenode import FakeCluster, Refuse
@@ -19,7 +18,7 @@ class SingleCallTest(unittest.TestCase):
 
     def setUp(self):
         self.enterContext(mock.patch.object(timeouts, "QUIET_S_MIN", 10.0))
-        self.enterContext(mock.patch.object(link, "LOOK_S_FIRST", 60.0))
+        self.enterContext(mock.patch.object(liveness, "REFRESH_S_FIRST", 60.0))
         self.enterContext(mock.patch.object(timeouts.Timeouts, "round_trip_s", lambda *_: 0.0))
         self.cluster = FakeCluster()
         self.addCleanup(self.cluster.close)
@@ -60,7 +59,7 @@ class SingleCallTest(unittest.TestCase):
         first = used.connection
 
         def is_ready(connection: Connection, seconds: float, to_write: bool = False) -> bool:
-            if not used._probed and connection is first:
+            if not used.liveness.is_probing and connection is first:
                 waits.append(seconds)
             return real(connection, seconds, to_write)
 

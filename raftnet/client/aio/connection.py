@@ -34,8 +34,9 @@ class Wire(asyncio.Protocol):
         self.cluster_id = NO_CLUSTER
         self.name = ""
         self.round_trip_s = 0.0
-        self.heard_at = 0.0             # when bytes came last
+        self._heard_at = 0.0
         self._written_bytes = 0
+        self._stalled_at = math.inf     # bytes sent when more were waiting; see active_at
         self._reader = FrameReader()
         self._transport: asyncio.Transport | None = None
         self._take: Callable[[list[Frame]], None] = self._keep
@@ -53,7 +54,7 @@ class Wire(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Bytes came."""
-        self.heard_at = clock()
+        self._heard_at = clock()
         reader = self._reader
         frames = reader.feed(data)
         if frames:
@@ -121,10 +122,15 @@ class Wire(asyncio.Protocol):
         if not self._transport.is_closing():
             self._transport.write_eof()
 
-    @property
-    def sent_bytes(self) -> int:
-        """How many have left, in all."""
-        return self._written_bytes - self.unsent_bytes
+    def active_at(self, now: float) -> float:
+        """Return when the node last showed life: it sent bytes, or took some that were waiting at
+        the previous call. Bytes that leave at once show nothing, as the system buffers them."""
+        unsent = self.unsent_bytes
+        sent = self._written_bytes - unsent
+        if sent > self._stalled_at:
+            self._heard_at = now
+        self._stalled_at = sent if unsent else math.inf
+        return self._heard_at
 
     @property
     def unsent_bytes(self) -> int:

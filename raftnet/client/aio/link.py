@@ -4,7 +4,7 @@ Rules: each call has a Lane while it is under way, and whoever has begun one giv
 go, and when again, is decided as for the blocking Link (leadersearch.py). While the connection is
 there, a call is written and answered without any task of ours; one task looks for the leader.
 
-One timer is for all calls: it ends those whose time is up, and sees to the node (pulse.py).
+One timer is for all calls: it ends those whose time is up, and checks the node (core/liveness.py).
 """
 
 import asyncio
@@ -13,12 +13,11 @@ from collections.abc import Callable
 
 from raftnet.client.aio.connection import Frame, Wire, dial
 from raftnet.client.aio.loopowner import Place
-from raftnet.client.aio.pulse import Pulse
 from raftnet.client.aio.slots import SLOT, Lane, Lanes
-from raftnet.client.blocking.link import PROBE_ID
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import Exchange
 from raftnet.client.core.leadersearch import LeaderSearch, Trouble, refused_for_good
+from raftnet.client.core.liveness import PROBE, PROBE_ID, Liveness
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, Refusal
 from raftnet.client.core.timeouts import LAST_TRY_S, QUIET_S_MAX
@@ -64,7 +63,8 @@ class Line(Place, Lanes):
         self._timer: asyncio.TimerHandle | None = None
         self._look_at = math.inf        # when it strikes; inf: there is none
         self._due = math.inf            # no call's time is up before this
-        self._pulse = Pulse(nodes, self._flush, not ends, self.search.redirect)
+        self._liveness = Liveness(nodes, clock(), ends)
+        self._quiet_s = nodes.timeouts.quiet_s("")      # a new call is checked after this time
 
     @property
     def is_connected(self) -> bool:
@@ -107,7 +107,7 @@ class Line(Place, Lanes):
         lane.deadline = deadline = now + limit_s
         if deadline < self._due:        # noqa: PLR1730  # each call comes here: min() takes longer
             self._due = deadline
-        if now + self._pulse.usual_s < self._look_at or deadline < self._look_at:
+        if now + self._quiet_s < self._look_at or deadline < self._look_at:
             self._look_soon(now)
         return caller
 
@@ -171,7 +171,7 @@ class Line(Place, Lanes):
             lane = under_way.get(request_id & SLOT)
             if lane is None:
                 if request_id == PROBE_ID:
-                    self._pulse.sign(kind, body, clock() < self._look_at)
+                    self._probe_answered(kind, body)
                 continue
             is_answer = True
             try:
@@ -188,7 +188,7 @@ class Line(Place, Lanes):
             if lane.has_many or not lane.exchange.unanswered:
                 self._answered(lane)
         if is_answer:
-            self._pulse.hurry()
+            self._liveness.hurry()
         if refused is not None:
             self._react(refused)
 
@@ -316,7 +316,9 @@ class Line(Place, Lanes):
         now = clock()
         search.arrived(wire, now)
         self._wire, self._is_first = wire, True
-        self._pulse.begin(wire, now)
+        self._liveness.connected(address, now)
+        if self._liveness.needs_refresh(now):
+            self._probe(now)
         wire.tell(self._frames, self._lost)
 
     def _lost(self, error: Exception) -> None:
@@ -362,7 +364,7 @@ class Line(Place, Lanes):
     def forget_sent(self, lane: Lane) -> None:
         """What it has sent must be sent again."""
         if lane.waits:
-            lane.session.heard(self._pulse.heard_at)
+            lane.session.heard(self._liveness.received_until)
         lane.exchange.connection_lost()
         lane.trouble = None
 
@@ -390,9 +392,9 @@ class Line(Place, Lanes):
     def _look_soon(self, now: float) -> None:
         """Somebody has begun to wait, or the connection is there."""
         if self._timer is None:
-            self._pulse.wake(now)
-        self._pulse.hurry()
-        self._look_then(now, min(self._due, now + self._pulse.usual_s))
+            self._liveness.heard(now)
+        self._liveness.hurry()
+        self._look_then(now, min(self._due, now + self._quiet_s))
 
     def _look_then(self, now: float, at: float) -> None:
         if self._timer is not None:
@@ -404,18 +406,39 @@ class Line(Place, Lanes):
         self._timer, self._look_at, now = None, math.inf, clock()
         if now >= self._due:
             self._end_overdue(now)
-        if self._is_ready:
-            self._pulse.learn(now)
+        if self._is_ready and self._liveness.needs_refresh(now):
+            self._probe(now)
         if self.under_way:
             at = math.inf
             if self._is_ready:
                 try:
-                    at = self._pulse.look(now)
+                    at = self._check_node(now)
                 except TimeoutError as error:
                     self._lost(error)
             self._look_then(now, min(self._due, at, now + QUIET_S_MAX))
         elif self.has_moved and self._wire is not None:
             self._drop()        # to the node it would seem to have something under way for ever
+
+    def _check_node(self, now: float) -> float:
+        """Return when to check again. Raises TimeoutError if the node is silent."""
+        assert self._wire is not None
+        self._quiet_s = self.nodes.timeouts.quiet_s(self._wire.address)
+        self._liveness.heard(self._wire.active_at(now))
+        if self._liveness.needs_probe(now):
+            self._probe(now)
+        return self._liveness.check(now)
+
+    def _probe(self, now: float) -> None:
+        assert self._wire is not None
+        self._flush()                   # the probe follows all that was sent
+        self._wire.write(PROBE)
+        self._liveness.probed(now, session_clock())
+
+    def _probe_answered(self, kind: int, body: bytes) -> None:
+        now = clock()
+        if now >= self._look_at:        # other tasks have held up the event loop
+            self._liveness.drop_sample()
+        self._liveness.replied(kind, body, now)
 
     def _end_overdue(self, now: float) -> None:
         extra_s = self.nodes.timeouts.extra_s

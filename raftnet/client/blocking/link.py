@@ -2,8 +2,8 @@
 
 Rules: an exchange (a ClientSession, or one read) says what to send and judges what comes; the link
 connects, sends and waits. Everything ends at the exchange's deadline with a NoAnswerError. Where to
-go, and when again, is leadersearch.py's affair, how long a single step may take timeouts.py's, and
-which nodes there are nodes.py's. One thread a link, and one process: what a fork copied is refused.
+go and when again, when a node is silent, and how long a single step may take is decided in core/.
+One thread a link, and one process: what a fork copied is refused.
 """
 
 import time
@@ -14,20 +14,17 @@ from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
 from raftnet.client.core.leadersearch import LeaderSearch, refused_for_good
+from raftnet.client.core.liveness import PROBE, PROBE_ID, Liveness
 from raftnet.client.core.networkerrors import describe_os_error, is_foreign
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession, Refusal
-from raftnet.client.core.timeouts import LAST_TRY_S, QUIET_S_MAX, ROUND_TRIPS
+from raftnet.client.core.timeouts import LAST_TRY_S, ROUND_TRIPS
 from raftnet.errors import ErrorCode, FrameError, MalformedError, NoAnswerError, RefusedError
-from raftnet.wire import frames, requests
+from raftnet.wire import requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import Reply
 
-LOOK_S = 10.0               # how often a node in use tells its members, and shows the round trip
-LOOK_S_FIRST = 1.0          # a client that lives shorter never asks
 _ANSWER = "an answer"
-PROBE_ID = 0                # request id of the sign of life; exchanges number from 1
-PROBE = frames.encode_frame(Kind.STATUS, PROBE_ID, b"")
 
 
 class Link:
@@ -43,16 +40,11 @@ class Link:
         self.connection: Connection | None = None
         self.address = ""                       # of the newest connection, also when it has ended
         self._dialled = ""                      # the node that was gone to last
-        self.alive_at = 0.0                     # when a node answered the newest sign of life
-        self.heard_at = 0.0                     # when it was asked, behind all that was sent before
+        self.alive_at = 0.0                     # when a node answered the newest probe
         self.timeouts = self.nodes.timeouts
         self.forks = forks.count                # when this link was made
-        self._probed = False                # a sign of life was asked for, and has not come
-        self._probed_at: float | None = None    # when; None: it is no measure any more
-        self._asked_at: float | None = None     # when; None: before something that was sent too
-        self._quiet_factor = 1.0            # signs of life came, and nothing else
+        self.liveness = Liveness(nodes, clock())
         self._waited_s = 0.0                # in silence already, before the next turn
-        self._look_at = clock() + LOOK_S_FIRST
         self._refused = 0                       # by this connection's node: the newest code
 
     def sibling(self, address: str | None = None) -> "Link":
@@ -82,9 +74,9 @@ class Link:
         """Send one command in a session that has no other under way, and give its reply: what
         `turn` does where nothing is unusual, in far fewer steps. None: turns go on from there.
         `sent_at` is the present by the session's clock."""
-        connection, now = self.connection, clock()
-        if (connection is None or self._probed or now >= self._look_at or now >= deadline
-                or self._quiet_factor > 1.0 or not self.search.is_well
+        connection, liveness, now = self.connection, self.liveness, clock()
+        if (connection is None or liveness.is_probing or now >= liveness.refresh_at
+                or now >= deadline or liveness.backoff > 1.0 or not self.search.is_well
                 or self.forks != forks.count):
             session.submit(command)
             return None
@@ -124,29 +116,29 @@ class Link:
             self._out_of_time(exchange)
         if self.connection is None and not self._connect(exchange, deadline):
             return
-        connection = self.connection
-        if self._probed and connection.readable:
-            self._probed_at = None      # nobody knows how long the answer has been lying there
+        connection, liveness = self.connection, self.liveness
+        if liveness.is_probing and connection.readable:
+            liveness.drop_sample()
         refusal = None
         try:
             data = exchange.output(session_clock())
             if exchange.overdue:
                 self._out_of_time(exchange)
-            if now >= self._look_at:
-                self._look_at = now + LOOK_S
-                self._probe(connection, deadline)
-                self._asked_at = None       # what is sent now comes behind it
+            if liveness.needs_refresh(now):         # it leaves before the data, and covers no more
+                self._probe(connection, deadline, liveness.received_until)
             if data:
                 connection.send(data, deadline, self.timeouts.stall_s)
             if not block and not connection.readable:
                 return
             for kind, request_id, body in self._receive(connection, deadline):
                 if request_id == PROBE_ID:
-                    self._sign_of_life(connection, kind, body)
+                    liveness.replied(kind, body, clock())
+                    if kind == Kind.STATUS_REPLY:
+                        self.alive_at = session_clock()
                     continue
                 found = exchange.receive(kind, request_id, body)
                 refusal = found or refusal
-                self._quiet_factor = 1.0
+                liveness.hurry()
                 if found is None and kind != Kind.ERROR:
                     if not self.search.is_well:
                         self.search.answered()
@@ -174,39 +166,23 @@ class Link:
             self.turn(exchange, deadline)
 
     def _receive(self, connection: Connection, deadline: float) -> list[tuple[int, int, bytes]]:
-        quiet_s = self.timeouts.quiet_s(connection.address)
-        if self._quiet_factor > 1.0:
-            # a wait may be very long: who answers meanwhile is asked ever more rarely
-            quiet_s = max(quiet_s, min(QUIET_S_MAX, quiet_s * self._quiet_factor))
-        waited_s, self._waited_s = self._waited_s, 0.0
-        try:
-            return connection.receive(min(deadline, clock() + quiet_s - waited_s))
-        except TimeoutError as error:
-            if clock() >= deadline or is_foreign(error):
-                raise
-        # a request may take long; a node that lives answers this at once
-        self._probe(connection, deadline)
-        answer_s = self.timeouts.answer_s(connection.address)
-        return connection.receive(min(deadline, clock() + answer_s))
+        liveness, now = self.liveness, clock()
+        liveness.heard(now - self._waited_s)
+        self._waited_s = 0.0
+        while True:
+            if liveness.needs_probe(now):
+                self._probe(connection, deadline, session_clock())
+            until = min(deadline, liveness.check(clock()))
+            try:
+                return connection.receive(until)
+            except TimeoutError as error:
+                now = clock()
+                if now >= deadline or is_foreign(error):
+                    raise
 
-    def _probe(self, connection: Connection, deadline: float) -> None:
-        if not self._probed:
-            connection.send(PROBE, deadline, self.timeouts.stall_s)
-            self._probed = True
-            self._probed_at = self._asked_at = session_clock()
-
-    def _sign_of_life(self, connection: Connection, kind: int, body: bytes) -> None:
-        self._quiet_factor *= 2
-        if kind != Kind.STATUS_REPLY:
-            return                      # what it thinks of no request in particular
-        self._probed = False
-        self.alive_at = session_clock()
-        if self._asked_at is not None:
-            self.heard_at = self._asked_at
-        if self._probed_at is not None:
-            self.timeouts.measured(connection.address, session_clock() - self._probed_at)
-        if self.search.redirect:
-            self.nodes.learn([member.address for member in requests.decode_status(body).members])
+    def _probe(self, connection: Connection, deadline: float, covers: float) -> None:
+        connection.send(PROBE, deadline, self.timeouts.stall_s)
+        self.liveness.probed(clock(), covers)
 
     # --- where to
 
@@ -235,9 +211,8 @@ class Link:
             return False
         search.arrived(connection, clock())
         self.connection, self.address = connection, address
-        self._probed = False
+        self.liveness.connected(address, clock())
         self._refused = 0
-        self._quiet_factor = 1.0
         self._waited_s = 0.0
         return True
 

@@ -225,7 +225,7 @@ class Runner(ClientBase):
         try:
             while session.unanswered:
                 closed = turn(session, deadline + timeouts.extra_s) or closed
-                session.heard(link.heard_at)
+                session.heard(link.liveness.received_until)
         finally:
             nodes.awaited = None
         if closed:

@@ -1,0 +1,97 @@
+"""The rule for when the node at the other end of a connection is silent, without I/O.
+
+A request may take long, but a live node answers a STATUS at once. So after a quiet period the link
+sends that probe, and gives the node up if still no byte arrives in time. While only probes are
+answered, the quiet period doubles. A node in use is also probed every REFRESH_S, because the reply
+names the members and shows the round trip. Times are those of `clock`, and are passed in.
+"""
+
+from raftnet.client.core.networkerrors import NO_ANSWER
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.timeouts import QUIET_S_MAX
+from raftnet.wire import frames, requests
+from raftnet.wire.frames import Kind
+
+REFRESH_S = 10.0
+REFRESH_S_FIRST = 1.0       # a client with a shorter life never probes for the members
+HALF_CLOSED_S = 10.0        # for the last answers after a half-close; a node takes half of it
+PROBE_ID = 0                # exchanges number their requests from 1
+PROBE = frames.encode_frame(Kind.STATUS, PROBE_ID, b"")
+
+
+class Liveness:
+    """The state of one link, over all its connections. A link that closes its sending side cannot
+    probe (`half_closes`), and waits for HALF_CLOSED_S instead."""
+
+    def __init__(self, nodes: Nodes, now: float, half_closes: bool = False) -> None:
+        self.refresh_at = now + REFRESH_S_FIRST
+        self.is_probing = False         # a probe is in flight
+        self.backoff = 1.0              # factor on the quiet period
+        self.received_until = 0.0       # the node has all sent before this; by session_clock
+        self._nodes = nodes
+        self._half_closes = half_closes
+        self._address = ""
+        self._heard_at = now
+        self._doubted_at: float | None = None       # since when only the probe's time is left
+        self._probed_at: float | None = None        # None: the reply is no round-trip sample
+        self._probe_covers = 0.0
+
+    def connected(self, address: str, now: float) -> None:
+        """Start over with a new connection."""
+        self._address, self.is_probing, self.backoff = address, False, 1.0
+        self._heard_at, self._doubted_at = now, None
+
+    def heard(self, at: float) -> None:
+        """Count silence from this time: bytes arrived then, or nothing was expected before."""
+        if at > self._heard_at:
+            self._heard_at, self._doubted_at = at, None
+
+    def hurry(self) -> None:
+        """End the back-off, because a request was sent or answered."""
+        self.backoff = 1.0
+
+    def needs_refresh(self, now: float) -> bool:
+        """Return whether the regular probe is due."""
+        return now >= self.refresh_at and not self.is_probing and not self._half_closes
+
+    def needs_probe(self, now: float) -> bool:
+        """Return whether the quiet period is over, and the link must send a probe."""
+        return not self.is_probing and not self._half_closes and now >= self._quiet_until()
+
+    def check(self, now: float) -> float:
+        """Return when to check again. Raises TimeoutError if the node is silent."""
+        if self._half_closes:
+            limit = self._heard_at + HALF_CLOSED_S
+        else:
+            if self._doubted_at is None:
+                if now < (quiet_until := self._quiet_until()) or not self.is_probing:
+                    return quiet_until
+                self._doubted_at = now      # not quiet_until: this process may have been paused
+            limit = self._doubted_at + self._nodes.timeouts.answer_s(self._address)
+        if now >= limit:
+            raise TimeoutError(NO_ANSWER)
+        return limit
+
+    def _quiet_until(self) -> float:
+        usual_s = self._nodes.timeouts.quiet_s(self._address)
+        return self._heard_at + max(usual_s, min(QUIET_S_MAX, usual_s * self.backoff))
+
+    def probed(self, now: float, covers: float) -> None:
+        """Note that a probe was sent, after every request from before `covers` (session_clock)."""
+        self.is_probing, self._probed_at, self._probe_covers = True, now, covers
+        self.refresh_at = now + REFRESH_S
+
+    def drop_sample(self) -> None:
+        """Take no round trip from the probe in flight: its reply may have been waiting unread."""
+        self._probed_at = None
+
+    def replied(self, kind: int, body: bytes, now: float) -> None:
+        """Take a frame with PROBE_ID, which may also be an ERROR about no particular request."""
+        if kind != Kind.STATUS_REPLY or not self.is_probing:
+            return
+        self.is_probing, self.received_until = False, self._probe_covers
+        self.backoff *= 2
+        if self._probed_at is not None:
+            self._nodes.timeouts.measured(self._address, now - self._probed_at)
+        if self._nodes.endpoint.redirect:
+            self._nodes.learn([member.address for member in requests.decode_status(body).members])
