@@ -34,6 +34,7 @@ To watch keys and queues: help("raftnet.client.watching"). Whatever else is in t
 change with any version.
 """
 
+import sys
 from typing import TYPE_CHECKING
 
 from raftnet.client.admin.backup import HeldSnapshot
@@ -76,6 +77,11 @@ __all__ = [
     "Overflow", "PeerStatistics", "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError",
     "Reason", "Receipt", "RefusedError", "Setting", "StateRefusedError", "Statistics", "Status",
     "StorageError", "Table", "Watching"]
+
+# Pickles of released versions, and their running worker pools, name these modules.
+sys.modules.update({f"{__name__}.{old}": sys.modules[moved.__module__] for old, moved in (
+    ("operations", Message), ("receipts", LeasedMessage), ("backup", HeldSnapshot),
+    ("changes", Changed))})
 
 
 def __getattr__(name: str) -> object:

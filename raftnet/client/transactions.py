@@ -26,7 +26,10 @@ so that a key that stands in an object twice is an error too.
 """
 
 from raftnet.client.calls.transactions import JsonObject, check_twice
+from raftnet.client.values.messages import Enqueued, Purged
 from raftnet.errors import MalformedError
+
+__all__ = ["Enqueued", "JsonObject", "Purged", "json_object", "split_document"]
 
 
 def json_object(pairs: list[tuple[str, object]]) -> JsonObject:
