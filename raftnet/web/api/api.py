@@ -77,7 +77,7 @@ class Api:
 
     async def _answer(self, found: Found, given: dict[str, object], request: Request) -> Response:
         route = found.route
-        call = Call(self._service, route, request, found.names, given, self._service.client)
+        call = Call(self._service, request, found.names, given, self._service.client)
         try:
             if request.body and not route.body and route.method != "GET":
                 raise Problem(400, f"{route.method} {request.path} takes no body: what it is to do "

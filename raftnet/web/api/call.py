@@ -3,20 +3,17 @@
 import re
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.web.api.delivery import Acks
-from raftnet.web.api.routes import Route
 from raftnet.web.http.messages import JSON, Request
 from raftnet.web.metrics.scraper import Scraper
 from raftnet.web.observer.observer import Observer
 from raftnet.web.once import Once
+from raftnet.web.page.stream import Stream
 from raftnet.web.streams.streams import Streams
-
-if TYPE_CHECKING:
-    from raftnet.web.page.stream import Stream
 
 _QUALITY = re.compile(r";\s*q=([01](?:\.[0-9]*)?|\.[0-9]+)")
 
@@ -26,7 +23,7 @@ class Service:
     """Of a web process."""
 
     client: AsyncClient                 # all calls without a key share its sessions
-    page: "Stream | None" = None        # what the page shows; None: there is none
+    page: Stream | None = None          # what the page shows; None: there is none
     once: Once = field(init=False)      # those with one
     acks: Acks = field(init=False)      # of messages that were taken
     observer: Observer = field(init=False)      # what all nodes tell
@@ -48,7 +45,6 @@ class Call:
     were there."""
 
     service: Service
-    route: Route
     request: Request
     names: dict[str, bytes]
     given: dict[str, Any]

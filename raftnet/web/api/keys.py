@@ -140,7 +140,7 @@ async def _condition(call: Call) -> Condition:
     found = NO_CONDITION if match is None else await _matching(call, match)
     if none_match is None:
         return found
-    if none_match != "*" or call.route.method != "PUT":
+    if none_match != "*" or call.request.method != "PUT":
         raise Problem(400, f"{_IF_NONE_MATCH}: only a PUT takes it here, and as *, for a key that "
                       "is to be absent")
     if found not in (NO_CONDITION, ABSENT):

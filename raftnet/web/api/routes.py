@@ -6,17 +6,15 @@ of routes (table.py) makes the routing, /openapi.json and the manual's table.
 
 import re
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from raftnet.config import WireConfig
 from raftnet.errors import RaftnetError
 from raftnet.input.suggestions import did_you_mean
+from raftnet.web.api.call import Call
 from raftnet.web.api.problems import problem_of
 from raftnet.web.http.messages import Problem, Request, Response
-
-if TYPE_CHECKING:
-    from raftnet.web.api.call import Call
 
 Schema = Mapping[str, object]           # of JSON, as OpenAPI has it; nobody changes it
 IDEMPOTENCY_KEY = "Idempotency-Key"     # of routes that are one command
@@ -48,7 +46,7 @@ class Route(NamedTuple):
 
     method: str
     path: str
-    answer: "Callable[[Call], Awaitable[Response]]"
+    answer: Callable[[Call], Awaitable[Response]]
     text: str                           # what it does, a short line for the manual
     answers: Mapping[int, Answer | str]     # what each status means, without those of all routes
     parameters: tuple[Parameter, ...] = ()
