@@ -35,7 +35,7 @@ from raftnet.localcluster.processes import (
 )
 from raftnet.report import why
 from raftnet.report.clusterview import ClusterView
-from raftnet.web.observer.sight import Moment, Sight
+from raftnet.web.observer.clusterreport import ClusterReport, Moment
 from raftnet.web.page.events import Events
 from raftnet.web.page.moment import moment_object
 from raftnet.web.page.rings import Rings
@@ -229,10 +229,10 @@ class GrowingTest(PastingCase):
     @runs("report/findings.py:tolerance", "web/page/moment.py:moment_object")
     def test_too_few_voters(self):
         command = self.advised(self.servers, "tolerates_nothing")
-        sight = Sight(Moment(0, 0), why.look_around(endpoint_of(self.servers), WAIT_S), None, {},
-                      None, {})
+        look = why.look_around(endpoint_of(self.servers), WAIT_S)
+        report = ClusterReport(Moment(0, 0), look, None, {}, None, {})
         with Rings() as rings:
-            self.assertEqual(moment_object(sight, Events(rings), False)["join"], command)
+            self.assertEqual(moment_object(report, Events(rings), False)["join"], command)
         self.paste(command, NEW_ADDRESS=self.new)
         self.assert_grown()
 

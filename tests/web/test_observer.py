@@ -52,10 +52,10 @@ class ObserverTest(ApiCase):
         return self.api._service.observer
 
     async def test_many_who_ask_at_once_share_an_answer(self) -> None:
-        sights = await asyncio.gather(*(self.observer.look() for _ in range(PAGES)))
+        reports = await asyncio.gather(*(self.observer.look() for _ in range(PAGES)))
         self.assertEqual(self.asked, dict.fromkeys(self.asked, 1))
         self.assertEqual(len(self.asked), 3)
-        self.assertEqual(len(set(map(id, sights))), 1)
+        self.assertEqual(len(set(map(id, reports))), 1)
         await self.observer.look()
         self.assertEqual(set(self.asked.values()), {2}, "later it is another moment")
 
@@ -67,9 +67,9 @@ class ObserverTest(ApiCase):
         pages = [self.observer.follow() for _ in range(PAGES)]
         for looks in range(1, 5):
             async with asyncio.timeout(LIMIT_S):
-                sights = await asyncio.gather(*map(anext, pages[1:]))
-                sights.append(await anext(pages[0]))        # this one comes late
-            self.assertEqual({sight.moment.at for sight in sights}, {self.now})
+                reports = await asyncio.gather(*map(anext, pages[1:]))
+                reports.append(await anext(pages[0]))        # this one comes late
+            self.assertEqual({report.moment.at for report in reports}, {self.now})
             self.assertEqual(set(self.asked.values()), {looks})
             self.now += observer.PAUSE_S
         self.assertEqual(asyncio.all_tasks(), before, "nobody wants to know")

@@ -66,11 +66,11 @@ class WebTest(NodesCase):
         self.assertEqual((await self.get("/healthz")).status, 503)
 
     async def test_status_and_dashboard(self):
-        sight = await self.api._service.observer.explained()
-        shown = finding_object(sight.findings[0])
+        report = await self.api._service.observer.explained()
+        shown = finding_object(report.findings[0])
         self.assertEqual((shown["level"], shown["headline"]),
                          ("now", "The servers belong to different clusters."))
-        self.assertIn(TEXT, sight.status["error"])
+        self.assertIn(TEXT, report.status["error"])
 
 
 if __name__ == "__main__":

@@ -19,11 +19,11 @@ _ALL = "all"
 
 async def status(call: Call) -> Response:
     """What `mqclient why` and `mqclient status` say."""
-    sight = await call.service.observer.explained()
-    found = sight.status
+    report = await call.service.observer.explained()
+    found = report.status
     if call.wants_json:
         return answers.document(found)
-    lines = [*(finding.line for finding in sight.findings), "", *status_lines(found),
+    lines = [*(finding.line for finding in report.findings), "", *status_lines(found),
              *(node["error"] for node in found["nodes"] if not node["reachable"])]
     return answers.line("\n".join(lines))
 

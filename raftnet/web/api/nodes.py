@@ -18,9 +18,9 @@ async def chosen(call: Call) -> str | None:
     address: str | None = call.given.get("node")
     if address is None or address in call.client.known_nodes:
         return address
-    sight = await call.service.observer.look()          # a member that is new, perhaps
+    report = await call.service.observer.look()          # a member that is new, perhaps
     known = dict.fromkeys((*call.client.known_nodes,
-                           *(member.address for member in sight.view.members)))
+                           *(member.address for member in report.view.members)))
     if address not in known:
         raise Problem(404, f"node: {address[:100]!a} is no node of this cluster: choose one of "
                       f"{', '.join(known)}")

@@ -29,8 +29,8 @@ class Scraper:
 
     async def text(self, with_all_queues: bool) -> Iterator[str]:
         """In pieces."""
-        sight = await self._observer.look()
-        leader, queues = sight.leader, sight.queues
+        report = await self._observer.look()
+        leader, queues = report.leader, report.queues
         rows: list[tuple[str, QueueStatistics]] = []
         if leader is not None and queues is not None:
             if with_all_queues:
@@ -40,8 +40,8 @@ class Scraper:
             else:
                 rows = _rows(self._fullest, leader, queues.queues, queues.sums)
         # a node may have been asked by two addresses
-        nodes = {told.address: told for told in sight.told.values()}
-        return _pieces(Scrape(list(nodes.values()), rows, self._requests, len(sight.view.clusters)))
+        nodes = list({told.address: told for told in report.told.values()}.values())
+        return _pieces(Scrape(nodes, rows, self._requests, len(report.view.clusters)))
 
 
 def _rows(rising: Rising, leader: Statistics, named: Mapping[str, QueueStatistics],

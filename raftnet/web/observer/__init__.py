@@ -1,1 +1,1 @@
-"""What the nodes tell, for all who want to see it: rules in observer.py, names in sight.py."""
+"""Polls the nodes for the dashboard, the metrics and the health check: see observer.py."""

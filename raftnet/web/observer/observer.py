@@ -8,8 +8,8 @@ one web process.
     observer.queues(...)        a page of queues, sorted and searched by the leader
     observer.health()           whether a leader serves, at once
 
-What they give is a Sight: `sight.document` is all of it as a dictionary (sight.py has the names),
-`sight.json` the same as bytes.
+What they give is a ClusterReport: `report.document` is all of it as a dictionary (clusterreport.py
+has the names), `report.json` the same as bytes.
 
 Rules: nodes are asked only while somebody wants to know, and nothing is written to the log. All who
 want to know at one time share one look: 20 pages and a scraper cost what one page costs. Looking at
@@ -32,8 +32,8 @@ from raftnet.report import why
 from raftnet.report.clusterview import ClusterView, Look
 from raftnet.report.jsonforms import Object
 from raftnet.web.observer.asking import Asking
+from raftnet.web.observer.clusterreport import ClusterReport, Moment, queues_object
 from raftnet.web.observer.past import APART_S, Counted, Past
-from raftnet.web.observer.sight import Moment, Sight, queues_object
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.statistics import QueueStatistics, Statistics
 
@@ -73,8 +73,8 @@ class Observer:
         self._client = client
         self._asking = Asking(client)
         # looks
-        self._newest: Sight | None = None
-        self._looking: asyncio.Task[Sight] | None = None
+        self._newest: ClusterReport | None = None
+        self._looking: asyncio.Task[ClusterReport] | None = None
         self._has_asked = False                     # it has
         self._looks: Past[Look] = Past(_EXPLAINS_S)
         self._counts: Past[Counted] = Past(_RATES_S)
@@ -92,7 +92,7 @@ class Observer:
 
     # --- how all is
 
-    async def look(self) -> Sight:
+    async def look(self) -> ClusterReport:
         """As it is after this call began."""
         running = self._looking
         if running is not None and self._has_asked:
@@ -101,11 +101,11 @@ class Observer:
                 self._begin()
         return await self._joined()
 
-    async def explained(self) -> Sight:
+    async def explained(self) -> ClusterReport:
         """The same, with findings that hold."""
         return await self._sure(await self.look())
 
-    async def follow(self) -> AsyncIterator[Sight]:
+    async def follow(self) -> AsyncIterator[ClusterReport]:
         """How it is, then the newest every PAUSE_S, for as long as somebody asks for the next."""
         newest = self._newest
         while True:
@@ -115,13 +115,13 @@ class Observer:
             await asyncio.sleep(newest.moment.at + PAUSE_S - clock())
             newest = self._newest
 
-    async def _sure(self, sight: Sight) -> Sight:
-        while not sight.is_sure:
-            await asyncio.sleep(sight.moment.at + APART_S - clock())
-            sight = await self._joined()
-        return sight
+    async def _sure(self, report: ClusterReport) -> ClusterReport:
+        while not report.is_sure:
+            await asyncio.sleep(report.moment.at + APART_S - clock())
+            report = await self._joined()
+        return report
 
-    async def _joined(self) -> Sight:
+    async def _joined(self) -> ClusterReport:
         """What the look that is under way finds, or a new one."""
         if self._looking is None or self._looking.done():
             self._begin()
@@ -132,7 +132,7 @@ class Observer:
         self._has_asked = False
         self._looking = asyncio.create_task(self._look())
 
-    async def _look(self) -> Sight:
+    async def _look(self) -> ClusterReport:
         await asyncio.sleep(self._rests_until - clock())
         self._has_asked = True
         moment, asking = Moment(clock(), time.time()), self._asking
@@ -158,8 +158,8 @@ class Observer:
                 self._counts.note(moment.at, counted)
         earlier = self._looks.before(moment.at)
         self._looks.note(moment.at, look)
-        self._newest = Sight(moment, look, earlier and earlier[1], numbers, counted,
-                             dict(self._answered))
+        self._newest = ClusterReport(moment, look, earlier and earlier[1], numbers, counted,
+                                     dict(self._answered))
         return self._newest
 
     async def _numbers(self, address: str, leads: bool) -> Statistics | str:
@@ -179,7 +179,7 @@ class Observer:
     async def queues(self, count: int = 100, order: str = "ready", prefix: str = "",
                      part: str = "", has_ready: bool = False,
                      after: QueueStatistics | None = None) -> Object:
-        """`time`, `queues` and `all_queues` as a Sight has them, of those that are asked for as
+        """`time`, `queues` and `all_queues` as a ClusterReport has them, of those asked for as
         Client.statistics has it. Raises NoAnswerError where no leader answers."""
         question = count, order, prefix, part, has_ready, after
         page = self._pages.pop(question, None) or _Page()

@@ -8,7 +8,7 @@ from typing import Any
 
 from raftnet.report.clusterview import ClusterView
 from raftnet.report.statusview import duration
-from raftnet.web.observer.sight import Sight
+from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.page.rings import Rings
 from raftnet.wire.requests import MemberStatus, NodeStatus
 
@@ -18,7 +18,7 @@ Event = dict[str, Any]      # time, text; term: of a new leader
 
 
 class Events:
-    """`look` is called with one sight after the other."""
+    """`look` is called with one report after the other."""
 
     def __init__(self, rings: Rings) -> None:
         self._rings = rings
@@ -30,37 +30,37 @@ class Events:
         self._members: dict[int, MemberStatus] = {}
         self._seen: set[int] = set()        # ids of the members that this process saw running
 
-    def look(self, sight: Sight) -> None:
+    def look(self, report: ClusterReport) -> None:
         """Note what is another than the last time."""
-        view, now = sight.view, sight.moment.time
+        view, now = report.view, report.moment.time
         if view.view is not None and self._rings.begin(view.cluster_id):
             self.all = []
         found: list[Event] = []
         if view.leader is not None:
             led = view.leader.address, view.leader.term
             if led != self._led:
-                found.append(self._new_leader(sight, *led))
+                found.append(self._new_leader(report, *led))
                 self._led = led
             found += self._changes(view, now)
-        found += self._silent(sight)
+        found += self._silent(report)
         found = [event for event in found if event["text"]]
         if found:
             self.all = sorted(found + self.all, key=lambda event: -event["time"])[:_KEPT]
             self.number += 1
             self._rings.write_events(self.all)
 
-    def _new_leader(self, sight: Sight, address: str, term: int) -> Event:
-        now = sight.moment.time
-        since_ms = sight.leader.numbers.get("leader_known_ms", 0) if sight.leader else 0
+    def _new_leader(self, report: ClusterReport, address: str, term: int) -> Event:
+        now = report.moment.time
+        since_ms = report.leader.numbers.get("leader_known_ms", 0) if report.leader else 0
         at = now - since_ms / 1000
         known = next((event for event in self.all if event.get("term") is not None), None)
         if known is not None and known["term"] == term:
             return {"time": at, "text": ""}             # from before this process began
         text = f"{address} leads in term {term}"
-        old = sight.view.member_at(self._led[0]) if self._led is not None else None
-        silent_ms = sight.view.silent_ms(old) if old is not None else None
+        old = report.view.member_at(self._led[0]) if self._led is not None else None
+        silent_ms = report.view.silent_ms(old) if old is not None else None
         if (old is not None and silent_ms is not None
-                and not isinstance(sight.look.found.get(old.address), NodeStatus)):
+                and not isinstance(report.look.found.get(old.address), NodeStatus)):
             text += f", after {duration(max(0, silent_ms - since_ms))} without a leader"
             self._lost = old.address, now - silent_ms / 1000
         return {"time": round(at, 3), "text": text, "term": term}
@@ -81,10 +81,10 @@ class Events:
                   if node_id not in self._members]
         return [{"time": round(now, 3), "text": text} for text in texts]
 
-    def _silent(self, sight: Sight) -> list[Event]:
+    def _silent(self, report: ClusterReport) -> list[Event]:
         """Report members that stopped running or came back. A member never seen has no outage."""
-        found, view, now = [], sight.view, sight.moment.time
-        answered = {node["address"]: node["answered"] or 0.0 for node in sight.status["nodes"]}
+        found, view, now = [], report.view, report.moment.time
+        answered = {node["address"]: node["answered"] or 0.0 for node in report.status["nodes"]}
         members = view.members or self._members.values()        # of before, if nobody answers
         # A new leader counts every member as reachable before it has heard any.
         self._seen |= {member.node_id for member in view.members if member.node_id in view.nodes

@@ -28,8 +28,8 @@ async def read_logs(stream: Stream, before: int | None, limit: int, find: str,
     """`limit` entries below `before`, or the newest: those that have the text in what they do.
     `node`: of that one alone. In the answer `before` is where to go on, or null. Raises Problem
     where nobody answers."""
-    sight = await stream.newest()
-    commits = {status.address: status.commit_index for status in sight.look.answered.values()
+    report = await stream.newest()
+    commits = {status.address: status.commit_index for status in report.look.answered.values()
                if node in (None, status.address)}
     if not commits:
         who = f"{node} does not answer" if node else "No node answers"
@@ -37,7 +37,7 @@ async def read_logs(stream: Stream, before: int | None, limit: int, find: str,
     found: list[Object] = []
     end = min(before or 2**63, max(commits.values()) + 1)
     asked, size, searched = _FIRST_ASKED, 0, 0
-    silent = sorted({member.address for member in sight.view.members
+    silent = sorted({member.address for member in report.view.members
                      if node in (None, member.address)} - set(commits))
     is_held = True
     while end > 1 and is_held and len(found) < limit and (

@@ -6,7 +6,7 @@ from typing import Any
 from raftnet.client.values.advice import NEW_ADDRESS, new_node_command
 from raftnet.report.clusterview import Finding
 from raftnet.report.findings import may_fail
-from raftnet.web.observer.sight import Sight
+from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.page.events import Events
 from raftnet.web.page.files import version
 from raftnet.web.page.sentences import finding_object
@@ -17,26 +17,26 @@ _COPIED = ("address", "term", "voter", "lag", "rtt_ms", "match_index", "next_ind
            "disk_full", "note", "commit_index", "applied_index", "last_index")
 
 
-def moment_object(sight: Sight, events: Events, is_read_only: bool) -> Object:
+def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> Object:
     """`index`: where it is the same, no queue and no key has changed."""
-    status = sight.status
-    leader = sight.view.leader
-    statuses = sight.look.answered.values()
-    contact = leader.address if leader else sight.look.servers[0]
+    status = report.status
+    leader = report.view.leader
+    statuses = report.look.answered.values()
+    contact = leader.address if leader else report.look.servers[0]
     return {
         "time": status["time"], "page": version(), "read_only": is_read_only,
         "index": max((status.applied_index for status in statuses), default=0),
         "term": status["term"],
-        "findings": [_finding(sight, finding) for finding in sight.findings],
-        "news": events.news(sight.moment.time) if leader is not None else None,
+        "findings": [_finding(report, finding) for finding in report.findings],
+        "news": events.news(report.moment.time) if leader is not None else None,
         "events": events.number,
         "join": new_node_command(NEW_ADDRESS, contact),
-        "nodes": nodes(sight, events)}
+        "nodes": nodes(report, events)}
 
 
-def _finding(sight: Sight, finding: Finding) -> Object:
+def _finding(report: ClusterReport, finding: Finding) -> Object:
     found = finding_object(finding)
-    view = sight.view
+    view = report.view
     if finding.kind == "all_well" and view.leader is not None:
         text = f"{view.leader.address} leads" + (
             f". Of {len(view.voters)} nodes with a vote, {may_fail(view)}."
@@ -45,9 +45,9 @@ def _finding(sight: Sight, finding: Finding) -> Object:
     return found
 
 
-def nodes(sight: Sight, events: Events) -> list[Object]:
+def nodes(report: ClusterReport, events: Events) -> list[Object]:
     """Members, and others that answer or should; in the order of their addresses for ever."""
-    view, status = sight.view, sight.status
+    view, status = report.view, report.status
     names = {node["node_id"]: node["address"] for node in status["nodes"] if node["node_id"]}
     members = {f"{member.node_id:016x}": member for member in view.members}
     found: dict[str, Object] = {}

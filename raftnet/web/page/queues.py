@@ -65,10 +65,10 @@ def _name(queue: Object) -> bytes:
 
 def _rates(stream: Stream, queue: Object) -> Object:
     """Where a question is new, those of the last moment."""
-    rates, sight = queue["rates"], stream.sight
-    if rates["enqueued"] is None and sight is not None and sight.queues is not None:
-        known = sight.queues.queues.get(_name(queue).decode("utf-8", "surrogateescape"))
-        return rates if known is None else sight.queues.rates(known)
+    rates, report = queue["rates"], stream.report
+    if rates["enqueued"] is None and report is not None and report.queues is not None:
+        known = report.queues.queues.get(_name(queue).decode("utf-8", "surrogateescape"))
+        return rates if known is None else report.queues.rates(known)
     return rates
 
 
@@ -108,10 +108,10 @@ class _Clock:
 
     def __init__(self, stream: Stream, now_ms: int) -> None:
         self.now = time.time()
-        sight = stream.sight
-        told = sight.leader.numbers.get("replicated_ms") if sight and sight.leader else None
-        if sight is not None and told is not None:
-            now_ms = max(now_ms, told + int(1000 * (self.now - sight.moment.time)))
+        report = stream.report
+        told = report.leader.numbers.get("replicated_ms") if report and report.leader else None
+        if report is not None and told is not None:
+            now_ms = max(now_ms, told + int(1000 * (self.now - report.moment.time)))
         self._start = self.now - now_ms / 1000
 
     def time(self, ms: int) -> float | None:

@@ -16,8 +16,8 @@ from typing import Self
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.web.http.messages import Problem
+from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.observer.observer import Observer
-from raftnet.web.observer.sight import Sight
 from raftnet.web.page.events import Events
 from raftnet.web.page.moment import Object, moment_object
 from raftnet.web.page.rings import ALL, STEPS, Point, Rings
@@ -39,7 +39,7 @@ class Stream:
         self.is_read_only = is_read_only
         self.rings = _open_rings(plots)
         self.events = Events(self.rings)
-        self.sight: Sight | None = None         # the newest
+        self.report: ClusterReport | None = None         # the newest
         self._led_at = 0.0                      # when a node led
         self._watchers = 0
         self._wanted = asyncio.Event()          # somebody has begun to look
@@ -64,55 +64,55 @@ class Stream:
         while True:
             self._wanted.clear()
             try:
-                self.sight = sight = await self.observer.look()
-                self._take(sight)
+                self.report = report = await self.observer.look()
+                self._take(report)
                 failed = False
             except Exception:       # noqa: BLE001  # logged once, and the next look may do
                 if not failed:
                     _LOG.exception("a look at the cluster failed")
-                sight, failed = None, True
+                report, failed = None, True
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._wanted.wait(), self._pause_s(sight))
+                await asyncio.wait_for(self._wanted.wait(), self._pause_s(report))
 
-    def _pause_s(self, sight: Sight | None) -> float:
+    def _pause_s(self, report: ClusterReport | None) -> float:
         """Until the next look."""
         now = time.time()
         if not self._watchers:
             return STEPS[0] + 0.1 - now % STEPS[0]      # each step of the plots has a point
-        if sight is not None and sight.view.leader is not None:
+        if report is not None and report.view.leader is not None:
             self._led_at = now
         return _HASTE_S if 0 < now - self._led_at < _CHOOSING_S else PAUSE_S
 
-    def _take(self, sight: Sight) -> None:
-        self.events.look(sight)
-        self._record(sight)
+    def _take(self, report: ClusterReport) -> None:
+        self.events.look(report)
+        self._record(report)
         if self._watchers:
-            self._publish(moment_object(sight, self.events, self.is_read_only))
+            self._publish(moment_object(report, self.events, self.is_read_only))
 
-    def _record(self, sight: Sight) -> None:
+    def _record(self, report: ClusterReport) -> None:
         """Points for the plots. A queue in which nothing happens needs none."""
-        counted = sight.queues
+        counted = report.queues
         if counted is None or counted.all_rates["enqueued"] is None:
             return
         points = [(ALL, _point(counted.sums, counted.all_rates))]
         points += [(name.encode("utf-8", "surrogateescape"), point)
                    for name, queue in counted.queues.items()
                    if any(point := _point(queue._asdict(), counted.rates(queue)))]
-        self.rings.add(points, sight.moment.time)
+        self.rings.add(points, report.moment.time)
 
-    async def newest(self) -> Sight:
+    async def newest(self) -> ClusterReport:
         """What was shown last, or how it is now."""
-        if self.sight is None or not self._watchers or _is_old(self.sight.moment.time):
-            self.sight = await self.observer.look()
-        return self.sight
+        if self.report is None or not self._watchers or _is_old(self.report.moment.time):
+            self.report = await self.observer.look()
+        return self.report
 
     async def leader(self) -> str:
         """The address of the node that leads, whose state is shown. Raises Problem, soon: whoever
         looks asks again."""
-        sight = await self.newest()
-        if sight.view.leader is None:
+        report = await self.newest()
+        if report.view.leader is None:
             raise Problem(503, "No node leads just now. This is asked again by itself.")
-        return sight.view.leader.address
+        return report.view.leader.address
 
     # --- to those who look
 

@@ -8,7 +8,7 @@ from unittest import mock
 
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.report.clusterview import Finding, Look
-from raftnet.web.observer.sight import Moment, Sight
+from raftnet.web.observer.clusterreport import ClusterReport, Moment
 from raftnet.web.page import log
 from raftnet.web.page.events import Events
 from raftnet.web.page.moment import moment_object
@@ -33,18 +33,18 @@ class MomentCase(unittest.TestCase):
         self.earlier: Look | None = None
         self.answered: dict[str, float] = {}
 
-    def look(self, seconds: float = 1.0, led_ms: int = 500) -> Sight:
+    def look(self, seconds: float = 1.0, led_ms: int = 500) -> ClusterReport:
         """The next one."""
         self.now += seconds
         look = self.play.look()
         told = {address: Statistics(status.address, "1", [
             Table(NUMBERS, ("value",), [(b"leader_known_ms", (led_ms,))])])
             for address, status in look.answered.items()}
-        sight = Sight(Moment(self.now, self.now), look, self.earlier or look, told, None,
-                      dict(self.answered))
+        report = ClusterReport(Moment(self.now, self.now), look, self.earlier or look, told, None,
+                               dict(self.answered))
         self.earlier = look
-        self.events.look(sight)
-        return sight
+        self.events.look(report)
+        return report
 
     def moment(self, seconds: float = 1.0) -> dict:
         """What the page is told."""

@@ -1,4 +1,4 @@
-"""Sight: what all nodes told at one moment, as one object that json can write.
+"""ClusterReport: what all nodes told at one moment, as one object that json can write.
 
 Its members have the names that `mqclient --json` has:
 
@@ -44,7 +44,7 @@ class Moment(NamedTuple):
     time: float             # for people: seconds since 1970
 
 
-class Sight:
+class ClusterReport:
     """`earlier` is a look a second before or more: without it, what is only on its way seems to
     stand still. `told` has the numbers of each node, by the address asked. `answered`: when each
     node did last, by the same."""
