@@ -59,21 +59,6 @@ class ObserverTest(ApiCase):
         await self.observer.look()
         self.assertEqual(set(self.asked.values()), {2}, "later it is another moment")
 
-    async def test_open_pages_share_all_answers(self) -> None:
-        await self.observer.look()      # a page needs an earlier look to compare with
-        self.now += observer.PAUSE_S
-        self.asked.clear()
-        before = asyncio.all_tasks()
-        pages = [self.observer.follow() for _ in range(PAGES)]
-        for looks in range(1, 5):
-            async with asyncio.timeout(LIMIT_S):
-                reports = await asyncio.gather(*map(anext, pages[1:]))
-                reports.append(await anext(pages[0]))        # this one comes late
-            self.assertEqual({report.moment.at for report in reports}, {self.now})
-            self.assertEqual(set(self.asked.values()), {looks})
-            self.now += observer.PAUSE_S
-        self.assertEqual(asyncio.all_tasks(), before, "nobody wants to know")
-
     async def test_connections_are_used_again(self) -> None:
         for _ in range(4):
             await self.observer.look()
@@ -82,12 +67,12 @@ class ObserverTest(ApiCase):
             self.node.connections[-1].close()       # as a node does that has many clients
             with contextlib.nullcontext() if is_seen else mock.patch.object(
                     Wire, "has_ended", False):
-                document = (await self.observer.look()).document
+                document = (await self.observer.look()).status
             self.assertEqual([node["reachable"] for node in document["nodes"]], [True] * 3)
             self.assertEqual(len(self.node.connections), connections)
 
     async def test_what_is_told(self) -> None:
-        document = (await self.observer.look()).document
+        document = (await self.observer.look()).status | await self.observer.queues()
         self.assertEqual(document["leader"], self.node.address)
         self.assertEqual(document["nodes"][1]["numbers"],
                          {"starts": 1, "voted_for": "8000000000000000"})
@@ -100,15 +85,16 @@ class ObserverTest(ApiCase):
         for seconds, more, rate in ((0.1, 5, None), (1.9, 5, 5), (2, 30, 15)):
             self.now += seconds
             self.enqueued += more
-            (queue,) = (await self.observer.look()).document["queues"]
-            self.assertEqual(queue["rates"]["enqueued"], rate)
+            counted = (await self.observer.look()).queues
+            (queue,) = counted.queues.values()
+            self.assertEqual(counted.rates(queue)["enqueued"], rate)
 
     async def test_a_silent_node_costs_one_short_time(self) -> None:
         silent = self.cluster.nodes[2]
-        answered = (await self.observer.look()).document["nodes"][2]["answered"]
+        answered = (await self.observer.look()).status["nodes"][2]["answered"]
         silent.handlers[Kind.STATUS] = lambda _: SILENT_AFTER
         with mock.patch.object(asking, "NODE_S", 0.05):
-            node = (await self.observer.look()).document["nodes"][2]
+            node = (await self.observer.look()).status["nodes"][2]
         self.assertEqual((node["reachable"], node["numbers"], node["answered"]),
                          (False, {}, answered))
         self.assertIn("no answer within 0.05 s", node["error"])

@@ -1,6 +1,6 @@
 """ClusterReport: what all nodes told at one moment, as one object that json can write.
 
-Its members have the names that `mqclient --json` has:
+The members of `status` have the names that `mqclient --json` has:
 
     time            when it was, in seconds since 1970. All numbers are of that moment
     findings        what `why` finds: a list of {kind, wrong, text, advice, address}, the most
@@ -13,24 +13,17 @@ Its members have the names that `mqclient --json` has:
         numbers         as `stats` has them, by name (peers.md, Numbers of a node): voted_for,
                         disk_free_bytes, ...; {}: it tells none
         limits          the same: {name: {used, maximum}}
-    queues          a list of those with the most ready messages, 500 at most. Each has all columns
-                    of `stats` (peers.md, Numbers of a queue), and:
-        rates           how often a second each thing happened: {enqueued, delivered, ...}; null:
-                    not known yet
-    all_queues      the sums of all queues, how many there are (`queues`), and their `rates`
 
-Queues are as the leader tells them; without one there are none, and all_queues is {}. What is not
-known is null. A name that is no UTF-8 is in queue_base64 too.
+What is not known is null.
 """
 
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from raftnet.report import why
 from raftnet.report.clusterview import ClusterView, Finding, Look
-from raftnet.report.jsonforms import Object, text_object
+from raftnet.report.jsonforms import Object
 from raftnet.report.statusview import members_object, status_object
-from raftnet.web.http.messages import json_line
 from raftnet.web.observer.past import Counted
 from raftnet.wire.statistics import Statistics
 
@@ -110,24 +103,3 @@ class ClusterReport:
         return {"answered": None if answered is None else round(answered, 3), "numbers": numbers,
                 "limits": {limit.name: {"used": limit.used, "maximum": limit.maximum}
                            for limit in (told.limits if told else ())}}
-
-    @cached_property
-    def document(self) -> Object:
-        """Everything."""
-        return self.status | queues_object(self.queues)
-
-    @cached_property
-    def json(self) -> bytes:
-        """The same as bytes, made once for all who want them."""
-        return json_line(self.document)
-
-
-def queues_object(counted: Counted | None) -> dict[str, Any]:
-    """The members `queues` and `all_queues`."""
-    if counted is None:
-        return {"queues": [], "all_queues": {}}
-    return {"queues": [
-        text_object("queue", name.encode("utf-8", "surrogateescape"))
-        | dict(list(queue._asdict().items())[1:]) | {"rates": counted.rates(queue)}
-        for name, queue in counted.queues.items()],
-        "all_queues": counted.sums | {"rates": counted.all_rates}}

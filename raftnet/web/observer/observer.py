@@ -4,12 +4,10 @@ one web process.
     observer.look()             how all is now
     observer.explained()        the same, where `findings` are read: what only seems to stand still
                                 is looked at twice, a second apart
-    observer.follow()           for a page that stays open: how all is, then every 2 s
     observer.queues(...)        a page of queues, sorted and searched by the leader
     observer.health()           whether a leader serves, at once
 
-What they give is a ClusterReport: `report.document` is all of it as a dictionary (clusterreport.py
-has the names), `report.json` the same as bytes.
+The first two return a ClusterReport.
 
 Rules: nodes are asked only while somebody wants to know, and nothing is written to the log. All who
 want to know at one time share one look: 20 pages and a scraper cost what one page costs. Looking at
@@ -20,7 +18,6 @@ import asyncio
 import contextlib
 import time
 from collections import OrderedDict
-from collections.abc import AsyncIterator
 from math import inf
 from typing import NamedTuple
 
@@ -30,14 +27,13 @@ from raftnet.client.values.statistics import BY_NAME
 from raftnet.errors import NoAnswerError
 from raftnet.report import why
 from raftnet.report.clusterview import ClusterView, Look
-from raftnet.report.jsonforms import Object
+from raftnet.report.jsonforms import Object, text_object
 from raftnet.web.observer.asking import Asking
-from raftnet.web.observer.clusterreport import ClusterReport, Moment, queues_object
+from raftnet.web.observer.clusterreport import ClusterReport, Moment
 from raftnet.web.observer.past import APART_S, Counted, Past
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.statistics import QueueStatistics, Statistics
 
-PAUSE_S = 2.0               # between what a page is given
 QUEUES_SHOWN = 500          # the fullest
 EVERY_MAX = 100_000         # of those who want all
 _EXPLAINS_S = 10.0          # an older look does not show what stands still now
@@ -73,7 +69,6 @@ class Observer:
         self._client = client
         self._asking = Asking(client)
         # looks
-        self._newest: ClusterReport | None = None
         self._looking: asyncio.Task[ClusterReport] | None = None
         self._has_asked = False                     # it has
         self._looks: Past[Look] = Past(_EXPLAINS_S)
@@ -103,19 +98,7 @@ class Observer:
 
     async def explained(self) -> ClusterReport:
         """The same, with findings that hold."""
-        return await self._sure(await self.look())
-
-    async def follow(self) -> AsyncIterator[ClusterReport]:
-        """How it is, then the newest every PAUSE_S, for as long as somebody asks for the next."""
-        newest = self._newest
-        while True:
-            if newest is None or clock() - newest.moment.at >= PAUSE_S:
-                newest = await self._sure(await self._joined())
-            yield newest
-            await asyncio.sleep(newest.moment.at + PAUSE_S - clock())
-            newest = self._newest
-
-    async def _sure(self, report: ClusterReport) -> ClusterReport:
+        report = await self.look()
         while not report.is_sure:
             await asyncio.sleep(report.moment.at + APART_S - clock())
             report = await self._joined()
@@ -158,9 +141,8 @@ class Observer:
                 self._counts.note(moment.at, counted)
         earlier = self._looks.before(moment.at)
         self._looks.note(moment.at, look)
-        self._newest = ClusterReport(moment, look, earlier and earlier[1], numbers, counted,
-                                     dict(self._answered))
-        return self._newest
+        return ClusterReport(moment, look, earlier and earlier[1], numbers, counted,
+                             dict(self._answered))
 
     async def _numbers(self, address: str, leads: bool) -> Statistics | str:
         began = clock()
@@ -179,8 +161,12 @@ class Observer:
     async def queues(self, count: int = 100, order: str = "ready", prefix: str = "",
                      part: str = "", has_ready: bool = False,
                      after: QueueStatistics | None = None) -> Object:
-        """`time`, `queues` and `all_queues` as a ClusterReport has them, of those asked for as
-        Client.statistics has it. Raises NoAnswerError where no leader answers."""
+        """Return the queues that the leader selects for these arguments of Client.statistics.
+
+        Each of `queues` has the columns of `stats` (peers.md, Numbers of a queue), `queue_base64`
+        if its name is not UTF-8, and `rates`: events per second, null if not known yet.
+        `all_queues` has the sums of all queues, their number (`queues`) and their `rates`. `time`
+        is in seconds since 1970. Raises NoAnswerError if no leader answers."""
         question = count, order, prefix, part, has_ready, after
         page = self._pages.pop(question, None) or _Page()
         self._pages[question] = page
@@ -189,7 +175,11 @@ class Observer:
         if page.asked is None or page.asked.done() and clock() >= page.fresh_until:
             page.asked = asyncio.create_task(self._ask_queues(page, *question))
         moment, counted = await asyncio.shield(page.asked)
-        return {"time": round(moment.time, 3)} | queues_object(counted)
+        queues = [text_object("queue", name.encode("utf-8", "surrogateescape"))
+                  | dict(list(queue._asdict().items())[1:]) | {"rates": counted.rates(queue)}
+                  for name, queue in counted.queues.items()]
+        return {"time": round(moment.time, 3), "queues": queues,
+                "all_queues": counted.sums | {"rates": counted.all_rates}}
 
     async def _ask_queues(self, page: _Page, count: int, order: str, prefix: str, part: str,
                           has_ready: bool, after: QueueStatistics | None) -> tuple[Moment, Counted]:

@@ -204,6 +204,17 @@ class StreamTest(unittest.IsolatedAsyncioTestCase):
             async with contextlib.aclosing(self.stream.follow()) as second:
                 self.assertEqual(set(await self.read(second)), set(whole))
 
+    async def test_open_pages_share_one_look(self):
+        self.enterContext(mock.patch("raftnet.web.page.stream.PAUSE_S", 1_000))
+        self.enterContext(mock.patch("raftnet.web.page.stream._HASTE_S", 1_000))
+        look = self.stream.observer.look
+        look.reset_mock()
+        pages = [await self.enterAsyncContext(contextlib.aclosing(self.stream.follow()))
+                 for _ in range(20)]
+        moments = await asyncio.gather(*map(self.read, pages))
+        self.assertEqual(len({moment["time"] for moment in moments}), 1)
+        self.assertLessEqual(look.await_count, 2, "one more may be due for the plots")
+
     async def test_a_slow_reader_misses_nothing(self):
         async with (contextlib.aclosing(self.stream.follow()) as slow,
                     contextlib.aclosing(self.stream.follow()) as quick):
