@@ -20,7 +20,7 @@ from raftnet.wire.statistics import (
     encode_statistics_reply,
 )
 from tests.client.fakenode import SILENT_AFTER, FakeNode
-from tests.web.api.asking import LIMIT_S, ApiCase
+from tests.web.api.asking import ApiCase
 
 PAGES = 20
 

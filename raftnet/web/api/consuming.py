@@ -123,10 +123,6 @@ def _delay(text: str) -> float | None:
     return None if text == "backoff" else time("delay_ms_max")(text)
 
 
-def _reason(text: str) -> bytes:
-    return reason_text(text)
-
-
 _STALE = "that lease has ended"
 _KEY = (IDEMPOTENCY_KEY,)
 ROUTES = (
@@ -146,7 +142,7 @@ ROUTES = (
           {204: "done", 410: _STALE},
           (Parameter("delay", _delay, "it can be taken only after so long; `backoff`: after that "
                      "of the queue", {"anyOf": [seconds("delay_ms_max"), {"const": "backoff"}]}),
-           Parameter("reason", _reason, "why, for the message's history")), _KEY),
+           Parameter("reason", reason_text, "why, for the message's history")), _KEY),
     Route("POST", "/extend/{receipts}", extend, "its lease is to end later",
           {204: "done", 410: _STALE}, (SECONDS,), _KEY),
 )

@@ -13,8 +13,8 @@ from raftnet.errors import RaftnetError
 from raftnet.report.jsonforms import item_object, key_object
 from raftnet.web.api import answers, nodes
 from raftnet.web.api.call import Call
-from raftnet.web.api.parameters import AFTER, PREFIX, TTL, WAIT, number, numbers
-from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
+from raftnet.web.api.parameters import AFTER, LIMIT, PREFIX, TTL, WAIT
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Route
 from raftnet.web.api.schemas import ANY_BYTES, LINES, as_json, listed, ref
 from raftnet.web.http.messages import JSON, TEXT, Problem, Response
 from raftnet.wire.commands import Status
@@ -226,6 +226,5 @@ ROUTES = (
     Route("GET", "/kv/", list_keys, "all keys, in byte order",
           {200: Answer("a key per line; as JSON with their values",
                        LINES | as_json(listed("Key")))},
-          (PREFIX, AFTER, Parameter("limit", number("list_count_max"), "at most so many",
-                                    numbers("list_count_max")))),
+          (PREFIX, AFTER, LIMIT)),
 )

@@ -8,12 +8,11 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Any
 
-from raftnet.errors import MalformedError
-from raftnet.input.quantities import read_whole
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.report.entries import entry_commands
 from raftnet.web.api import answers, nodes
 from raftnet.web.api.call import Call
+from raftnet.web.api.parameters import positive
 from raftnet.web.api.routes import Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, listed
 from raftnet.web.http.messages import JSON, TEXT, Response
@@ -22,13 +21,7 @@ _LARGE_BYTES = 20_000           # of an entry: its text may take longer than a f
 _PIECE_BYTES = 100_000
 _INDEX_MAX = 10**18 - 1
 _NUMBER = {"type": "integer", "minimum": 1, "maximum": _INDEX_MAX}
-
-
-def _positive(text: str) -> int:
-    found = read_whole(text)
-    if found is None or not 1 <= found <= _INDEX_MAX:
-        raise MalformedError(f"{text[:50]!a} is not a whole number from 1 on")
-    return found
+_positive = positive(_INDEX_MAX)
 
 
 async def read_log(call: Call) -> Response:

@@ -2,27 +2,19 @@
 over, snapshots made."""
 
 from raftnet.client.values.checks import U64_MAX
-from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_address
-from raftnet.input.quantities import read_whole
 from raftnet.web.api import answers, nodes
 from raftnet.web.api.call import Call
-from raftnet.web.api.parameters import SHORT
+from raftnet.web.api.parameters import SHORT, positive
 from raftnet.web.api.queues import check_another
 from raftnet.web.api.routes import Answer, Parameter, Route
+from raftnet.web.api.schemas import LINES
 from raftnet.web.http.messages import Problem, Response
 
-_LINE = {"text/plain": {"type": "string"}}
 _NUMBER = {"type": "integer", "minimum": 1, "maximum": U64_MAX}
 _IDS = {"type": "string", "pattern": "^[1-9][0-9]{0,17}(,[1-9][0-9]{0,17}){0,9}$"}
 _ADDRESS = {"type": "string", "maxLength": 255}
-
-
-def _number(text: str) -> int:
-    found = read_whole(text)
-    if found is None or not 1 <= found <= U64_MAX:
-        raise MalformedError(f"{text[:50]!a} is not a whole number from 1 on")
-    return found
+_number = positive(U64_MAX)
 
 
 def _ids(text: str) -> list[int]:
@@ -69,7 +61,7 @@ async def snapshot(call: Call) -> Response:
 
 
 def _line(text: str) -> dict[int, Answer | str]:
-    return {200: Answer(text, _LINE)}
+    return {200: Answer(text, LINES)}
 
 
 ROUTES = (

@@ -64,6 +64,16 @@ def numbers(limit: str) -> Schema:
     return {"type": "integer", "minimum": 1, "maximum": getattr(_LIMITS, limit)}
 
 
+def positive(most: int) -> Callable[[str], int]:
+    """Return a parser for a whole number from 1 to `most`."""
+    def read(text: str) -> int:
+        found = read_whole(text)
+        if found is None or not 1 <= found <= most:
+            raise MalformedError(f"{text[:50]!a} is not a whole number from 1 on")
+        return found
+    return read
+
+
 def flag(text: str) -> bool:
     """`?lines`, `?lines=1` and `?lines=true` say yes."""
     word = text.strip().lower()
@@ -97,3 +107,4 @@ SECONDS = Parameter("seconds", time("lease_ms_max"), "how long the lease lasts, 
                     seconds("lease_ms_max"))
 PREFIX = Parameter("prefix", short, "only names that begin so", SHORT)
 AFTER = Parameter("after", short, "only names behind this one", SHORT)
+LIMIT = Parameter("limit", number("list_count_max"), "at most so many", numbers("list_count_max"))

@@ -20,7 +20,15 @@ from raftnet.report.textrows import description_rows
 from raftnet.web.api import answers
 from raftnet.web.api.bodies import JSON_BYTES_MAX, read_document
 from raftnet.web.api.call import Call
-from raftnet.web.api.parameters import AFTER, PREFIX, SHORT, number, numbers, short
+from raftnet.web.api.parameters import (
+    AFTER,
+    LIMIT,
+    PREFIX,
+    SHORT,
+    number,
+    numbers,
+    short,
+)
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, listed, ref
 from raftnet.web.http.messages import JSON, TEXT, Problem, Response
@@ -163,6 +171,5 @@ ROUTES = (
           {200: Answer("lines of name and number of ready messages",
                        LINES | as_json(listed("ListedQueue")))},
           (Parameter("search", short, "only names that have this in them", SHORT), PREFIX, AFTER,
-           Parameter("limit", number("list_count_max"), "at most so many",
-                     numbers("list_count_max")))),
+           LIMIT)),
 )

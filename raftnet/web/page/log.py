@@ -6,15 +6,14 @@ for one answer. What they say is worked out beside the event loop, which others 
 
 import asyncio
 from collections import Counter
-from typing import Any
 
 from raftnet.errors import RaftnetError
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.report.entries import entry_commands
+from raftnet.report.jsonforms import Object
 from raftnet.web.http.messages import Problem
 from raftnet.web.page.stream import Stream
 
-Object = dict[str, Any]
 Logs = dict[str, dict[int, Entry]]          # by address and index
 _FIRST_ASKED = 16
 _ASKED_MAX = 256

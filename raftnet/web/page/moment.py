@@ -1,18 +1,16 @@
 """A moment: what the page shows of the cluster at one time, as one object. It has names, numbers
 and short texts; what a view shows beside it, the view asks for."""
 
-from typing import Any
-
 from raftnet.client.values.advice import NEW_ADDRESS, new_node_command
 from raftnet.report.clusterview import Finding
 from raftnet.report.findings import may_fail
+from raftnet.report.jsonforms import Object
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.page.events import Events
 from raftnet.web.page.files import version
 from raftnet.web.page.sentences import finding_object
 from raftnet.wire.address import parse_address
 
-Object = dict[str, Any]
 _COPIED = ("address", "term", "voter", "lag", "rtt_ms", "match_index", "next_index", "log_bytes",
            "disk_full", "note", "commit_index", "applied_index", "last_index")
 
@@ -71,9 +69,4 @@ def nodes(report: ClusterReport, events: Events) -> list[Object]:
             "voted_for": names.get(numbers.get("voted_for")),
             "disk_free": numbers.get("disk_free_bytes"),
             "memory": limits.get("memory", {}).get("used")}
-    return sorted(found.values(), key=lambda node: _place(node["address"]))
-
-
-def _place(address: str) -> tuple[str, int]:
-    host, port = parse_address(address)
-    return host, port
+    return sorted(found.values(), key=lambda node: parse_address(node["address"]))

@@ -3,20 +3,23 @@
 import asyncio
 import base64
 import time
-from typing import Any
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.receipts import format_receipt
 from raftnet.errors import MalformedError
-from raftnet.report.jsonforms import default_dead_letter, printable, settings_object
+from raftnet.report.jsonforms import (
+    Object,
+    default_dead_letter,
+    printable,
+    settings_object,
+)
 from raftnet.web.page.rings import ALL, POINTS, STEPS, Point
 from raftnet.web.page.stream import Stream
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Event, Inspected, Reason
 from raftnet.wire.statistics import QueueStatistics
 
-Object = dict[str, Any]
 _SHOWN = 20                 # messages of a queue
 _LEASES = 50
 _TEXT_MAX = 600             # characters of a message, at first

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.statistics import ORDERS
 from raftnet.errors import MalformedError
 from raftnet.web.api import answers
@@ -28,10 +29,6 @@ def _order(text: str) -> str:
     if text not in ORDERS:
         raise MalformedError(f"one of {', '.join(ORDERS)} is needed")
     return text
-
-
-def _bytes(text: str) -> bytes:
-    return text.encode("utf-8", "surrogateescape")
 
 
 def _shown(call: Call) -> Stream:
@@ -129,7 +126,7 @@ ROUTES = (
     _get("/page/queues/{queue}/messages/{id}", message),
     _get("/page/log", read_log, _LIMIT, _FIND, Parameter("before", _number(2**64), "older ones"),
          Parameter("node", str, "of this one alone")),
-    _get("/page/keys", folder, Parameter("in", _bytes, "the folder"),
-         Parameter("after", _bytes, "those behind this key")),
+    _get("/page/keys", folder, Parameter("in", to_bytes, "the folder"),
+         Parameter("after", to_bytes, "those behind this key")),
     _get("/page/{file}", file),
 )

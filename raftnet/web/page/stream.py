@@ -15,11 +15,12 @@ from collections.abc import AsyncGenerator
 from typing import Self
 
 from raftnet.client.aio.client import AsyncClient
+from raftnet.report.jsonforms import Object
 from raftnet.web.http.messages import Problem
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.observer.observer import Observer
 from raftnet.web.page.events import Events
-from raftnet.web.page.moment import Object, moment_object
+from raftnet.web.page.moment import moment_object
 from raftnet.web.page.rings import ALL, STEPS, Point, Rings
 
 PAUSE_S = 1.0               # between two moments
