@@ -1,7 +1,7 @@
-"""Results as JSON: the forms that `mqclient --json` prints, and that `raftnet web` answers.
+"""Converts results to the JSON that `mqclient --json` prints and `raftnet web` returns.
 
-Rules: bytes become a text. Where they are no UTF-8, that text has \\xNN for some, and another
-member has all of them in base64. Times are in seconds or milliseconds, as their names say.
+Bytes become a string. If they are not UTF-8, the string has \\xNN for the invalid bytes, and a
+second field has all bytes in base64. Times are in seconds or milliseconds, as their names say.
 """
 
 import base64
@@ -34,12 +34,12 @@ Leased = LeasedMessage | AsyncLeasedMessage
 _NAMED: dict[int, type[Overflow] | type[Expired]] = {
     int(Setting.OVERFLOW): Overflow, int(Setting.EXPIRED): Expired}
 _DEAD = b".dead"            # (protocol.md, Leases)
-_ABSENT = KvItem(0, 0, b"")     # of no key
-_PIECE_BYTES = 64 * 1024        # made a text at once: other threads wait meanwhile
+_ABSENT = KvItem(0, 0, b"")     # stands for a missing key
+_PIECE_BYTES = 64 * 1024        # decoded at once; other threads are blocked meanwhile
 
 
 def printable(data: bytes) -> str:
-    """UTF-8, with \\xNN for bytes that are none."""
+    """Decode UTF-8, writing invalid bytes as \\xNN."""
     if len(data) <= _PIECE_BYTES:
         return data.decode("utf-8", "backslashreplace")
     pieces = (data[at:at + _PIECE_BYTES] for at in range(0, len(data), _PIECE_BYTES))
@@ -47,7 +47,7 @@ def printable(data: bytes) -> str:
 
 
 def text_object(name: str, data: bytes) -> Object:
-    """Bytes under that name; where they are no UTF-8, in base64 under another too."""
+    """Return the bytes as a field `name`, plus a base64 field if they are not UTF-8."""
     found = {name: printable(data)}
     if to_bytes(found[name]) != data:
         other = "base64" if name == "text" else f"{name}_base64"
@@ -59,24 +59,24 @@ def text_object(name: str, data: bytes) -> Object:
 
 
 def message_object(message: Message) -> Object:
-    """One that was taken for good, or is only looked at."""
+    """Convert a message that was dequeued or peeked at."""
     return {"id": message.id} | text_object("text", message.data)
 
 
 def leased_object(message: Leased) -> Object:
-    """One that was taken under a lease."""
+    """Convert a leased message."""
     return message_object(message) | {
         "receipt": message.receipt, "deliveries": message.deliveries,
         "sent": None if message.sent is None else round(message.sent, 3)}
 
 
 def enqueued_object(ids: list[int], duplicates: list[int]) -> Object:
-    """The ids of messages, and the places of those that were there before."""
+    """Return the message ids, and the positions of the duplicates among them."""
     return {"ids": ids} | ({"duplicates": duplicates} if duplicates else {})
 
 
 def receipt_objects(receipts: Iterable[str], outcomes: Iterable[Outcome]) -> list[Object]:
-    """What became of each receipt."""
+    """Return the outcome for each receipt."""
     return [{"receipt": receipt, "outcome": outcome.name.lower()}
             for receipt, outcome in zip(receipts, outcomes, strict=True)]
 
@@ -85,12 +85,12 @@ def receipt_objects(receipts: Iterable[str], outcomes: Iterable[Outcome]) -> lis
 
 
 def listed_object(name: str, count: int) -> Object:
-    """A queue in a list, with the number of its ready messages."""
+    """Convert a row of the queue list: the name and the number of ready messages."""
     return {"queue": printable(to_bytes(name)), "messages": count}
 
 
 def description_object(name: str, found: Description) -> Object:
-    """What a queue holds, and its settings."""
+    """Convert a queue's counts and settings."""
     numbers = found._asdict()
     settings = numbers.pop("settings")
     return {"queue": printable(to_bytes(name))} | numbers | {
@@ -98,11 +98,11 @@ def description_object(name: str, found: Description) -> Object:
 
 
 def settings_object(settings: dict[int, int | bytes], queue: str) -> Object:
-    """By the names of Setting; of the dead-letter queue the name that holds, or None."""
+    """Key the settings by name. `dead_letter` is the queue in effect, or None."""
     found: Object = {}
     for setting, value in sorted(settings.items()):
         told: object = value
-        if isinstance(value, bytes):        # of DEAD_LETTER
+        if isinstance(value, bytes):        # only DEAD_LETTER is bytes
             name = value or default_dead_letter(to_bytes(queue))
             told = printable(name) if name else None
         elif setting in _NAMED:
@@ -112,15 +112,15 @@ def settings_object(settings: dict[int, int | bytes], queue: str) -> Object:
 
 
 def default_dead_letter(queue: bytes) -> bytes:
-    """Where the dead letters of a queue go that was told of no place; empty: there is none, and
-    they stay."""
+    """Return the dead-letter queue to use if none is configured. An empty name means that there is
+    none, and dead letters stay in their queue."""
     if queue.endswith(_DEAD) or len(queue) + len(_DEAD) > WireConfig().queue_name_bytes_max:
         return b""
     return queue + _DEAD
 
 
 def lease_object(lease: LeaseUnderWay, now_ms: int) -> Object:
-    """A delivery under way."""
+    """Convert an active lease."""
     return {"receipt": format_receipt(lease.id, lease.delivery),
             "ends_in_ms": max(lease.deadline_ms - now_ms, 0),
             "taken_ms_ago": now_ms - lease.taken_ms,
@@ -128,7 +128,7 @@ def lease_object(lease: LeaseUnderWay, now_ms: int) -> Object:
 
 
 def inspected_object(message: Inspected, now_ms: int) -> Object:
-    """A message with what is known of it."""
+    """Convert a message with its metadata and history."""
     return {"id": message.id, "priority": message.priority, "deliveries": message.deliveries,
             "expires_in_ms": max(message.expires_ms - now_ms, 0) if message.expires_ms else None,
             "sent_ms_ago": now_ms - message.sent_ms if message.sent_ms else None,
@@ -141,7 +141,7 @@ def inspected_object(message: Inspected, now_ms: int) -> Object:
 
 
 def reason_name(event: Event) -> str:
-    """Why it came back, also where that is newer than this program."""
+    """Return why a message came back, even if the reason is newer than this program."""
     try:
         return Reason(event.reason).name.lower()
     except ValueError:
@@ -152,13 +152,13 @@ def reason_name(event: Event) -> str:
 
 
 def key_object(key: bytes, version: int, value: bytes) -> Object:
-    """A key with its value."""
+    """Convert a key with its version and value."""
     return text_object("key", key) | {"version": version} | text_object("value", value)
 
 
 def item_object(key: bytes, found: KvItem | None, left_ms: int | None, index: int | None) -> Object:
-    """The same with all that is known of it, as of that entry of the log. None: it is absent.
-    `left_ms`: how long it stays, where that is known."""
+    """Convert a key with its expiry, as of log entry `index`. `found` is None if the key is absent.
+    `left_ms` is its remaining time to live, if known."""
     item = found or _ABSENT
     return key_object(key, item.version, item.value) | ({} if found else {"value": None}) | {
         "expires_ms": item.expires_ms or None,
@@ -166,7 +166,7 @@ def item_object(key: bytes, found: KvItem | None, left_ms: int | None, index: in
 
 
 def watched_object(event: watching.Event) -> Object:
-    """What a watch tells."""
+    """Convert an event of a watch."""
     found: Object = {"index": event.index, "type": event.type}
     if event.type == watching.SIZE:
         leased, delayed, size_bytes = event.sizes
@@ -180,11 +180,11 @@ def watched_object(event: watching.Event) -> Object:
     return found | ({"listed": True} if event.listed else {})
 
 
-# --- lists
+# --- transactions
 
 
 def outcome_object(outcome: Any) -> Object:
-    """One result of an execute."""
+    """Convert the result of one operation of a transaction."""
     if isinstance(outcome, QueueSize):
         return {"size": outcome.messages, "bytes": outcome.bytes}
     if isinstance(outcome, KvItem):

@@ -1,4 +1,4 @@
-"""Results as rows of text: those that `mqclient` prints, and that `raftnet web` answers."""
+"""Converts results to the text rows that `mqclient` prints and `raftnet web` returns."""
 
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.settings import NAMES, TIMES, WORDS
@@ -7,11 +7,11 @@ from raftnet.report.jsonforms import default_dead_letter
 from raftnet.wire.queueresults import Description
 
 Row = tuple[str, str | bytes]
-_OPTIONS = [name.replace("_", "-") for name in NAMES]       # in the order of their numbers, from 1
+_OPTIONS = [name.replace("_", "-") for name in NAMES]       # ordered by setting number, from 1
 
 
 def description_rows(name: str, found: Description) -> list[Row]:
-    """What a queue holds, and its settings."""
+    """Return rows for a queue's counts and settings."""
     numbers = found._asdict()
     settings = numbers.pop("settings")
     numbers["configured"] = "yes" if found.configured else "no"
@@ -20,11 +20,11 @@ def description_rows(name: str, found: Description) -> list[Row]:
 
 
 def setting_rows(settings: dict[int, int | bytes], queue: str) -> list[Row]:
-    """As the options of `configure` have them: times in seconds."""
+    """Return the settings in the form of the options of `configure`, with times in seconds."""
     rows: list[Row] = []
     for setting, value in sorted(settings.items()):
         option = _OPTIONS[setting - 1]
-        if isinstance(value, bytes):        # of DEAD_LETTER
+        if isinstance(value, bytes):        # only DEAD_LETTER is bytes
             default = default_dead_letter(to_bytes(queue))
             rows.append((option, value or (default + b" (default)" if default else b"none")))
         elif option in WORDS:
