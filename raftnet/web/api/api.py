@@ -1,4 +1,4 @@
-"""Answers requests by the table of routes."""
+"""Dispatches requests through the table of routes."""
 
 import functools
 from typing import Any, NamedTuple
@@ -13,22 +13,22 @@ from raftnet.web.api.routes import Found, Router, read_query
 from raftnet.web.http.messages import Problem, Request, Response, Work
 from raftnet.wire.commands import Status
 
-# No browser may take stored bytes for a page, and no cache may keep an answer.
+# Browsers must not treat stored bytes as HTML, and caches must not keep responses.
 _ALWAYS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store", "Vary": "Origin"}
-_LIMITS = {WireConfig().message_bytes_max: "message_bytes_max"}     # names of some
-_KEPT, _KEPT_BYTES_MAX = 256, 1024      # readings of so many addresses, each of at most this length
+_LIMITS = {WireConfig().message_bytes_max: "message_bytes_max"}     # limit names for errors
+_KEPT, _KEPT_BYTES_MAX = 256, 1024      # number of cached URLs, and their maximum length
 
 
 class _Reading(NamedTuple):
-    """What an address says. Many requests have the same one, so nobody changes it."""
+    """A parsed method and URL. It is cached and shared by requests, so it must not be modified."""
 
     found: Found
-    given: dict[str, Any]           # parameters of its query
+    given: dict[str, Any]           # query parameters
     body_bytes_max: int
 
 
 class Api:
-    """`begin` is what an HttpServer asks."""
+    """The request dispatcher. An HttpServer calls `begin` for each request."""
 
     def __init__(self, service: Service, router: Router) -> None:
         self._service = service
@@ -62,12 +62,12 @@ class Api:
                 raise
             self._service.requests[name, int(response.status)] += 1
             return response
-        # Whoever waits has hung up then; what is quick is answered also to `nc -N`.
+        # A half-close cancels a waiting request; a quick request is still answered, for `nc -N`.
         return Work(answer, body_bytes_max, route.ends_with_client or bool(given.get("wait")),
                     cors.headers_for(head))
 
     def _read(self, method: str, path: str, query: str) -> _Reading:
-        """Raises Problem."""
+        """Find the route and parse the query. Raises Problem."""
         found = self._router.find(Request(method, path))
         route = found.route
         given = read_query(route, query)
@@ -99,7 +99,7 @@ class Api:
 
 
 def _check_length(head: Request, bytes_max: int) -> None:
-    """Raises Problem for a body that is too large, where that is known before it comes."""
+    """Raise Problem if Content-Length announces a body that is too large."""
     length = head.headers.get("content-length", "")
     if length.isdecimal() and int(length) > bytes_max:
         raise Problem(413, f"a body of {length} bytes: at most {bytes_max} are allowed here",

@@ -1,4 +1,4 @@
-"""What a route's function is given, `Call`; what all calls of a process share, `Service`."""
+"""`Call` is the argument of a route handler; `Service` is the state that all calls share."""
 
 import re
 from collections import Counter
@@ -20,13 +20,13 @@ _QUALITY = re.compile(r";\s*q=([01](?:\.[0-9]*)?|\.[0-9]+)")
 
 @dataclass
 class Service:
-    """Of a web process."""
+    """The shared state of a web process."""
 
-    client: AsyncClient                 # all calls without a key share its sessions
-    page: Stream | None = None          # what the page shows; None: there is none
-    once: Once = field(init=False)      # those with one
-    acks: Acks = field(init=False)      # of messages that were taken
-    observer: Observer = field(init=False)      # what all nodes tell
+    client: AsyncClient                 # for all calls without an Idempotency-Key
+    page: Stream | None = None          # feeds the dashboard; None if there is none
+    once: Once = field(init=False)      # for calls with an Idempotency-Key
+    acks: Acks = field(init=False)      # acknowledges messages that were taken
+    observer: Observer = field(init=False)      # polls the nodes
     streams: Streams = field(init=False)
     requests: Counter[tuple[str, int]] = field(default_factory=Counter)     # by route and status
     scraper: Scraper = field(init=False)
@@ -41,30 +41,30 @@ class Service:
 
 @dataclass(slots=True)
 class Call:
-    """A request, read: `names` are the parts of its path, `given` the parameters of its query that
-    were there."""
+    """A parsed request. `names` has the decoded path parameters, and `given` the query parameters
+    that were present."""
 
     service: Service
     request: Request
     names: dict[str, bytes]
     given: dict[str, Any]
-    client: AsyncClient                 # of the service; with an Idempotency-Key one for it alone
-    has_key: bool = False               # a repetition of this request gets the same reply
+    client: AsyncClient                 # the service's, or a separate one for an Idempotency-Key
+    has_key: bool = False               # if so, a retry of this request gets the same reply
 
     @property
     def queue(self) -> AsyncQueue:
-        """The one that the path names."""
+        """Return the queue that the path names."""
         return self.client.queue(self.names["queue"].decode("utf-8", "surrogateescape"))
 
     @property
     def has_body(self) -> bool:
-        """Whether the client sent one, be it empty: `curl -X POST` sends none."""
+        """Return whether the client sent a body, even an empty one. `curl -X POST` sends none."""
         headers = self.request.headers
         return "content-length" in headers or "transfer-encoding" in headers
 
     @property
     def wants_json(self) -> bool:
-        """Whether the client asks for it, as `curl --json` does, and does not prefer text."""
+        """Return whether the client asks for JSON (`curl --json`) and does not prefer text."""
         accept = self.request.headers.get("accept", "").lower()
         if JSON not in accept:
             return False

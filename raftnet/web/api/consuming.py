@@ -1,7 +1,7 @@
-"""Messages out of a queue, and receipts.
+"""Routes that take messages from a queue, and routes for receipts.
 
-Rules: `take` without a key is a lease of the web process's own, until the answer has arrived
-(delivery.py). With a key, the cluster keeps the reply, and the message is taken for good.
+Without an Idempotency-Key, `take` is a lease that the web process holds until the response has
+arrived (delivery.py). With a key, the message is dequeued at once, and the cluster keeps the reply.
 """
 
 from typing import Any
@@ -22,11 +22,11 @@ from raftnet.web.http.room import RETRY
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome
 
-_TOLD = 100                 # receipts in a header, which must not be long
+_TOLD = 100                 # maximum number of receipts in a header, to keep it short
 
 
 async def take(call: Call) -> Response:
-    """For good."""
+    """Remove messages from the queue and return them."""
     cors.check_readable(call.request)
     if call.has_key:
         return _answer(call, await call.queue.dequeue_many(
@@ -39,10 +39,10 @@ async def take(call: Call) -> Response:
 
 
 async def lease(call: Call) -> Response:
-    """For a time."""
+    """Lease messages and return them."""
     messages = await _leased(call, call.given.get("seconds", LEASE_S))
     response = _answer(call, messages)
-    if messages and not call.has_key:       # with one it is asked for again
+    if messages and not call.has_key:       # with a key, the client retries instead
 
         async def told(arrived: bool) -> None:
             if not arrived:
@@ -64,7 +64,7 @@ async def _leased(call: Call, lease_s: float) -> list[Any]:
 
 
 def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response:
-    """One message as it is, or a list."""
+    """Return one message as raw bytes, or a JSON list of messages."""
     if not messages:
         return Response(204)
     headers = {}
@@ -81,20 +81,20 @@ def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response
 
 
 async def ack(call: Call) -> Response:
-    """They are done with."""
+    """Acknowledge the messages."""
     receipts = _receipts(call)
     return _outcomes(receipts, await call.client.ack(receipts))
 
 
 async def nack(call: Call) -> Response:
-    """They are to come back."""
+    """Return the messages to their queue."""
     receipts, given = _receipts(call), call.given
     return _outcomes(receipts, await call.client.nack(
         receipts, given.get("delay", 0.0), given.get("reason", "")))
 
 
 async def extend(call: Call) -> Response:
-    """Their leases are to end later."""
+    """Extend the leases."""
     receipts = _receipts(call)
     return _outcomes(receipts, await call.client.extend(
         receipts, call.given.get("seconds", LEASE_S)))

@@ -1,18 +1,18 @@
-"""Messages on their way to clients that take them.
+"""Delivers messages to HTTP clients that take them.
 
-Rules: until the answer has arrived, they are leased. Then they are acknowledged, and given back
-otherwise, so that a client that hangs up loses nothing. While a slow client reads, the lease is
-extended.
+Messages stay leased until the response has arrived. Then they are acknowledged; if it does not
+arrive they are returned to the queue, so a client that disconnects loses nothing. The lease is
+extended while a slow client reads.
 
-An acknowledgement costs the nodes as much as the lease did, and hardly more for a hundred messages.
-So it waits a moment for others, and no client waits for it. Whatever is asked for next, other than
-to take more, finds the messages gone all the same: the acknowledgement is sent first (`send`), and
-the leader executes in order what comes on one connection. What only reads a queue is no command,
-and waits a moment for the end (`settled`). That includes answers that were just sent: the client
-may have read one and be asking on another connection while its TCP still delays the ACK.
+An acknowledgement costs the nodes as much as the lease did, and hardly more for a hundred messages,
+so acknowledgements are batched briefly, and no client waits for one. Any later request other than a
+take still finds the messages gone: the batch is sent first (`send`), and the leader executes the
+commands of one connection in order. A read of a queue is not a command, so it waits briefly for the
+batch to complete (`settled`). It also waits for responses that were just sent: the client may have
+read one and be asking on another connection while its TCP still delays the ACK.
 
-Where no node answers, both are sent again until one does. If that takes longer than the lease, a
-message that was taken may come again, and the log says so.
+If no node answers, acks and nacks are retried until one does. If that takes longer than the lease,
+a message that was taken may be delivered again, and a warning is logged.
 """
 
 import asyncio
@@ -27,11 +27,11 @@ from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.queueresults import Outcome
 
 LEASE_S = 30.0
-_EXTENDS = 3                # how often the lease is extended within that time
-_JOIN_S = 0.01              # an acknowledgement waits so long for others
-_SETTLED_S = 1.0            # and a reader for it: without a leader there is no end
+_EXTENDS = 3                # extensions per lease period
+_JOIN_S = 0.01              # time to collect a batch of acknowledgements
+_SETTLED_S = 1.0            # a reader's timeout for a batch, which cannot end without a leader
 _TCP_DELAY_S = 0.25         # a client's TCP acknowledges an answer within this time
-_AGAIN_S = 1.0              # after a request without an answer
+_AGAIN_S = 1.0              # pause before a retry
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
 _GONE = "the client hung up before it had the answer"
 _LOG = logging.getLogger("raftnet")
@@ -40,7 +40,7 @@ Messages = list[AsyncLeasedMessage]
 
 
 class Delivery:
-    """Of the messages of one answer."""
+    """The delivery of the messages in one response."""
 
     def __init__(self, acks: "Acks", messages: Messages) -> None:
         self._acks = acks
@@ -55,14 +55,14 @@ class Delivery:
         self._timer = asyncio.get_running_loop().call_later(LEASE_S / _EXTENDS, self._extend)
 
     def _extend(self) -> None:
-        if self._extending is None or self._extending.done():       # else nobody leads
+        if self._extending is None or self._extending.done():       # else there is no leader
             self._extending = asyncio.create_task(_settle(
                 lambda: self._acks.client.extend(self._messages, LEASE_S), "a slow client may get "
                 "a message that others get again"))
         self._wait()
 
     async def told(self, arrived: bool) -> None:
-        """All of them have arrived, or perhaps not."""
+        """Acknowledge the messages if the response has arrived; otherwise return them."""
         self._timer.cancel()
         del self._acks.in_flight[self._done]
         self._done.set_result(None)
@@ -73,17 +73,17 @@ class Delivery:
 
 
 class Acks:
-    """Those of a web process."""
+    """The pending acknowledgements of a web process."""
 
     def __init__(self, client: AsyncClient) -> None:
         self.client = client
-        self.in_flight: dict[asyncio.Future[None], float] = {}      # answers, and when each began
+        self.in_flight: dict[asyncio.Future[None], float] = {}      # start time by response
         self._waiting: Messages = []
-        self._timer: asyncio.TimerHandle | None = None      # for these
+        self._timer: asyncio.TimerHandle | None = None      # sends `_waiting`
         self._under_way: set[asyncio.Task[None]] = set()
 
     def add(self, messages: Messages) -> None:
-        """They have arrived."""
+        """Add delivered messages to the next batch of acknowledgements."""
         if len(self._waiting) + len(messages) > _RECEIPTS_MAX:
             self._begin()
         self._waiting += messages
@@ -113,13 +113,13 @@ class Acks:
             "messages come back only when their leases end", may_be_stale=True)))
 
     async def send(self) -> None:
-        """What is sent from now on comes after them."""
+        """Send the pending acknowledgements, so that they precede all later commands."""
         self._begin()
         if self._under_way:
-            await asyncio.sleep(0)      # each has begun then, and its command is on its way
+            await asyncio.sleep(0)      # lets each task start and send its command
 
     async def settled(self, limit_s: float = 0.0) -> None:
-        """All are gone from their queues, or cannot be; or the time is over."""
+        """Wait until the acknowledgements have succeeded or failed, or until the timeout."""
         since = asyncio.get_running_loop().time() - _TCP_DELAY_S
         recent = [answer for answer, began in self.in_flight.items() if began > since]
         if recent:
@@ -131,10 +131,10 @@ class Acks:
 
 async def _settle(call: Callable[[], Awaitable[list[Outcome]]], otherwise: str,
                   may_be_stale: bool = False) -> None:
-    """Nobody is there any more who could be told of an error."""
+    """Retry the call until a node answers. Failures are logged, as no client is left to tell."""
     why, is_again = "", False
     clock = asyncio.get_running_loop().time
-    leased_until = clock() + LEASE_S - LEASE_S / _EXTENDS       # at least
+    leased_until = clock() + LEASE_S - LEASE_S / _EXTENDS       # or longer
     while True:
         try:
             outcomes = await call()
@@ -145,7 +145,7 @@ async def _settle(call: Callable[[], Awaitable[list[Outcome]]], otherwise: str,
         except RaftnetError as error:
             why = str(error)
         else:
-            was_done = is_again and clock() < leased_until      # by an earlier try
+            was_done = is_again and clock() < leased_until      # by an earlier attempt
             if Outcome.STALE in outcomes and not (was_done or may_be_stale):
                 why = STALE_MEANING
         break

@@ -1,4 +1,4 @@
-"""Keys and their values. A key's version is its ETag; "0" says that it is absent."""
+"""Routes for keys. A key's version is its ETag; "0" means that the key is absent."""
 
 import asyncio
 import re
@@ -20,9 +20,9 @@ from raftnet.web.http.messages import JSON, TEXT, Problem, Response
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind
 
-_PAGE = 1_000               # keys that are asked for at once
-_TIME_WAIT_S = 2.0          # for the time that is left: no more, where nothing can be written
-# Versions in headers. Proxies put W/ in front where they have compressed an answer.
+_PAGE = 1_000               # keys fetched per request
+_TIME_WAIT_S = 2.0          # timeout for the TTL query, in case the cluster cannot write
+# Versions in headers. Proxies prefix W/ when they have compressed a response.
 _TAGS = re.compile(r'(?:W/)?("?)([^\s",]+)\1')
 _VERSION = re.compile(r'(?:W/)?("?)(\d{1,20})\1', re.ASCII)
 _IF_MATCH, _IF_NONE_MATCH = "If-Match", "If-None-Match"
@@ -32,20 +32,20 @@ _IF_MATCH, _IF_NONE_MATCH = "If-Match", "If-None-Match"
 
 
 class _State(NamedTuple):
-    """A key as it was read."""
+    """The result of reading a key."""
 
     item: KeyItem | None
-    seen: int | None            # up to this entry of the log everything was seen
+    seen: int | None            # the read reflects the log up to this index
 
     def is_among(self, tags: list[str]) -> bool:
-        """Whether it is one of these versions."""
+        """Return whether the key's version matches one of these entity tags."""
         return (self.item is not None if tags == ["*"]
                 else str(self.item.version if self.item else 0) in tags)
 
 
 async def get_key(call: Call) -> Response:
-    """Its value; with `wait` once it is another one than the client knows, or is there; with `node`
-    that node's own copy."""
+    """Return the value. `wait` waits until the key exists, or differs from the version that the
+    client knows. `node` reads that node's own copy."""
     key, node = key_name(call.names["key"]), await nodes.chosen(call)
     known, wanted = _tags(call, _IF_NONE_MATCH), _tags(call, _IF_MATCH)
     wait_s = call.given.get("wait", 0.0)
@@ -68,7 +68,7 @@ async def get_key(call: Call) -> Response:
     if not call.wants_json:
         return answers.value(item.value, headers)
     left_ms = None
-    if item.expires_ms and node is None:        # that node's time may be old
+    if item.expires_ms and node is None:        # a chosen node's time may be stale
         left_ms = await _time_left_ms(call, key, item)
     return answers.stored(lambda: item_object(key, item, left_ms, state.seen), len(item.value),
                           headers)
@@ -87,7 +87,7 @@ async def _read(call: Call, key: bytes, node: str | None) -> _State:
 
 async def _changed(call: Call, key: bytes, node: str | None, state: _State, told: list[str],
                    wait_s: float) -> _State:
-    """As it is once that is none of the versions that the client was told, or the time is up."""
+    """Return the key's state once its version is not in `told`, or when the wait ends."""
     loop = asyncio.get_running_loop()
     end = loop.time() + wait_s
     async with call.client.watch(key, from_index=state.seen or 0, local=node) as events:
@@ -96,7 +96,7 @@ async def _changed(call: Call, key: bytes, node: str | None, state: _State, told
             if event is None:
                 break
             if event.type == GONE or event.type == PUT and call.wants_json:
-                state = await _read(call, key, node)        # what the event does not say
+                state = await _read(call, key, node)        # the event lacks some details
             else:
                 state = _State(KeyItem(event.version, 0, event.value) if event.type == PUT
                                else None, event.index)
@@ -104,7 +104,7 @@ async def _changed(call: Call, key: bytes, node: str | None, state: _State, told
 
 
 async def _time_left_ms(call: Call, key: bytes, item: KeyItem) -> int | None:
-    """How long it stays; None where that can't be known now."""
+    """Return the key's remaining time to live, or None if that is not available now."""
     try:
         async with asyncio.timeout(_TIME_WAIT_S):
             return await call.client.kv_time_left_ms(key, item)
@@ -113,7 +113,7 @@ async def _time_left_ms(call: Call, key: bytes, item: KeyItem) -> int | None:
 
 
 async def put_key(call: Call) -> Response:
-    """Set it to the body."""
+    """Set the key to the request body."""
     if not call.has_body:
         raise Problem(400, "the value is missing: it is the body, as curl -X PUT -d blue sends it "
                       "(an empty one: -d '')")
@@ -127,14 +127,14 @@ async def put_key(call: Call) -> Response:
 
 
 async def delete_key(call: Call) -> Response:
-    """Remove it."""
+    """Delete the key."""
     if await call.client.kv_delete(call.names["key"], await _condition(call)) is not None:
         return Response(204)
     raise Problem(404, f"there is no key {answers.name_text(call.names['key'], '/')}")
 
 
 async def _condition(call: Call) -> Condition:
-    """What the headers ask for."""
+    """Return the condition that If-Match and If-None-Match express."""
     headers = call.request.headers
     match, none_match = headers.get(_IF_MATCH.lower()), headers.get(_IF_NONE_MATCH.lower())
     found = NO_CONDITION if match is None else await _matching(call, match)
@@ -167,11 +167,11 @@ async def _matching(call: Call, text: str) -> Condition:
     return Condition(ConditionKind.VERSION, version) if version else ABSENT
 
 
-# --- many
+# --- listing keys
 
 
 async def list_keys(call: Call) -> Response:
-    """All, or some."""
+    """List the keys that the query selects."""
     pages = _pages(call)
     if call.wants_json:
         return await answers.pieces(answers.json_list(_objects(call, pages)), JSON)
@@ -194,7 +194,7 @@ async def _pages(call: Call) -> AsyncIterator[list[tuple[bytes, int, bytes]]]:
 
 async def _objects(call: Call, pages: AsyncIterator[list[tuple[bytes, int, bytes]]],
                    ) -> AsyncIterator[list[dict[str, Any]]]:
-    index = None                # of the first page: a watch from there misses nothing
+    index = None                # the first page's index: a watch from there misses nothing
     async for page in pages:
         index = index or call.client.read_index
         yield await asyncio.to_thread(_page_objects, page, index)   # values may be long

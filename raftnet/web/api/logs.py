@@ -1,7 +1,7 @@
-"""The log of the cluster, as `mqclient log` prints it.
+"""The route for the cluster's log, in the format of `mqclient log`.
 
-Rule: it is read and sent piece by piece, so its length does not matter. The text of an entry with a
-great many commands is made beside the event loop.
+The log is read and sent in pieces, so it may have any length. An entry with very many commands is
+formatted in a thread, off the event loop.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from raftnet.web.api.routes import Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, listed
 from raftnet.web.http.messages import JSON, TEXT, Response
 
-_LARGE_BYTES = 20_000           # of an entry: its text may take longer than a few milliseconds
+_LARGE_BYTES = 20_000           # formatting a larger entry may take more than a few milliseconds
 _PIECE_BYTES = 100_000
 _INDEX_MAX = 10**18 - 1
 _NUMBER = {"type": "integer", "minimum": 1, "maximum": _INDEX_MAX}
@@ -25,7 +25,7 @@ _positive = positive(_INDEX_MAX)
 
 
 async def read_log(call: Call) -> Response:
-    """Committed entries."""
+    """Return committed entries."""
     node = await nodes.chosen(call)
     entries = call.client.log(call.given.get("from", 1), call.given.get("limit"), node)
     if call.wants_json:
@@ -34,7 +34,7 @@ async def read_log(call: Call) -> Response:
 
 
 async def _pages(entries: AsyncIterator[Entry]) -> AsyncIterator[list[tuple[Entry, list[str]]]]:
-    """Entries with the text of each command in them, some at a time."""
+    """Yield pages of entries, each entry with the text of its commands."""
     page, size = [], 0
     async for entry in entries:
         is_large = len(entry.payload) > _LARGE_BYTES

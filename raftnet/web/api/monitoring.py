@@ -1,6 +1,6 @@
-"""How the cluster is: for people, for monitoring, and for whoever sends requests here.
+"""Routes that report the cluster's state to people, monitoring systems and load balancers.
 
-Rule: what nodes tell comes from the observer, which asks them no more often than needed.
+All data comes from the observer, which polls the nodes no more often than needed.
 """
 
 from collections.abc import AsyncGenerator, Iterator
@@ -18,7 +18,7 @@ _ALL = "all"
 
 
 async def status(call: Call) -> Response:
-    """What `mqclient why` and `mqclient status` say."""
+    """Return the output of `mqclient why` and `mqclient status`."""
     report = await call.service.observer.explained()
     found = report.status
     if call.wants_json:
@@ -29,13 +29,13 @@ async def status(call: Call) -> Response:
 
 
 async def health(call: Call) -> Response:
-    """For balancers and containers."""
+    """Answer the health check of a load balancer or container."""
     serves, text = await call.service.observer.health()
     return answers.line(text, 200 if serves else 503)
 
 
 async def metrics(call: Call) -> Response:
-    """For Prometheus."""
+    """Return the metrics for Prometheus."""
     pieces = await call.service.scraper.text("queues" in call.given)
     return await answers.pieces(_encoded(pieces), CONTENT_TYPE)
 

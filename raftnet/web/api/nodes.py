@@ -1,7 +1,7 @@
-"""One chosen node, instead of the leader.
+"""The `node` parameter, which directs a request to one node instead of the leader.
 
-Rule: it is a member of the cluster, or one of the servers that this process was given. No request
-makes it connect to any other address.
+The node must be a member of the cluster, or one of the servers that this process was given. No
+request can make the process connect to any other address.
 """
 
 from raftnet.web.api.call import Call
@@ -14,11 +14,11 @@ NODE = Parameter("node", str.strip, "HOST:PORT of a node: what that one has, lea
 
 
 async def chosen(call: Call) -> str | None:
-    """The address of the node that is asked for; None: of none."""
+    """Return the address of the requested node, or None if the request names none."""
     address: str | None = call.given.get("node")
     if address is None or address in call.client.known_nodes:
         return address
-    report = await call.service.observer.look()          # a member that is new, perhaps
+    report = await call.service.observer.look()          # it may be a new member
     known = dict.fromkeys((*call.client.known_nodes,
                            *(member.address for member in report.view.members)))
     if address not in known:

@@ -1,5 +1,5 @@
-"""What operators do: dead letters sent back; members taken in and removed, the leadership handed
-over, snapshots made."""
+"""Routes for operators: redrive dead letters, add and remove members, transfer the leadership, and
+take snapshots."""
 
 from raftnet.client.values.checks import U64_MAX
 from raftnet.input.addresses import read_address
@@ -22,7 +22,7 @@ def _ids(text: str) -> list[int]:
 
 
 async def redrive(call: Call) -> Response:
-    """All dead letters of a queue, some, or chosen ones."""
+    """Redrive all dead letters of a queue, the first few, or the ones with given ids."""
     given = call.given
     check_another(call, given.get("to"))
     ids, limit = given.get("ids"), given.get("limit")
@@ -37,25 +37,25 @@ def _address(call: Call) -> str:
 
 
 async def add(call: Call) -> Response:
-    """Without waiting until it has caught up."""
+    """Add a node, without waiting until it has caught up."""
     changed = await call.client.add(_address(call), learner="learner" in call.given, wait=False)
     return answers.line(changed.text)
 
 
 async def remove(call: Call) -> Response:
-    """For good."""
+    """Remove a node permanently."""
     return answers.line((await call.client.remove(_address(call))).text)
 
 
 async def transfer(call: Call) -> Response:
-    """To the voter that is named."""
+    """Transfer the leadership to the named voter."""
     if "to" not in call.given:
         raise Problem(400, "say who is to lead: ?to=HOST:PORT")
     return answers.line((await call.client.transfer(call.given["to"])).text)
 
 
 async def snapshot(call: Call) -> Response:
-    """The leader's, or that of one node."""
+    """Take a snapshot on the leader, or on the chosen node."""
     held = await call.client.snapshot(await nodes.chosen(call))
     return answers.line(held.index)
 

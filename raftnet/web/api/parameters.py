@@ -1,4 +1,4 @@
-"""Parameters that several routes have. Their values are read as those of mqclient's options, with
+"""Query parameters that several routes share. Their values are parsed like mqclient's options, with
 the limits of the library."""
 
 from collections.abc import Callable
@@ -24,7 +24,7 @@ def _over(text: str, limit: str) -> RefusedError:
 
 
 def time(limit: str) -> Callable[[str], float]:
-    """What reads seconds: 10, 0.5, 10s, 5m. `limit`: the name of the longest in LIMIT_MEANING."""
+    """Return a parser for a time such as 10, 0.5, 10s or 5m. `limit` is a key of LIMIT_MEANING."""
     longest_s, is_lease = getattr(_LIMITS, limit) / 1000, limit == "lease_ms_max"
 
     def read(text: str) -> float:
@@ -36,17 +36,17 @@ def time(limit: str) -> Callable[[str], float]:
 
 
 def _say_nothing(_: str) -> None:
-    """A program that sends 1.125 means that."""
+    """Drop the warning about an ambiguous number: a program that sends 1.125 means it."""
 
 
 def seconds(limit: str) -> Schema:
-    """What such a text looks like to programs; people may write 5m, too."""
+    """Return the schema of a time in seconds. The parser also accepts units, as in 5m."""
     least = "exclusiveMinimum" if limit == "lease_ms_max" else "minimum"
     return {"type": "number", least: 0, "maximum": getattr(_LIMITS, limit) / 1000}
 
 
 def number(limit: str) -> Callable[[str], int]:
-    """What reads a count: at least 1, and at most as many as the limit of that name says."""
+    """Return a parser for a count from 1 to the named limit."""
     most = getattr(_LIMITS, limit)
 
     def read(text: str) -> int:
@@ -60,7 +60,7 @@ def number(limit: str) -> Callable[[str], int]:
 
 
 def numbers(limit: str) -> Schema:
-    """What such a text looks like."""
+    """Return the schema of a count from 1 to the named limit."""
     return {"type": "integer", "minimum": 1, "maximum": getattr(_LIMITS, limit)}
 
 
@@ -75,7 +75,7 @@ def positive(most: int) -> Callable[[str], int]:
 
 
 def flag(text: str) -> bool:
-    """`?lines`, `?lines=1` and `?lines=true` say yes."""
+    """Parse a boolean: `?lines`, `?lines=1` and `?lines=true` are all true."""
     word = text.strip().lower()
     if word not in (*_TRUE, *_FALSE):
         raise MalformedError(f"{text[:50]!r} is neither true nor false")
@@ -88,7 +88,7 @@ def _priority(text: str) -> int:
 
 
 def short(text: str) -> bytes:
-    """At most 255 bytes."""
+    """Encode a text of at most 255 bytes."""
     return short_text(text, "it is too long")
 
 

@@ -1,4 +1,4 @@
-"""Queues as a whole."""
+"""Routes that describe, configure, purge, delete and list queues."""
 
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Any
@@ -33,13 +33,13 @@ from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, listed, ref
 from raftnet.web.http.messages import JSON, TEXT, Problem, Response
 
-_PAGE = 1_000               # queues that are asked for at once
-_PEEKED = 10                # messages, if nothing is said
+_PAGE = 1_000               # queues fetched per request
+_PEEKED = 10                # default number of messages for `peek`
 _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
 
 
 async def describe_queue(call: Call) -> Response:
-    """What a queue holds, or with `peek` its first messages."""
+    """Return a queue's counts and settings, or with `peek` its first messages."""
     await call.service.acks.settled()
     if "peek" in call.given:
         return answers.messages(await call.queue.peek(call.given["peek"]), message_object)
@@ -52,16 +52,16 @@ async def describe_queue(call: Call) -> Response:
 
 
 def check_another(call: Call, name: object) -> None:
-    """Raises Problem where dead letters are to go to the queue that has them."""
+    """Raise Problem if the destination for dead letters is the queue itself."""
     if isinstance(name, str) and name == call.queue.name:
         raise Problem(422, "a queue's dead letters go to another queue: name that one")
 
 
 async def configure_queue(call: Call) -> Response:
-    """Change the settings that the body has."""
+    """Change the settings that the body names."""
     try:
         document = await read_document(call)
-    except MalformedError as error:         # of `curl -T FILE`, perhaps, which sends a PUT
+    except MalformedError as error:         # perhaps from `curl -T FILE`, which sends a PUT
         raise MalformedError(f"{error}; PUT changes the queue's settings, and POST puts a message "
                              "into it") from error
     settings = _settings(document)
@@ -73,7 +73,7 @@ async def configure_queue(call: Call) -> Response:
 
 
 def _settings(document: object) -> dict[str, Any]:
-    """Also by the names that a description has: `ttl_ms` for `ttl`."""
+    """Parse the settings. The names in a description are accepted too: `ttl_ms` for `ttl`."""
     if not isinstance(document, JsonObject) or not document:
         raise MalformedError('an object with settings is needed, as {"max_messages": 1000}')
     if document.twice is not None:
@@ -90,7 +90,7 @@ def _settings(document: object) -> dict[str, Any]:
 
 
 async def delete_queue(call: Call) -> Response:
-    """Forget an empty queue."""
+    """Delete an empty queue."""
     await call.service.acks.settled()
     if await call.queue.delete():
         return Response(204)
@@ -98,13 +98,13 @@ async def delete_queue(call: Call) -> Response:
 
 
 async def purge_queue(call: Call) -> Response:
-    """Remove what nobody holds."""
+    """Remove all messages that are not leased."""
     await call.queue.purge()
     return Response(204)
 
 
 async def list_queues(call: Call) -> Response:
-    """All of them, or some."""
+    """List the queues that the query selects."""
     await call.service.acks.settled()
     pages = _pages(call)
     if call.wants_json:
@@ -113,7 +113,7 @@ async def list_queues(call: Call) -> Response:
 
 
 async def _pages(call: Call) -> AsyncIterator[calls.Names]:
-    """Those that are wanted, in the order of their names."""
+    """Yield pages of the matching queues, ordered by name."""
     given = call.given
     prefix, part = given.get("prefix", b""), given.get("search", b"")
     last, left = max(given.get("after", b""), _before(prefix)), given.get("limit")
@@ -129,7 +129,7 @@ async def _pages(call: Call) -> AsyncIterator[calls.Names]:
 
 
 def _before(prefix: bytes) -> bytes:
-    """The last name that is in front of all that begin so."""
+    """Return the last possible name that sorts before all names with this prefix."""
     if not prefix:
         return b""
     rest, last = prefix[:-1], prefix[-1]

@@ -1,7 +1,7 @@
-"""What a route is, and finding the one of a request.
+"""Defines routes, and finds the route for a request.
 
-Rules: the path is split first and decoded then, once, so that a name may hold any bytes. One table
-of routes (table.py) makes the routing, /openapi.json and the manual's table.
+The path is split first and then decoded once, so that a name may contain any bytes. The routing,
+/openapi.json and the table in the manual all come from one table of routes (table.py).
 """
 
 import re
@@ -16,72 +16,72 @@ from raftnet.web.api.call import Call
 from raftnet.web.api.problems import problem_of
 from raftnet.web.http.messages import Problem, Request, Response
 
-Schema = Mapping[str, object]           # of JSON, as OpenAPI has it; nobody changes it
-IDEMPOTENCY_KEY = "Idempotency-Key"     # of routes that are one command
+Schema = Mapping[str, object]           # a JSON Schema for OpenAPI; never modified
+IDEMPOTENCY_KEY = "Idempotency-Key"     # for routes that send a single command
 _PART = re.compile(r"\{(\w+)(\*?)\}")
 
 
 class Parameter(NamedTuple):
-    """Of the query. `read` raises MalformedError or RefusedError; `schema` is what OpenAPI says of
-    the text."""
+    """A query parameter. `read` parses its value and raises MalformedError or RefusedError;
+    `schema` describes the value in OpenAPI."""
 
     name: str
     read: Callable[[str], Any]
-    text: str                           # what it does, for the manual
-    schema: Mapping[str, object] = {"type": "string"}   # nobody changes it
-    body_bytes_max: int = 0             # where it is given, the body may have so much
+    text: str                           # description for the manual
+    schema: Mapping[str, object] = {"type": "string"}   # never modified
+    body_bytes_max: int = 0             # body limit if this parameter is present
 
 
 class Answer(NamedTuple):
-    """What a status means, the schema of its body by content type, and its headers."""
+    """The meaning of a status, the schema of its body by content type, and its headers."""
 
     text: str
-    content: Mapping[str, Schema] = {}  # nobody changes it
+    content: Mapping[str, Schema] = {}  # never modified
     headers: tuple[str, ...] = ()
 
 
 class Route(NamedTuple):
-    """`path`: "/queues/{queue}/take"; a {part} is one part of the path, the last one may be a
-    {rest*}, with slashes. Neither is ever empty."""
+    """An HTTP route. In a `path` such as "/queues/{queue}/take", {name} matches one segment, and a
+    final {name*} matches the rest, slashes included. Neither matches an empty string."""
 
     method: str
     path: str
     answer: Callable[[Call], Awaitable[Response]]
-    text: str                           # what it does, a short line for the manual
-    answers: Mapping[int, Answer | str]     # what each status means, without those of all routes
+    text: str                           # one-line description for the manual
+    answers: Mapping[int, Answer | str]     # by status, except statuses common to all routes
     parameters: tuple[Parameter, ...] = ()
-    headers: tuple[str, ...] = ()       # of the request, that change what it does
-    body: str = ""                      # what the body is; "": none is wanted
+    headers: tuple[str, ...] = ()       # request headers that affect the route
+    body: str = ""                      # description of the body; "" if it takes none
     body_bytes_max: int = WireConfig().message_bytes_max
     ends_with_client: bool = False      # cancelled once the client has closed its side
-    body_schema: Schema | None = None   # of a body that is JSON; None: it is any bytes
-    takes: bool = False                 # no more than messages, so that it need not see others gone
+    body_schema: Schema | None = None   # for a JSON body; None if it may be any bytes
+    takes: bool = False                 # only takes messages, so pending acks need not go first
 
     @property
     def words(self) -> tuple[str, ...]:
-        """The parts of its path."""
+        """Return the segments of the path."""
         return tuple(self.path.split("/")[1:])
 
 
 class Found(NamedTuple):
-    """The route of a request, and the parts of its path, decoded."""
+    """The route of a request, and its decoded path parameters."""
 
     route: Route
     names: dict[str, bytes]
 
 
 class Router:
-    """Finds the route of a request."""
+    """A lookup from requests to routes."""
 
     def __init__(self, routes: Iterable[Route]) -> None:
         self.routes = tuple(routes)
-        self._patterns: dict[str, list[tuple[re.Pattern[str], Route]]] = {}     # by the first word
+        self._patterns: dict[str, list[tuple[re.Pattern[str], Route]]] = {}     # by first segment
         for route in self.routes:
             self._patterns.setdefault(route.words[0], []).append(
                 (re.compile(_pattern(route.path)), route))
 
     def find(self, request: Request) -> Found:
-        """Raises Problem: 404 for an unknown path, 405 for a method that the path does not have."""
+        """Return the route. Raises Problem: 404 for an unknown path, 405 for a wrong method."""
         wanted = "GET" if request.method == "HEAD" else request.method
         allowed = []
         for route, match in self._matches(request.path):
@@ -104,8 +104,8 @@ class Router:
                 yield route, match
 
     def _nearly(self, path: str, method: str = "") -> str:
-        """What was meant, perhaps: a path with a name behind the slash, with or without the slash
-        at its end, or with a word that is spelled a little differently."""
+        """Return a hint if the path lacks a name after its last slash, has a trailing slash too
+        many or too few, or has a misspelled word."""
         words = path.split("/")[1:] or [path]
         if words[-1] == "" and any(
                 len(route.words) == len(words) and route.words[:-1] == tuple(words[:-1])
@@ -138,14 +138,14 @@ def _pattern(path: str) -> str:
 
 
 def _shown(text: str, most: int = 200) -> str:
-    """For an error: in one line, and not too long."""
+    """Escape and shorten a text for an error message."""
     text = text.encode("ascii", "backslashreplace").decode()
     return text if len(text) <= most else f"{text[:most]}..."
 
 
 def read_query(route: Route, query: str) -> dict[str, Any]:
-    """The parameters that were given, by name. Raises Problem for a value that does not fit, and,
-    unless the request only reads, for a name that the route does not know."""
+    """Parse the query parameters. Raises Problem for an invalid value and, except in a GET or HEAD
+    request, for a name that the route does not know."""
     given: dict[str, Any] = {}
     if not query:
         return given

@@ -1,8 +1,8 @@
-"""Answers a scrape: asks the observer, and writes all metrics.
+"""Answers a scrape: asks the observer, and formats all metrics.
 
-Rules: the fullest queues have names of their own, and the rest is one whose name is empty, which no
-queue has. Nodes that do not answer have no samples, and no scrape fails for them. What takes long
-with many queues is done beside the event loop.
+The fullest queues are labelled by name. The rest are summed under the empty name, which no queue
+has. An unreachable node has no samples, and does not fail the scrape. Work that is slow with many
+queues runs in a thread, off the event loop.
 """
 
 import asyncio
@@ -15,20 +15,20 @@ from raftnet.web.observer.observer import Observer
 from raftnet.wire.statistics import QueueStatistics, Statistics
 
 _LINES_A_PIECE = 2_000
-_HELD = ("ready", "leased", "delayed", "held_bytes", "waiting")     # of the rest too
+_HELD = ("ready", "leased", "delayed", "held_bytes", "waiting")     # also summed for the rest
 
 
 class Scraper:
-    """`requests`: how many this process has answered, by route and status."""
+    """The source of /metrics. `requests` counts this process's responses by route and status."""
 
     def __init__(self, observer: Observer, requests: Mapping[tuple[str, int], int]) -> None:
         self._observer = observer
         self._requests = requests
         self._fullest, self._all = Rising(), Rising()
-        self._alone = asyncio.Lock()            # who asks for all queues
+        self._alone = asyncio.Lock()            # one scrape of all queues at a time
 
     async def text(self, with_all_queues: bool) -> Iterator[str]:
-        """In pieces."""
+        """Return the metrics text in pieces."""
         report = await self._observer.look()
         leader, queues = report.leader, report.queues
         rows: list[tuple[str, QueueStatistics]] = []

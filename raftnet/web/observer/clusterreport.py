@@ -1,20 +1,20 @@
-"""ClusterReport: what all nodes told at one moment, as one object that json can write.
+"""ClusterReport: the answers of all nodes at one moment.
 
-The members of `status` have the names that `mqclient --json` has:
+`ClusterReport.status` is a JSON object with the field names of `mqclient --json`:
 
-    time            when it was, in seconds since 1970. All numbers are of that moment
-    findings        what `why` finds: a list of {kind, wrong, text, advice, address}, the most
-                    important first. Where none is `wrong`, the first says that all is well
-    leader, term, membership_index, change_under_way, target, error     as `status` has them
-    nodes           a list, with all that `status` has of each (address, role, state, reachable,
+    time            the moment that all numbers refer to, in seconds since 1970
+    findings        the findings of `why`: a list of {kind, wrong, text, advice, address}, the most
+                    important first. If none is `wrong`, the first says that all is well
+    leader, term, membership_index, change_under_way, target, error     as in `mqclient status`
+    nodes           a list; each node has the fields of `status` (address, role, state, reachable,
                     error, commit_index, applied_index, last_index, lag, disk_full, ...), and:
-        answered        when it answered last, as `time`; null: never, while somebody looked
+        answered        the time of its last answer; null if it never answered this process
         match_index, next_index, rtt_ms, rtt_slow_ms, loss_permille     as the leader knows it
-        numbers         as `stats` has them, by name (peers.md, Numbers of a node): voted_for,
-                        disk_free_bytes, ...; {}: it tells none
-        limits          the same: {name: {used, maximum}}
+        numbers         as in `stats`, by name (peers.md, Numbers of a node): voted_for,
+                        disk_free_bytes, ...; {} if the node reports none
+        limits          as in `stats`: {name: {used, maximum}}
 
-What is not known is null.
+Unknown values are null.
 """
 
 from functools import cached_property
@@ -31,16 +31,16 @@ _OF_MEMBER = ("match_index", "rtt_ms", "rtt_slow_ms", "loss_permille")
 
 
 class Moment(NamedTuple):
-    """When something was asked."""
+    """The time at which the nodes were asked."""
 
     at: float               # by clocks.clock
     time: float             # for people: seconds since 1970
 
 
 class ClusterReport:
-    """`earlier` is a look a second before or more: without it, what is only on its way seems to
-    stand still. `told` has the numbers of each node, by the address asked. `answered`: when each
-    node did last, by the same."""
+    """The state of the cluster. `earlier` is a look from at least a second before; without it, work
+    in progress seems stuck. `told` has each node's statistics and `answered` the time of its last
+    answer, both by the address that was asked."""
 
     def __init__(self, moment: Moment, look: Look, earlier: Look | None,
                  told: dict[str, Statistics], queues: Counted | None,
@@ -48,18 +48,18 @@ class ClusterReport:
         self.moment = moment
         self.look = look
         self.told = told
-        self.queues = queues            # of the leader
+        self.queues = queues            # as the leader counts them
         self._earlier = earlier
         self._answered = answered
 
     @cached_property
     def view(self) -> ClusterView:
-        """The cluster that they show."""
+        """Return the cluster as the nodes' statuses show it."""
         return ClusterView(self.look)
 
     @property
     def leader(self) -> Statistics | None:
-        """The numbers of the node that leads and hears a quorum; None: it tells none."""
+        """Return the statistics of the leader that has a quorum, or None if there are none."""
         leader = self.view.leader
         return None if leader is None else next(
             (told for address, told in self.told.items()
@@ -67,23 +67,23 @@ class ClusterReport:
 
     @cached_property
     def findings(self) -> list[Finding]:
-        """What `why` says."""
+        """Return the findings of `why`."""
         return why.explain(self.look, self._earlier, bool(self._answered))
 
     @property
     def is_sure(self) -> bool:
-        """Whether another look a second later would find the same."""
+        """Return whether the findings need no confirmation by another look a second later."""
         return (self._earlier is not None or not self.look.answered
                 or not any(finding.wrong for finding in self.findings))
 
     @cached_property
     def status(self) -> Object:
-        """All but the queues."""
+        """Return the report as a JSON object, without the queues."""
         found = status_object(self.look.found, self.view.split_text)
         leader = self.view.leader
         members = {member["node_id"]: member
                    for member in members_object(leader.members if leader else [])}
-        # its numbers were asked for behind its status, and may know more entries
+        # The statistics were fetched after the status, and may include newer entries.
         next_indexes = {f"{peer.node_id:016x}": min(peer.next_index, leader.last_index + 1)
                         for peer in (self.leader.peers if self.leader else ())
                         if leader and peer.next_index}
@@ -95,7 +95,7 @@ class ClusterReport:
                     "nodes": nodes}
 
     def _told_by(self, address: str) -> Object:
-        """What only that node says."""
+        """Return the fields that only this node reports."""
         told, answered = self.told.get(address), self._answered.get(address)
         numbers: Object = dict(told.numbers) if told else {}
         if "voted_for" in numbers:

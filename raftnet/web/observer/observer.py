@@ -1,17 +1,16 @@
-"""Observer: knows what all nodes of the cluster tell, for the pages, the metrics and the checks of
-one web process.
+"""Observer: polls all nodes for the dashboard, the metrics and the health checks of a web process.
 
-    observer.look()             how all is now
-    observer.explained()        the same, where `findings` are read: what only seems to stand still
-                                is looked at twice, a second apart
+    observer.look()             the current state of the cluster
+    observer.explained()        like look(), for callers that read `findings`: anything that seems
+                                stuck is checked twice, a second apart
     observer.queues(...)        a page of queues, sorted and searched by the leader
-    observer.health()           whether a leader serves, at once
+    observer.health()           a quick check that a leader serves
 
 The first two return a ClusterReport.
 
-Rules: nodes are asked only while somebody wants to know, and nothing is written to the log. All who
-want to know at one time share one look: 20 pages and a scraper cost what one page costs. Looking at
-a great many queues takes the leader long, so it rests ten times as long in between.
+Nodes are polled only on demand, and nothing is written to the log. Concurrent callers share one
+poll (a "look"), so 20 dashboards and a scraper cost as much as one dashboard. Scanning very many
+queues takes the leader a long time, so the observer then pauses for ten times as long.
 """
 
 import asyncio
@@ -34,27 +33,27 @@ from raftnet.web.observer.past import APART_S, Counted, Past
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.statistics import QueueStatistics, Statistics
 
-QUEUES_SHOWN = 500          # the fullest
-EVERY_MAX = 100_000         # of those who want all
-_EXPLAINS_S = 10.0          # an older look does not show what stands still now
-_RATES_S = 60.0             # nor older counters how fast something is
-_REST = 10                  # times as long as a look at all queues took
-_HEALTH_S = 0.7             # a check waits no longer
+QUEUES_SHOWN = 500          # the fullest queues in a report
+EVERY_MAX = 100_000         # maximum number of queues from `every_queue`
+_EXPLAINS_S = 10.0          # an older poll cannot show what is stuck now
+_RATES_S = 60.0             # older counters are not used for rates
+_REST = 10                  # the pause after a scan of all queues, as a multiple of its duration
+_HEALTH_S = 0.7             # timeout of a health check
 _OTHERS_S = 0.1             # after a leader answered, other clusters' nodes get this long
-_LED_S = 1.0                # a leader that answered within it is not asked again
-_LED_S_MAX = 3.0            # nor given up, while nobody says otherwise
-_PAGES_MAX = 100            # of queues, that are remembered
+_LED_S = 1.0                # a leader that answered this recently is not asked again
+_LED_S_MAX = 3.0            # a leader is trusted for this long, unless a node contradicts it
+_PAGES_MAX = 100            # cached queries for queues
 
 
 class Health(NamedTuple):
-    """Of the cluster, as a client sees it."""
+    """The health of the cluster, as a client sees it."""
 
     serves: bool
     text: str               # one line
 
 
 class _Page:
-    """One question for queues, and its newest answer."""
+    """A query for queues, and its latest result."""
 
     def __init__(self) -> None:
         self.past: Past[Counted] = Past(_RATES_S)
@@ -63,41 +62,41 @@ class _Page:
 
 
 class Observer:
-    """Belongs to the event loop that uses it."""
+    """The poller of a cluster's nodes. It must be used from one event loop only."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
         self._asking = Asking(client)
         # looks
         self._looking: asyncio.Task[ClusterReport] | None = None
-        self._has_asked = False                     # it has
+        self._has_asked = False                     # the running poll has sent its requests
         self._looks: Past[Look] = Past(_EXPLAINS_S)
         self._counts: Past[Counted] = Past(_RATES_S)
-        self._answered: dict[str, float] = {}       # when each node did last, by address
+        self._answered: dict[str, float] = {}       # time of the last answer, by address
         self._rests_until = 0.0
         self._pages: OrderedDict[tuple[object, ...], _Page] = OrderedDict()
         # health
-        self._leader: NodeStatus | None = None      # the newest that heard a quorum
-        self._led_at = -inf                         # when it said so
+        self._leader: NodeStatus | None = None      # the latest leader that had a quorum
+        self._led_at = -inf                         # when it reported that
         self._checking: asyncio.Task[None] | None = None
-        self._found: dict[str, NodeStatus | str] = {}       # by the check
+        self._found: dict[str, NodeStatus | str] = {}       # answers to the latest check
         self._complete: dict[str, NodeStatus | str] = {}    # the last round that ended
         self._has_run = False                       # some node has answered this process
-        self._led: asyncio.Future[None] | None = None       # somebody waits for a leader
+        self._led: asyncio.Future[None] | None = None       # done when a leader answers
 
-    # --- how all is
+    # --- reports
 
     async def look(self) -> ClusterReport:
-        """As it is after this call began."""
+        """Return a report from a poll that started after this call did."""
         running = self._looking
         if running is not None and self._has_asked:
             await asyncio.wait([running])
-            if self._looking is running:        # else others have begun a new one
+            if self._looking is running:        # else another caller has started a new poll
                 self._begin()
         return await self._joined()
 
     async def explained(self) -> ClusterReport:
-        """The same, with findings that hold."""
+        """Return a report like `look`, polling again if its findings need confirmation."""
         report = await self.look()
         while not report.is_sure:
             await asyncio.sleep(report.moment.at + APART_S - clock())
@@ -105,11 +104,11 @@ class Observer:
         return report
 
     async def _joined(self) -> ClusterReport:
-        """What the look that is under way finds, or a new one."""
+        """Return the result of the running poll, or start a new one."""
         if self._looking is None or self._looking.done():
             self._begin()
         assert self._looking is not None
-        return await asyncio.shield(self._looking)      # others may wait for it too
+        return await asyncio.shield(self._looking)      # other callers may wait for it too
 
     def _begin(self) -> None:
         self._has_asked = False
@@ -152,7 +151,7 @@ class Observer:
         return told
 
     def _rest(self, began: float) -> None:
-        """The leader has looked at all queues."""
+        """Schedule a pause after a slow scan of the queues."""
         now = clock()
         self._rests_until = now + _REST * (now - began) if now - began > 0.1 else 0.0
 
@@ -197,8 +196,8 @@ class Observer:
         return moment, counted
 
     async def every_queue(self, leader: Statistics) -> dict[str, QueueStatistics]:
-        """All that the leader has, EVERY_MAX at most; {} where it does not tell them. Takes the
-        leader a look at all queues for each few thousand."""
+        """Return the leader's queues, at most EVERY_MAX, or {} if it does not answer. The leader
+        scans all queues once for every few thousand that it returns."""
         found: dict[str, QueueStatistics] = {}
         last = None
         while len(found) < EVERY_MAX:
@@ -206,7 +205,7 @@ class Observer:
                                                  after=last)
             if isinstance(told, str):
                 return {}
-            queues = await asyncio.to_thread(getattr, told, "queues")       # it is long
+            queues = await asyncio.to_thread(getattr, told, "queues")       # decoding is slow
             if not queues:
                 break
             found |= {queue.name: queue for queue in queues}
@@ -250,7 +249,7 @@ class Observer:
         self._complete = found
 
     def _heard(self, status: NodeStatus) -> None:
-        """A node has said how it is."""
+        """Record a node's status for the health check."""
         self._has_run = True
         if ClusterView(Look([], {status.address: status})).leader is not None:
             self._leader, self._led_at = status, clock()

@@ -1,7 +1,7 @@
-"""Events: what happened to the cluster while this process looked: a time line for people.
+"""Events: a timeline of the changes in the cluster that this process has observed.
 
-A new leader is told with its price, the time without one. The nodes know it best: the new leader
-says since when it leads, and when it heard the old one last.
+A new leader is reported together with the time that the cluster had no leader. That time comes from
+the new leader, which knows when it was elected and when it last heard the old leader.
 """
 
 from typing import Any
@@ -13,25 +13,25 @@ from raftnet.web.page.rings import Rings
 from raftnet.wire.requests import MemberStatus, NodeStatus
 
 _KEPT = 300
-_NEWS_S = 60.0              # so long the page tells of a new leader
-Event = dict[str, Any]      # time, text; term: of a new leader
+_NEWS_S = 60.0              # how long the dashboard announces a new leader
+Event = dict[str, Any]      # time and text; for a new leader also term
 
 
 class Events:
-    """`look` is called with one report after the other."""
+    """The timeline. Call `look` with each report, in order."""
 
     def __init__(self, rings: Rings) -> None:
         self._rings = rings
         self.all: list[Event] = rings.read_events()     # the newest first
-        self.number = 0                     # rises with each
-        self.silent: dict[str, float | None] = {}       # since when, if known, by address
+        self.number = 0                     # increases whenever events are added
+        self.silent: dict[str, float | None] = {}       # start of the outage if known, by address
         self._led: tuple[str, int] | None = None        # address and term of the newest leader
-        self._lost: tuple[str, float] | None = None     # the last one that died, and when
+        self._lost: tuple[str, float] | None = None     # the last leader that failed, and when
         self._members: dict[int, MemberStatus] = {}
         self._seen: set[int] = set()        # ids of the members that this process saw running
 
     def look(self, report: ClusterReport) -> None:
-        """Note what is another than the last time."""
+        """Record the changes since the previous report."""
         view, now = report.view, report.moment.time
         if view.view is not None and self._rings.begin(view.cluster_id):
             self.all = []
@@ -55,7 +55,7 @@ class Events:
         at = now - since_ms / 1000
         known = next((event for event in self.all if event.get("term") is not None), None)
         if known is not None and known["term"] == term:
-            return {"time": at, "text": ""}             # from before this process began
+            return {"time": at, "text": ""}             # recorded before this process started
         text = f"{address} leads in term {term}"
         old = report.view.member_at(self._led[0]) if self._led is not None else None
         silent_ms = report.view.silent_ms(old) if old is not None else None
@@ -66,7 +66,7 @@ class Events:
         return {"time": round(at, 3), "text": text, "term": term}
 
     def _changes(self, view: ClusterView, now: float) -> list[Event]:
-        """Of the members."""
+        """Return events for changes of the membership."""
         before, self._members = self._members, {member.node_id: member for member in view.members}
         texts = []
         for node_id, member in self._members.items() if before else ():
@@ -85,7 +85,7 @@ class Events:
         """Report members that stopped running or came back. A member never seen has no outage."""
         found, view, now = [], report.view, report.moment.time
         answered = {node["address"]: node["answered"] or 0.0 for node in report.status["nodes"]}
-        members = view.members or self._members.values()        # of before, if nobody answers
+        members = view.members or self._members.values()        # last known, if no node answers
         # A new leader counts every member as reachable before it has heard any.
         self._seen |= {member.node_id for member in view.members if member.node_id in view.nodes
                        or member.reachable and member.match_index}
@@ -95,8 +95,8 @@ class Events:
                 silent_ms = view.silent_ms(member)
                 heard = 0.0 if silent_ms is None else now - silent_ms / 1000
                 if self._lost is not None and self._lost[0] == address:
-                    heard = self._lost[1]       # its successor counts from its own beginning
-                # Without a leader nodes hear each other seldom.
+                    heard = self._lost[1]       # its successor counts from its own election
+                # Without a leader, nodes rarely hear from each other.
                 heard = round(max(heard, answered.get(address, 0.0)), 3)
                 if member.node_id in self._seen:
                     self.silent[address] = heard or round(now, 3)
@@ -121,6 +121,6 @@ class Events:
         return None
 
     def news(self, now: float) -> Event | None:
-        """Of a leader that is new."""
+        """Return the event of a recently elected leader, or None."""
         event = next((event for event in self.all if event.get("term") is not None), None)
         return event if event is not None and now - event["time"] < _NEWS_S else None

@@ -1,7 +1,7 @@
 """The logs of all nodes side by side, the newest entry first.
 
-Rules: entries are read from each node's own log, some at a time, and no more than a few megabytes
-for one answer. What they say is worked out beside the event loop, which others wait for.
+Entries are read in batches from each node's own log, at most a few megabytes per response. They are
+decoded and compared in a thread, so that the event loop is not blocked.
 """
 
 import asyncio
@@ -17,16 +17,16 @@ from raftnet.web.page.stream import Stream
 Logs = dict[str, dict[int, Entry]]          # by address and index
 _FIRST_ASKED = 16
 _ASKED_MAX = 256
-_BYTES_MAX = 2_000_000      # that all nodes may give for an answer, about
+_BYTES_MAX = 2_000_000      # approximate limit on the bytes read from all nodes for one response
 _SEARCHED_MAX = 5_000       # entries
-_LINES_MAX = 20             # of an entry
+_LINES_MAX = 20             # shown per entry
 
 
 async def read_logs(stream: Stream, before: int | None, limit: int, find: str,
                     node: str | None) -> Object:
-    """`limit` entries below `before`, or the newest: those that have the text in what they do.
-    `node`: of that one alone. In the answer `before` is where to go on, or null. Raises Problem
-    where nobody answers."""
+    """Return up to `limit` entries that contain `find`, below index `before` or from the newest.
+    `node` selects a single node's log. In the result, `before` is the index to continue from, or
+    null. Raises Problem if no node answers."""
     report = await stream.newest()
     commits = {status.address: status.commit_index for status in report.look.answered.values()
                if node in (None, status.address)}
@@ -55,7 +55,7 @@ async def read_logs(stream: Stream, before: int | None, limit: int, find: str,
 
 
 async def _ask(stream: Stream, commits: dict[str, int], first: int, end: int) -> Logs:
-    """Entries from `first` to below `end`, of each node; those that it still has."""
+    """Fetch the entries in range(first, end) that each node still has."""
     async def ask(address: str) -> dict[int, Entry]:
         if commits[address] < first:
             return {}
@@ -68,7 +68,7 @@ async def _ask(stream: Stream, commits: dict[str, int], first: int, end: int) ->
 
 
 def _compare(logs: Logs, first: int, end: int, find: str) -> list[Object]:
-    """What most nodes have, and who has another entry there, or none yet; the newest first."""
+    """Return the most common entry at each index, newest first, with nodes that differ or lag."""
     found = []
     last = {address: max(log, default=0) for address, log in logs.items()}
     for index in range(end - 1, first - 1, -1):
@@ -88,14 +88,14 @@ def _compare(logs: Logs, first: int, end: int, find: str) -> list[Object]:
 
 
 def _other(data: bytes, entries: dict[str, Entry]) -> Object:
-    """What some nodes have instead."""
+    """Describe an entry that some nodes have instead of the most common one."""
     nodes = sorted(address for address, entry in entries.items() if entry.data == data)
     entry = entries[nodes[0]]
     return {"nodes": nodes, "term": entry.term, "lines": _some(_lines(entry))}
 
 
 def _lines(entry: Entry) -> list[str]:
-    """What it does, as people call that."""
+    """Describe the entry's commands for people, one per line."""
     if entry.kind == EntryKind.EMPTY:
         return [f"a leader begins term {entry.term}"]
     found = []

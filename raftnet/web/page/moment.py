@@ -1,5 +1,5 @@
-"""A moment: what the page shows of the cluster at one time, as one object. It has names, numbers
-and short texts; what a view shows beside it, the view asks for."""
+"""A moment is one object with the cluster's state at one time, as the dashboard shows it. It has
+names, numbers and short texts; each view requests any further data itself."""
 
 from raftnet.client.values.advice import NEW_ADDRESS, new_node_command
 from raftnet.report.clusterview import Finding
@@ -16,7 +16,7 @@ _COPIED = ("address", "term", "voter", "lag", "rtt_ms", "match_index", "next_ind
 
 
 def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> Object:
-    """`index`: where it is the same, no queue and no key has changed."""
+    """Build a moment. While its `index` stays the same, no queue and no key has changed."""
     status = report.status
     leader = report.view.leader
     statuses = report.look.answered.values()
@@ -44,7 +44,7 @@ def _finding(report: ClusterReport, finding: Finding) -> Object:
 
 
 def nodes(report: ClusterReport, events: Events) -> list[Object]:
-    """Members, and others that answer or should; in the order of their addresses for ever."""
+    """List the members and other nodes that answer or should, in a stable order by address."""
     view, status = report.view, report.status
     names = {node["node_id"]: node["address"] for node in status["nodes"] if node["node_id"]}
     members = {f"{member.node_id:016x}": member for member in view.members}
@@ -54,9 +54,9 @@ def nodes(report: ClusterReport, events: Events) -> list[Object]:
         member = members.get(node_id)
         key = node_id or node["address"]
         if key in found and (member is None or node["address"] != member.address):
-            continue                        # one node that was asked by two names
+            continue                        # the same node under a second address
         if member is None and not node["reachable"] and view.view is not None:
-            continue                        # `why` says that somebody gave a wrong server
+            continue                        # `why` reports this wrong server address
         is_silent = member is not None and not view.runs(member)
         numbers, limits = node["numbers"], node["limits"]
         found[key] = {name: node.get(name) for name in _COPIED} | {

@@ -1,4 +1,4 @@
-"""Queues for the page: the list, one of them, and their plots."""
+"""Queue data for the dashboard: the list, the details of one queue, and the plots."""
 
 import asyncio
 import base64
@@ -20,9 +20,9 @@ from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Event, Inspected, Reason
 from raftnet.wire.statistics import QueueStatistics
 
-_SHOWN = 20                 # messages of a queue
+_SHOWN = 20                 # messages shown per queue
 _LEASES = 50
-_TEXT_MAX = 600             # characters of a message, at first
+_TEXT_MAX = 600             # characters in the preview of a message
 _COLUMNS = ("ready", "leased", "delayed", "waiting", "dead_letters")
 _REASONS: dict[int, str] = {
     Reason.LEASE_EXPIRED: "Its consumer did not finish in time.",
@@ -33,7 +33,7 @@ _REASONS: dict[int, str] = {
 
 
 def path_of(name: bytes) -> str:
-    """The name as one part of a path."""
+    """Escape a name as one segment of a path."""
     return quote_from_bytes(name, "")
 
 
@@ -42,7 +42,7 @@ def path_of(name: bytes) -> str:
 
 async def list_queues(stream: Stream, limit: int, order: str, find: str, backlog: bool,
                       after: str) -> Object:
-    """A page of them. `after`: what an earlier page had as `more`. Raises MalformedError."""
+    """Return a page of queues. `after` is the previous page's `more`. Raises MalformedError."""
     await stream.leader()
     found = await stream.observer.queues(limit, order, part=find, has_ready=backlog,
                                          after=_behind(after, order) if after else None)
@@ -67,7 +67,7 @@ def _name(queue: Object) -> bytes:
 
 
 def _rates(stream: Stream, queue: Object) -> Object:
-    """Where a question is new, those of the last moment."""
+    """Return the queue's rates. A new query has none yet, so use the latest report's."""
     rates, report = queue["rates"], stream.report
     if rates["enqueued"] is None and report is not None and report.queues is not None:
         known = report.queues.queues.get(_name(queue).decode("utf-8", "surrogateescape"))
@@ -87,15 +87,15 @@ def _row(stream: Stream, queue: Object) -> Object:
 
 
 def _line(stream: Stream, name: bytes, step: int) -> list[Point | None]:
-    """Where only this queue has no point, it had no message."""
+    """Return a queue's points. If only this queue lacks a point, it had no messages then."""
     known = stream.rings.line(ALL, step)
     return [point or (Point(0, 0, 0, 0) if all_queues else None) for point, all_queues
             in zip(stream.rings.line(name, step), known, strict=True)]
 
 
 def plot(stream: Stream, name: bytes, span_s: int) -> Object:
-    """Of the last so many seconds, or the nearest longer time; of all queues where there is no
-    name."""
+    """Return the plot of the last `span_s` seconds, or of the next longer span available. An empty
+    name means all queues."""
     step = next((step for step in STEPS if step * POINTS >= span_s), STEPS[-1])
     points = _line(stream, name, step)
     return {"start": (int(time.time()) // step - POINTS + 1) * step, "step": step} | {
@@ -107,7 +107,7 @@ def plot(stream: Stream, name: bytes, span_s: int) -> Object:
 
 
 class _Clock:
-    """From replicated time to that of people."""
+    """A converter from replicated time to wall-clock time."""
 
     def __init__(self, stream: Stream, now_ms: int) -> None:
         self.now = time.time()
@@ -118,13 +118,13 @@ class _Clock:
         self._start = self.now - now_ms / 1000
 
     def time(self, ms: int) -> float | None:
-        """None: not known."""
+        """Return seconds since 1970, or None if the time is unknown."""
         return round(self._start + ms / 1000, 1) if ms else None
 
 
 async def one_queue(stream: Stream, name: bytes) -> Object:
-    """What it holds, its first messages, who works on them, and its dead letters: as the leader
-    has them, without an entry in the log."""
+    """Return a queue's counts, first messages, leases and dead letters. They are read from the
+    leader's own state, which writes no log entry."""
     client = stream.client
     leader = await stream.leader()
     text = name.decode("utf-8", "surrogateescape")
@@ -179,7 +179,7 @@ def _reason(event: Event) -> str:
 
 
 async def whole_message(stream: Stream, name: bytes, number: int) -> str | None:
-    """All of one that the page shows the beginning of; None: it is not among the first any more."""
+    """Return a message's full text, or None if it is no longer among the first in its queue."""
     client = stream.client
     leader = await stream.leader()
     _, messages = await client.queue(name.decode("utf-8", "surrogateescape")).inspect(_SHOWN,

@@ -1,4 +1,4 @@
-"""The routes of the page. What it does to queues, keys and nodes it asks of the public ones."""
+"""The dashboard's own routes. To change queues, keys and nodes, it uses the public API."""
 
 from typing import Any
 
@@ -39,27 +39,27 @@ def _shown(call: Call) -> Stream:
 
 
 async def index(call: Call) -> Response:
-    """The page itself."""
+    """Serve the dashboard's HTML."""
     return files.serve(files.INDEX, call.request)
 
 
 async def file(call: Call) -> Response:
-    """What it is made of."""
+    """Serve a static file."""
     return files.serve(call.names["file"].decode(errors="replace"), call.request)
 
 
 async def stream(call: Call) -> Response:
-    """One moment after the other."""
+    """Stream the moments."""
     return Response(200, _shown(call).follow(), {"Content-Type": _EVENTS})
 
 
 async def events(call: Call) -> Response:
-    """What happened to the cluster."""
+    """Return the cluster's timeline."""
     return answers.document(_shown(call).events.all)
 
 
 async def list_queues(call: Call) -> Response:
-    """A page of the list."""
+    """Return a page of the queue list."""
     given = call.given
     return answers.document(await queues.list_queues(
         _shown(call), given.get("limit", 100), given.get("order", "ready"),
@@ -67,23 +67,23 @@ async def list_queues(call: Call) -> Response:
 
 
 async def plot_all(call: Call) -> Response:
-    """Of all queues together."""
+    """Return the plot of all queues together."""
     return answers.document(queues.plot(_shown(call), b"", call.given.get("span", 0)))
 
 
 async def plot_queue(call: Call) -> Response:
-    """Of one."""
+    """Return the plot of one queue."""
     return answers.document(queues.plot(_shown(call), call.names["queue"],
                                         call.given.get("span", 0)))
 
 
 async def queue(call: Call) -> Response:
-    """All that the page of a queue shows."""
+    """Return the details of one queue."""
     return answers.document(await queues.one_queue(_shown(call), call.names["queue"]))
 
 
 async def message(call: Call) -> Response:
-    """The whole text of one."""
+    """Return the full text of a message."""
     text = await queues.whole_message(_shown(call), call.names["queue"],
                                       _number(2**64)(call.names["id"].decode(errors="replace")))
     if text is None:
@@ -92,7 +92,7 @@ async def message(call: Call) -> Response:
 
 
 async def read_log(call: Call) -> Response:
-    """Entries, the newest first."""
+    """Return log entries, the newest first."""
     given = call.given
     return answers.document(await log.read_logs(
         _shown(call), given.get("before"), given.get("limit", 100), given.get("find", ""),
@@ -100,7 +100,7 @@ async def read_log(call: Call) -> Response:
 
 
 async def folder(call: Call) -> Response:
-    """Keys of one."""
+    """List the keys in a folder."""
     return answers.document(await keys.list_folder(
         _shown(call), call.given.get("in", b""), call.given.get("after", b"")))
 

@@ -1,8 +1,8 @@
-"""Stream: one moment after the other, to all pages that are open; and points for the plots.
+"""Stream: sends moments (moment.py) to all open dashboards, and records points for the plots.
 
-Rules: however many look, the nodes are asked once. What leaves is what has changed, as bytes that
-are made once. While a leader is missing the nodes are asked more often, so that a change is seen as
-it happens; while nobody looks only as often as the plots need.
+The nodes are polled once, however many dashboards are open. Only changes are sent, and they are
+encoded once. While there is no leader, polls are more frequent, so that an election is seen as it
+happens. While no dashboard is open, they are only as frequent as the plots need.
 """
 
 import asyncio
@@ -24,14 +24,14 @@ from raftnet.web.page.moment import moment_object
 from raftnet.web.page.rings import ALL, STEPS, Point, Rings
 
 PAUSE_S = 1.0               # between two moments
-_HASTE_S = 0.2              # the same while the nodes choose a leader
-_CHOOSING_S = 10.0          # which takes no longer
+_HASTE_S = 0.2              # between two moments during an election
+_CHOOSING_S = 10.0          # an election takes no longer than this
 _LOG = logging.getLogger(__name__)
 
 
 class Stream:
-    """An asynchronous context manager: within it the cluster is looked at. `plots`: the file for
-    the last hours; None: they end with this process."""
+    """An asynchronous context manager that polls the cluster. `plots` is the file that keeps the
+    last hours of the plots; with None they are kept in memory only."""
 
     def __init__(self, client: AsyncClient, observer: Observer, plots: str | None,
                  is_read_only: bool) -> None:
@@ -41,13 +41,13 @@ class Stream:
         self.rings = _open_rings(plots)
         self.events = Events(self.rings)
         self.report: ClusterReport | None = None         # the newest
-        self._led_at = 0.0                      # when a node led
+        self._led_at = 0.0                      # when a leader was last seen
         self._watchers = 0
-        self._wanted = asyncio.Event()          # somebody has begun to look
+        self._wanted = asyncio.Event()          # the first dashboard has connected
         self._moment: Object = {}
-        self._changed: dict[str, int] = {}      # in which moment each part of it did last
-        self._number = 0                        # of the moment
-        self._pieces: dict[int, bytes] = {}     # what has changed since another one
+        self._changed: dict[str, int] = {}      # by field: the moment of its last change
+        self._number = 0                        # of the current moment
+        self._pieces: dict[int, bytes] = {}     # encoded changes since an earlier moment
         self._next: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def __aenter__(self) -> Self:
@@ -68,7 +68,7 @@ class Stream:
                 self.report = report = await self.observer.look()
                 self._take(report)
                 failed = False
-            except Exception:       # noqa: BLE001  # logged once, and the next look may do
+            except Exception:       # noqa: BLE001  # logged once; the next poll may succeed
                 if not failed:
                     _LOG.exception("a look at the cluster failed")
                 report, failed = None, True
@@ -76,7 +76,7 @@ class Stream:
                 await asyncio.wait_for(self._wanted.wait(), self._pause_s(report))
 
     def _pause_s(self, report: ClusterReport | None) -> float:
-        """Until the next look."""
+        """Return the time until the next poll."""
         now = time.time()
         if not self._watchers:
             return STEPS[0] + 0.1 - now % STEPS[0]      # each step of the plots has a point
@@ -91,7 +91,7 @@ class Stream:
             self._publish(moment_object(report, self.events, self.is_read_only))
 
     def _record(self, report: ClusterReport) -> None:
-        """Points for the plots. A queue in which nothing happens needs none."""
+        """Record points for the plots. An idle queue needs none."""
         counted = report.queues
         if counted is None or counted.all_rates["enqueued"] is None:
             return
@@ -102,20 +102,20 @@ class Stream:
         self.rings.add(points, report.moment.time)
 
     async def newest(self) -> ClusterReport:
-        """What was shown last, or how it is now."""
+        """Return the report that was last shown if it is recent, or else a new one."""
         if self.report is None or not self._watchers or _is_old(self.report.moment.time):
             self.report = await self.observer.look()
         return self.report
 
     async def leader(self) -> str:
-        """The address of the node that leads, whose state is shown. Raises Problem, soon: whoever
-        looks asks again."""
+        """Return the address of the leader, whose state is shown. Raises Problem instead of waiting
+        for one, because the dashboard retries."""
         report = await self.newest()
         if report.view.leader is None:
             raise Problem(503, "No node leads just now. This is asked again by itself.")
         return report.view.leader.address
 
-    # --- to those who look
+    # --- sending to dashboards
 
     def _publish(self, moment: Object) -> None:
         self._number += 1
@@ -128,7 +128,7 @@ class Stream:
         self._next = asyncio.get_running_loop().create_future()
 
     def _since(self, number: int) -> bytes:
-        """An event of the stream: all that is another than in that moment."""
+        """Return a stream event with everything that has changed since moment `number`."""
         piece = self._pieces.get(number)
         if piece is None:
             parts = {name: part for name, part in self._moment.items()
@@ -137,7 +137,7 @@ class Stream:
         return piece
 
     async def follow(self) -> AsyncGenerator[bytes, None]:
-        """The moments from now on, the first one whole."""
+        """Yield the first moment in full, and then the changes."""
         self._watchers += 1
         seen = 0
         try:
@@ -149,18 +149,18 @@ class Stream:
                 if seen == self._number:
                     await asyncio.shield(self._next)
                 piece, seen = self._since(seen), self._number
-                yield piece                 # others may come until a slow reader has it
+                yield piece                 # newer moments may arrive while a slow client reads
         finally:
             self._watchers -= 1
 
 
 def _is_old(moment: float) -> bool:
-    """Whether the cluster may be another by now."""
+    """Return whether data from this time may be stale."""
     return time.time() - moment > 3 * PAUSE_S
 
 
 def _open_rings(path: str | None) -> Rings:
-    """In memory alone where the file can't be had; that is said."""
+    """Open the file for the plots. If that fails, log a warning and keep them in memory."""
     if path is None:
         return Rings()
     try:
