@@ -8,7 +8,7 @@ import threading
 import unittest
 from unittest import mock
 
-from raftnet.cli.completion import Names
+from raftnet.cli.editing.completion import Names
 from raftnet.client import (
     AsyncClient,
     Client,
