@@ -15,9 +15,9 @@ import sys
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from raftnet.cli import (actions, kvactions, memberactions, queueactions, statsactions,
-                         watchactions)
 from raftnet.cli.arguments import mark_literals, means_stdin
+from raftnet.cli.commands import cluster, execute, keys, log, messages, queues, stats, watch
+from raftnet.cli.exitstatus import INTERRUPTED, PIPE_CLOSED, REFUSED, WRONG_ARGUMENTS
 from raftnet.cli.lines.lineinput import read_lines
 from raftnet.cli.parsers import add_commands
 from raftnet.client.calls.transactions import encode_list
@@ -36,7 +36,6 @@ from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind
 from raftnet.wire.snapshots import PART_BYTES_MAX, encode_read_snapshot, encode_take_snapshot
 from raftnet.wire.watches import encode_watch
 
-REFUSED, WRONG_ARGUMENTS, INTERRUPTED, PIPE_CLOSED = 1, 2, 130, 141
 PAGE_LIMIT = 1_000              # queues or keys
 LOG_LIMIT = 10_000
 REQUEST_ID_MAX = 2 ** 32 - 1
@@ -128,7 +127,7 @@ def _extend(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _configure(words: argparse.Namespace) -> tuple[int, bytes]:
-    settings = queueactions.settings_given(words)
+    settings = queues.settings_given(words)
     if not settings:
         return _describe(words)
     values = dict(setting_value(name, value) for name, value in settings.items())
@@ -161,19 +160,19 @@ def _put(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _put_where(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _put_value(words, words.value, kvactions.condition_given(words))
+    return _put_value(words, words.value, keys.condition_given(words))
 
 
 def _cas(words: argparse.Namespace) -> tuple[int, bytes]:
     if means_stdin(words.old) and means_stdin(words.new):
         raise MalformedError("OLD and NEW cannot both be read from stdin")
     return _put_value(words, words.new, Condition(ConditionKind.EQUALS,
-                                                  kvactions.value_given(words.old)))
+                                                  keys.value_given(words.old)))
 
 
 def _put_value(words: argparse.Namespace, value: str, condition: Condition) -> tuple[int, bytes]:
     return _request(words, [kvcommands.encode_kv_put(
-        key_name(words.key), kvactions.value_given(value),
+        key_name(words.key), keys.value_given(value),
         milliseconds(words.ttl, "--ttl"), condition)])
 
 
@@ -183,11 +182,11 @@ def _delete_key(words: argparse.Namespace) -> tuple[int, bytes]:
 
 def _delete_where(words: argparse.Namespace) -> tuple[int, bytes]:
     return _request(words, [kvcommands.encode_kv_delete(
-        key_name(words.key), kvactions.condition_given(words))])
+        key_name(words.key), keys.condition_given(words))])
 
 
 def _execute(words: argparse.Namespace) -> tuple[int, bytes]:
-    command, _ = encode_list(*split_document(actions.read_document(words.file, _say)))
+    command, _ = encode_list(*split_document(execute.read_document(words.file, _say)))
     return _request(words, [command])
 
 
@@ -241,8 +240,8 @@ def _log(words: argparse.Namespace) -> tuple[int, bytes]:
 
 def _watch(words: argparse.Namespace) -> tuple[int, bytes]:
     return Kind.WATCH, encode_watch(
-        words.local is not None, watchactions.what_of(words.what), words.from_index,
-        watchactions.name_of(words.what, words.name))
+        words.local is not None, watch.what_of(words.what), words.from_index,
+        watch.name_of(words.what, words.name))
 
 
 def _status(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -282,37 +281,38 @@ def _hello(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 _ENCODERS = {
-    actions.enqueue: _enqueue,
-    actions.dequeue: _dequeue,
-    actions.peek: _peek,
-    actions.size: _size,
-    actions.queues: _queues,
-    actions.execute: _execute,
-    queueactions.ack: _ack,
-    queueactions.nack: _nack,
-    queueactions.extend: _extend,
-    queueactions.configure: _configure,
-    queueactions.delete: _delete,
-    queueactions.purge: _purge,
-    queueactions.redrive: _redrive,
-    queueactions.describe: _describe,
-    queueactions.leases: _leases,
-    queueactions.inspect: _inspect,
-    kvactions.get: _get,
-    kvactions.put: _put,
-    kvactions.put_where: _put_where,
-    kvactions.delete: _delete_key,
-    kvactions.delete_where: _delete_where,
-    kvactions.list_keys: _list_keys,
-    kvactions.cas: _cas,
-    watchactions.watch: _watch,
-    actions.log: _log,
-    memberactions.status: _status,
-    statsactions.stats: _stats,
-    memberactions.members: _members,
-    memberactions.remove: _remove,
-    memberactions.transfer: _transfer,
-    memberactions.snapshot: _snapshot,
+    messages.enqueue: _enqueue,
+    messages.dequeue: _dequeue,
+    messages.peek: _peek,
+    queues.size: _size,
+    queues.queues: _queues,
+    execute.execute: _execute,
+    messages.ack: _ack,
+    messages.nack: _nack,
+    messages.extend: _extend,
+    queues.configure: _configure,
+    queues.delete: _delete,
+    queues.purge: _purge,
+    queues.redrive: _redrive,
+    queues.describe: _describe,
+    queues.leases: _leases,
+    queues.inspect: _inspect,
+    keys.get: _get,
+    keys.put: _put,
+    keys.put_where: _put_where,
+    keys.delete: _delete_key,
+    keys.delete_where: _delete_where,
+    keys.list_keys: _list_keys,
+    keys.cas: _cas,
+    watch.watch: _watch,
+    log.log: _log,
+    log.request_log: _log,
+    cluster.status: _status,
+    stats.stats: _stats,
+    cluster.members: _members,
+    cluster.remove: _remove,
+    cluster.transfer: _transfer,
+    cluster.snapshot: _snapshot,
     _part: _part,
     _hello: _hello,
 }

@@ -22,7 +22,7 @@ from collections import Counter
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.cli.arguments import wait
-from raftnet.cli.run import PIPE_CLOSED
+from raftnet.cli.exitstatus import PIPE_CLOSED
 from raftnet.errors import MalformedError
 from tools.simulation.cluster import DURATION_MS, SimulatedCluster
 from tools.simulation.invariants import InvariantError

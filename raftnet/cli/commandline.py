@@ -1,7 +1,7 @@
 """mqclient: one command, or the prompt.
 
 Results go to stdout, everything else to stderr; never a traceback for what the world may do. The
-exit status is that of run.py, and 130 after Ctrl-C.
+exit statuses are in exitstatus.py.
 """
 
 import argparse
@@ -10,13 +10,14 @@ import os
 import sys
 
 from raftnet import CLIENT_NAME
-from raftnet.cli import actions, arguments as kinds, helptopics
+from raftnet.cli import arguments as kinds
+from raftnet.cli.commands import helptopics
 from raftnet.cli.editing import typos
 from raftnet.cli.editing.notation import split_arguments, without_execute
+from raftnet.cli.exitstatus import DONE, INTERRUPTED, REFUSED
 from raftnet.cli.output import Output
 from raftnet.cli.parsers import CommandParser, build_parser, commands_of
 from raftnet.cli.run import open_client, run, run_steps
-from raftnet.cli.terminal.interrupts import INTERRUPTED
 from raftnet.client.core.endpoint import default_servers
 from raftnet.errors import MalformedError
 
@@ -37,7 +38,7 @@ def main(argv: list[str]) -> int:
         parser.error(str(error))
     if sys.stdout is None:
         sys.stderr.write(f"{CLIENT_NAME}: stdout is closed: nothing was sent to any node\n")
-        return actions.REFUSED
+        return REFUSED
     output = Output(sys.stdout.buffer, sys.stderr, arguments.json)
     for warning in parser.take_warnings():
         output.say(warning)
@@ -70,7 +71,7 @@ def _help(parser: CommandParser, topic: list[str]) -> int:
         parser.error(str(error))
     with contextlib.suppress(OSError):      # as --help does if the reader has gone
         print(text, end="", flush=True)
-    return actions.DONE
+    return DONE
 
 
 def _parse(argv: list[str]) -> tuple[CommandParser, list[list[str]], list[argparse.Namespace]]:

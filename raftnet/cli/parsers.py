@@ -3,31 +3,18 @@
 import argparse
 import functools
 
-from raftnet import CLIENT_COMMAND, CLIENT_NAME, IS_CHECKOUT, NODE_COMMAND, VERSION
-from raftnet.cli import (actions, arguments as kinds, helptexts, memberactions, statsactions,
-                         watchactions, workaction, zattactions)
+from raftnet import CLIENT_COMMAND, CLIENT_NAME, IS_CHECKOUT, VERSION
+from raftnet.cli import arguments as kinds
+from raftnet.cli.commands import catalog
+from raftnet.cli.commands.helptopics import INSTALLED_PROGRAMS, OTHER_WORDS
 from raftnet.cli.editing import completion, typos
+from raftnet.cli.exitstatus import WRONG_ARGUMENTS
 from raftnet.cli.nextcommand import PROGRAM
-from raftnet.cli.queueparsers import QUEUE, QUEUE_NEEDED, add_kv_commands, add_queue_commands
 from raftnet.cli.terminal.text import one_line
 from raftnet.client.core.endpoint import SERVERS_DEFAULT, SERVERS_VARIABLE
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
 
-QUEUE_DEFAULT = "default"
-UNLISTED = {"remove_server_from_list", "zatt"}      # OTHER_WORDS has it
-
-OTHER_WORDS = """\
-other words for:
-  execute enqueue 1                enqueue 1; so with every command
-  queue("1") -> queue("2")         enqueue 1, then enqueue 2; a real arrow does
-                                   as well (a shell needs single quotes around)
-  remove_server_from_list IP PORT  remove IP:PORT
-
-for those who come from zatt:
-  zatt import DIRECTORY            copy what a node of it has kept"""
-# Of `raftnet`, beside the commands.
-PROGRAMS = () if IS_CHECKOUT else ("cluster", "node", "web")
 _PROGRAMS = """\
 other programs, each with --help:
   raftnet cluster                  a cluster on this machine, until Ctrl-C
@@ -79,7 +66,7 @@ class CommandParser(RepeatWarningParser):
         else:
             message += like or typos.hint(message, [*self.prog.split()[1:], *words])
         if self.prog[:1] in ("", " "):      # at the prompt
-            self.exit(2, f"{CLIENT_NAME}: {one_line(message)}; help "
+            self.exit(WRONG_ARGUMENTS, f"{CLIENT_NAME}: {one_line(message)}; help "
                       f"{self.prog.strip() or 'COMMAND'} shows what it takes\n")
         super().error(one_line(message))
 
@@ -96,7 +83,7 @@ class CommandParser(RepeatWarningParser):
         if action.choices is None or value in action.choices:
             return
         if action.metavar == "COMMAND":
-            like = did_you_mean(str(value), (*action.choices, *PROGRAMS))
+            like = did_you_mean(str(value), (*action.choices, *INSTALLED_PROGRAMS))
             raise argparse.ArgumentError(None, f"{value!r} is not a command"
                                          + (like or "; --help lists them"))
         like = did_you_mean(str(value), action.choices)
@@ -105,16 +92,6 @@ class CommandParser(RepeatWarningParser):
                                          + (like or f"; there are {', '.join(action.choices)}"))
         raise argparse.ArgumentError(action, f"{value!r}: one of {', '.join(action.choices)} is "
                                      f"needed{like}")
-
-
-class _MemberInWords(argparse.Action):
-    """One member, as one word or two."""
-
-    def __call__(self, parser, namespace, values, option_string=None):
-        try:
-            setattr(namespace, self.dest, kinds.member_in_words(values))
-        except argparse.ArgumentTypeError as error:
-            raise argparse.ArgumentError(self, str(error)) from error
 
 
 class _UnnamedParser:
@@ -137,12 +114,12 @@ def build_parser(words: list[str] | None = None) -> CommandParser:
     _add_general(parser)
     parser.add_argument("--version", action="version", version=f"raftnet {VERSION}")
     parser.set_defaults(action=None, servers=None, timeout=None, json=False,
-                        no_redirect=False)
+                        no_redirect=False, build_parser=build_parser)   # the last for `completion`
     add_commands(parser, general=True, words=words)
     parser.usage = "%(prog)s [OPTION...] COMMAND ..."      # not before: commands would repeat it
     parser.description = "\n".join([
         "Client of a raftnet cluster. Without a command: a prompt. More about a command:",
-        f"{PROGRAM} COMMAND --help", "", *helptexts.side_by_side(commands_of(parser))])
+        f"{PROGRAM} COMMAND --help", "", *catalog.overview(commands_of(parser))])
     return parser
 
 
@@ -184,106 +161,20 @@ def add_commands(parser: argparse.ArgumentParser, required: bool = False, genera
         metavar="COMMAND", title="commands", required=required, parser_class=make_parser,
         help=argparse.SUPPRESS if general else None)        # the description has them by groups
 
-    def command(name: str, action, text: str, queue: int = 0, within=commands,
-                epilog: str | None = None) -> argparse.ArgumentParser:
-        listed = {} if name in UNLISTED else {"help": text}
-        added = within.add_parser(name, description=text, epilog=epilog, **listed,
-                                  formatter_class=argparse.RawDescriptionHelpFormatter if epilog
-                                  else argparse.HelpFormatter)
-        if action is not None:
-            added.set_defaults(action=action)
+    within = {"": commands}
+    for command in catalog.COMMANDS.values():
+        if not general and not command.at_prompt:
+            continue
+        parent, _, name = command.name.rpartition(" ")
+        listed = {"help": command.description} if command.summary or parent else {}
+        added = within[parent].add_parser(
+            name, description=command.description, epilog=command.epilog, **listed,
+            formatter_class=argparse.RawDescriptionHelpFormatter if command.epilog
+            else argparse.HelpFormatter)
+        added.set_defaults(command=command, action=command.action)
         if general:
             _add_general(added)
-        if queue == QUEUE:
-            added.add_argument("-q", "--queue", dest="queue", metavar="QUEUE",
-                               default=QUEUE_DEFAULT, type=kinds.queue,
-                               help=f"name of the queue (default: {QUEUE_DEFAULT})")
-        elif queue == QUEUE_NEEDED:
-            added.add_argument("-q", "--queue", dest="queue", metavar="QUEUE", required=True,
-                               type=kinds.queue, help="name of the queue")
-        return added
-
-    add_queue_commands(command)
-    add_kv_commands(command)
-    log = command("log", actions.log,
-                  "print the leader's committed log: index.offset term command, a line each")
-    request_log = command("request_log", actions.log, "print the leader's log for people: with the "
-                          "results of commands, and memberships as changes. With --json as log")
-    for added, for_people in ((log, False), (request_log, True)):
-        added.set_defaults(for_people=for_people)
-        added.add_argument("--from", dest="first", metavar="INDEX", type=kinds.positive, default=1,
-                           help="begin at this index (default: the first that is still held)")
-        added.add_argument("--limit", metavar="COUNT", type=kinds.positive,
-                           help="at most this many entries")
-        added.add_argument("--local", metavar="ADDRESS", type=kinds.node_address,
-                           help="the log that this node knows, whoever leads")
-    watchactions.add_commands(command)
-    _add_cluster_commands(command)
-    if general:
-        workaction.add_command(command, QUEUE)
-        zattactions.add_command(command)
-        command("help", None, "list the commands, or explain one").add_argument(
-            "topic", metavar="COMMAND", nargs="*", help="for example enqueue, kv put or node")
-        from raftnet.cli import completionscripts   # which asks this module
-        completionscripts.add_arguments(command(
-            "completion", completionscripts.tell, "print a script that makes Tab know the "
-            "commands, their options, and the queues, keys and nodes that there are. In ~/.bashrc: "
-            f"source <({PROGRAM} completion bash)"))
-
-
-def _add_cluster_commands(command) -> None:
-    """Those about the cluster itself; `command` makes the parser of one."""
-    status = command("status", memberactions.status, "ask each node for its role, term and indexes")
-    status.add_argument("address", metavar="ADDRESS", nargs="*", type=kinds.node_address,
-                        help="these nodes alone (default: the servers and all members)")
-    statsactions.add_command(command)
-    members = command("members", memberactions.members, "print who belongs to the cluster, as the "
-                      "leader sees it; with --set: change it, one step after the other. Columns "
-                      "that do not fit the terminal are left out; a pipe and --json get all")
-    members.add_argument("--set", metavar="ADDRESS,...", type=kinds.member_list,
-                         help="make exactly these nodes the members, all of them voters, and wait "
-                         "until it is done; the leader goes on by itself, also after a fail-over. "
-                         "Nodes that are no members yet must run, and be empty")
-    add = command("add", memberactions.add, "add a node and wait until it is a voter. It "
-                  f"must run, and be empty: {NODE_COMMAND} ADDRESS --join LEADER starts one that "
-                  "joins by itself")
-    add.add_argument("address", metavar="ADDRESS", type=kinds.node_address,
-                     help="where it runs, host:port")
-    add.add_argument("--learner", action="store_true", help="as a permanent learner: it receives "
-                     "everything and has no vote (start it without --join)")
-    for waiting in (members, add):
-        waiting.add_argument("--no-wait", action="store_true",
-                             help="return at once; the change goes on by itself")
-    remove = command("remove", memberactions.remove, "remove a member for ever; its process runs "
-                     "until you stop it")
-    remove.add_argument("member", metavar="ADDRESS|NODE_ID", type=kinds.member,
-                        help="host:port, or the 16 hexadecimal digits that members shows")
-    remove = command("remove_server_from_list", memberactions.remove, "other words for remove; "
-                     "ADDRESS may be two words, host and port")
-    remove.add_argument("member", metavar="ADDRESS", nargs="+", action=_MemberInWords,
-                        help="host:port, or host port")
-    transfer = command("transfer", memberactions.transfer, "hand the leadership over to a voter")
-    transfer.add_argument("address", metavar="ADDRESS", type=kinds.node_address,
-                          help="the new leader")
-    _add_snapshot_commands(command)
-    command("why", memberactions.why, "ask all nodes what is wrong and what "
-            "to do: a finding a line, the most important first. Exit status: 0 "
-            "all is well, 1 something is wrong, 4 no node answers")
-
-
-def _add_snapshot_commands(command) -> None:
-    snapshot = command("snapshot", memberactions.snapshot, "make a snapshot of everything "
-                       "acknowledged so far; prints a line each. (Nodes make them by themselves, "
-                       "whenever their logs have grown.) With addresses, one node after the other")
-    snapshot.add_argument("address", metavar="ADDRESS", nargs="*", type=kinds.node_address,
-                          help="these nodes, each of what it has applied (default: the leader)")
-    backup = command("backup", memberactions.backup, "read a consistent snapshot of the running "
-                     "cluster into a file: everything acknowledged so far. The time limit counts "
-                     "from the last byte; it follows a change of leader by itself. Exit status 1 "
-                     "where the file cannot be written: then there is none")
-    backup.add_argument("path", metavar="FILE", type=kinds.file_name, help="must not exist; it is "
-                        "written as FILE.partial beside it, and renamed when it is whole")
-    backup.add_argument("--local", metavar="ADDRESS", type=kinds.node_address,
-                        help="from this node, whoever leads: what it has applied, which may be "
-                        "old. For when a majority is lost")
-    backup.add_argument("--force", action="store_true", help="replace FILE where it exists")
+        for add_to in command.arguments:
+            add_to(added)
+        if not command.action and not command.arguments:        # its subcommands follow
+            within[name] = added.add_subparsers(metavar="WORD", title="words", required=True)

@@ -1,7 +1,4 @@
-"""One parsed command of mqclient: it is performed, and what happens becomes an exit status.
-
-0 done; 1 refused, with the reason; 2 wrong arguments; 3 nothing there; 4 no answer in time.
-"""
+"""One parsed command of mqclient: it is performed, and what happens becomes an exit status."""
 
 import argparse
 import contextlib
@@ -9,18 +6,16 @@ import shlex
 from collections.abc import Iterator
 
 from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND
-from raftnet.cli import actions, memberactions, workaction
+from raftnet.cli.commands.messages import dequeue
 from raftnet.cli.display import deadletterhint
 from raftnet.cli.editing import typos
+from raftnet.cli.exitstatus import (DONE, INTERRUPTED, NO_ANSWER, NOTHING_THERE, PIPE_CLOSED,
+                                    REFUSED, WRONG_ARGUMENTS)
 from raftnet.cli.lines.following import MOMENT_S, ask_again
 from raftnet.cli.lines.lineplace import LinePlace
 from raftnet.cli.output import Output
-from raftnet.cli.terminal.interrupts import INTERRUPTED
-from raftnet.cli.terminal.progress import WaitingLine
 from raftnet.client.client import Client
 from raftnet.errors import FrameError, MalformedError, NoAnswerError, RaftnetError, RefusedError
-
-PIPE_CLOSED = 141           # what shells report for SIGPIPE
 
 
 def open_client(options: argparse.Namespace, output: Output,
@@ -60,24 +55,24 @@ def _run(arguments: argparse.Namespace, options: argparse.Namespace, output: Out
     except RefusedError as error:
         leader = f"; leader: {error.leader}" if error.leader else ""
         output.say(f"{error}{leader}")
-        return actions.REFUSED
+        return REFUSED
     except MalformedError as error:
         output.say(str(error))
-        return actions.WRONG_ARGUMENTS
+        return WRONG_ARGUMENTS
     except (FrameError, RaftnetError) as error:
         output.say(str(error))
-        return actions.REFUSED
+        return REFUSED
 
 
 def run_steps(steps: list[argparse.Namespace], words: list[list[str]], options: argparse.Namespace,
               output: Output, client: Client) -> int:
     """Perform parsed commands, one after the other, up to the first that fails; `words` are what
     each was parsed from. Gives the first exit status that is not 0."""
-    found = actions.DONE
+    found = DONE
     for place, arguments in enumerate(steps):
         status = run(arguments, options, output, client)
         found = found or status
-        if status not in (actions.DONE, actions.NOTHING_THERE):
+        if status not in (DONE, NOTHING_THERE):
             if len(steps) > 1:
                 left = "; ".join(map(shlex.join, words[place + 1:])) or "nothing"
                 output.say(f"that was: {shlex.join(words[place])}; not begun: {left}")
@@ -97,7 +92,7 @@ def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> i
             output.say("to learn the outcome, give the same command again within 5 minutes with "
                        f"{output.resumed_with}--resume {client.resume_token} (later it only tells "
                        "the outcome)")
-        return actions.NO_ANSWER
+        return NO_ANSWER
     except KeyboardInterrupt:
         if client.resume_token in (None, output.printed_token) or not hasattr(arguments, "resume"):
             raise                   # no request has an outcome that is still to be printed
@@ -113,8 +108,7 @@ def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> i
 def _interrupted(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Ctrl-C broke off a request that may have been executed."""
     output.interrupted()
-    if (arguments.action is actions.dequeue and not arguments.follow
-            and not output.resumed_with):
+    if arguments.action is dequeue and not arguments.follow and not output.resumed_with:
         # a message may have been on its way
         again = argparse.Namespace(**vars(arguments) | {"wait": MOMENT_S})
         if ask_again(client, lambda own: arguments.action(own, again, output)) is not None:
@@ -127,12 +121,11 @@ def _interrupted(client: Client, arguments: argparse.Namespace, output: Output) 
 @contextlib.contextmanager
 def _waiting_line(client: Client, arguments: argparse.Namespace, output: Output) -> Iterator[None]:
     """On a terminal: what the command waits for is said while it lasts."""
-    if output.as_json or not output.stderr.isatty() or arguments.action is workaction.work:
+    if output.as_json or not output.stderr.isatty() or not arguments.command.shows_progress:
         yield
         return
-    # these ask all nodes by themselves, at the same time
-    asks_all = arguments.action in (memberactions.status, memberactions.why)
-    otherwise = "answers of all nodes" if asks_all else ""
+    from raftnet.cli.terminal.progress import WaitingLine       # scripts do not need it
+    otherwise = "answers of all nodes" if arguments.command.asks_all_nodes else ""
     with WaitingLine(output.stderr, lambda: client.awaited or otherwise) as line:
         output.hide, output.show, output.count = line.hide, line.show, line.count
         yield
@@ -149,4 +142,4 @@ def _unwritten(client: Client, output: Output) -> int:
                    f"{output.resumed_with}--resume {token}")
     elif not closed:
         output.say(f"the result could not be written: {error.strerror}")
-    return PIPE_CLOSED if closed else actions.REFUSED
+    return PIPE_CLOSED if closed else REFUSED

@@ -11,9 +11,11 @@ import os
 import textwrap
 import threading
 
-from raftnet.cli import arguments as kinds, helptexts, helptopics, parsers, run
+from raftnet.cli import arguments as kinds, parsers, run
+from raftnet.cli.commands import catalog, helptopics
 from raftnet.cli.editing import completion, typedline, typos
 from raftnet.cli.editing.notation import split_line, without_execute
+from raftnet.cli.exitstatus import DONE
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.errors import RaftnetError
@@ -31,8 +33,8 @@ HELLO_S = 0.3               # the prompt comes after that, whether or not a node
 _ADDRESS_COLUMNS = 40       # of the prompt
 _ENDS = ("exit", "quit", "EOF")
 _HELP = "help"
-_HELP_END = f"""
-help COMMAND explains one; help {helptopics.OTHER_WORDS}: other ways to write them; Tab completes.
+_HELP_END = """
+help COMMAND explains one; help words: other ways to write them; Tab completes.
 Ctrl-C ends a command, Ctrl-D or exit the prompt."""
 
 
@@ -67,7 +69,7 @@ class Prompt(cmd.Cmd):
                         learning.join(HELLO_S)
                         intro = self._hello()
                     self.cmdloop(intro)
-                    return 0
+                    return DONE
                 except KeyboardInterrupt:
                     intro = ""
                     self.stdout.write("\n")
@@ -140,7 +142,7 @@ class Prompt(cmd.Cmd):
 
     def _help(self, names: list[str]) -> None:
         if not names or names[0] in (_HELP, *_ENDS):
-            self.stdout.write("\n".join([*helptexts.side_by_side(self._commands), _HELP_END, ""]))
+            self.stdout.write("\n".join([*catalog.overview(self._commands), _HELP_END, ""]))
             return
         try:
             self.stdout.write(helptopics.explain(self._parser, names))
@@ -159,12 +161,12 @@ class Prompt(cmd.Cmd):
         last word."""
         typed = typedline.read(line)
         if not typed.words:
-            found = [typed.with_rest(name, True) for name in (*self._commands, "exit", _HELP)
-                     if name.startswith(typed.word) and name not in parsers.UNLISTED]
+            names = (*completion.listed_commands(self._parser), "exit", _HELP)
+            found = [typed.with_rest(name, True) for name in names if name.startswith(typed.word)]
         else:
             if typed.words[0] == _HELP:
                 typed = typed._replace(words=typed.words[1:])
-            found = completion.complete(self._parser, typed, self._names, parsers.UNLISTED)
+            found = completion.complete(self._parser, typed, self._names)
         # readline knows no quotes: a word with a space in it has an end of its own there
         before = 0 if text is None else len(typed.written) - len(text)
         return [word[before:] for word in found]

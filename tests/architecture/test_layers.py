@@ -78,7 +78,7 @@ FLOORS = {
     "raftnet.zatt.settings": {"raftnet.server.configfile"} | _INPUT,
     "raftnet.zatt.command": {"raftnet.zatt.settings", "raftnet.server",
                              "raftnet.storage.defaultpaths"} | _INPUT,
-    "raftnet.cli.zattactions": {"raftnet.cli", "raftnet.zatt"} | _CLIENT,
+    "raftnet.cli.commands.zatt": {"raftnet.cli", "raftnet.zatt"} | _CLIENT,
     "raftnet.web.http": {"raftnet.web.http"},       # knows nothing of raftnet
     "tools.simulation": {"tools.simulation", "raftnet.node.replica", "raftnet.client"} | _NODE,
     "node": {"raftnet.server.command"},

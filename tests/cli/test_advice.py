@@ -20,19 +20,24 @@ class CoverageTest(unittest.TestCase):
         found = set()
         for path, tree in trees().items():
             docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
+            # A match in the declaration of a command counts for that help text alone.
+            declared = {node: f"{path}:@{function.name}" for function in tree.body
+                        for decorator in getattr(function, "decorator_list", ())
+                        for node in ast.walk(decorator)}
             for node in set(ast.walk(tree)) - docstrings:
                 text = str(node.value) if isinstance(node, ast.Constant) else getattr(
                     node, "name" if isinstance(node, ast.alias) else "attr", "")
                 # The other actions of the command line only hint at commands for queues and keys.
-                judges = not path.startswith("cli/") or path == "cli/memberactions.py"
+                judges = not path.startswith("cli/") or path == "cli/commands/cluster.py"
                 if spelled.search(text) or judges and client.search(text):
-                    found.add(path)
+                    found.add(declared.get(node, path))
         for path in (PACKAGE / "web/page/static").iterdir():
             text = path.read_text("utf-8")
             if spelled.search(text) or client.search(text):
                 found.add(path.name)
-        # parsers.py has the help texts; run.py says what `raftnet cluster` is for.
-        self.assertEqual(found, {"client/values/advice.py", "cli/parsers.py", "cli/run.py"})
+        # parsers.py and `add` have help texts; run.py says what `raftnet cluster` is for.
+        self.assertEqual(found, {"client/values/advice.py", "cli/parsers.py", "cli/run.py",
+                                 "cli/commands/cluster.py:@add"})
 
 
 if __name__ == "__main__":

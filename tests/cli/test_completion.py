@@ -11,7 +11,8 @@ import unittest.mock
 from collections.abc import Iterator
 from dataclasses import replace
 
-from raftnet.cli import helptexts, parsers
+from raftnet.cli import parsers
+from raftnet.cli.commands import catalog
 from raftnet.cli.editing import completion, typedline
 from raftnet.cli.editing.completion import Names
 from raftnet.cli.terminal.text import columns, width
@@ -22,10 +23,11 @@ from tests.cli.commandlines import CommandLineCase
 from tests.client import fakenode
 
 PARSER = parsers.build_parser()
+UNLISTED = {"remove_server_from_list", "zatt"}
 
 
 def offered(line: str, names: Names | None = None) -> list[str]:
-    return completion.complete(PARSER, typedline.read(line), names, parsers.UNLISTED)
+    return completion.complete(PARSER, typedline.read(line), names)
 
 
 def all_parsers(parser: argparse.ArgumentParser = PARSER) -> Iterator[argparse.ArgumentParser]:
@@ -47,7 +49,7 @@ class OutOfTheParsers(unittest.TestCase):
             with self.subTest(line):
                 self.assertEqual(offered(line), found)
         self.assertEqual(len(offered("")), len(parsers.commands_of(PARSER))
-                         - len(parsers.UNLISTED))
+                         - len(UNLISTED))
 
     def test_the_servers_on_the_line_are_asked(self):
         for words in (["-s", "h:1", "size"], ["size", "--servers=h:1"], ["--se=h:1", "size"]):
@@ -123,14 +125,15 @@ class OutOfTheCluster(CommandLineCase):
 
 class Helping(CommandLineCase):
     def test_every_command_has_a_place_and_all_fit_on_a_screen(self):
-        placed = {name for group in helptexts.GROUPS.values() for name in group}
-        self.assertEqual(placed, set(parsers.commands_of(PARSER)) - parsers.UNLISTED)
+        placed = {name: each.summary for name, each in catalog.COMMANDS.items() if each.summary}
+        self.assertEqual(len({summary[:2] for summary in placed.values()}), len(placed))
+        self.assertEqual(set(placed), set(parsers.commands_of(PARSER)) - UNLISTED)
         lines = self.run_in_process("help")[1].splitlines()
         self.assertLess(len(lines), 24)
         for line in (*lines, *PARSER.format_help().splitlines()):
             self.assertLessEqual(width(line), 79, line)
-        for text in (text for group in helptexts.GROUPS.values() for text in group.values()):
-            self.assertLessEqual(len(text), helptexts.TEXT_COLUMNS)
+        for _, _, text in placed.values():
+            self.assertLessEqual(len(text), catalog.TEXT_COLUMNS)
 
     def test_did_you_mean(self):
         for words, text in (

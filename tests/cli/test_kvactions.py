@@ -6,7 +6,8 @@ import io
 import json
 from unittest import TestCase, main, mock
 
-from raftnet.cli import kvactions, parsers
+from raftnet.cli import parsers
+from raftnet.cli.commands import keys
 from raftnet.cli.output import Output
 from raftnet.cli.shell import Prompt
 from raftnet.client import Client, Condition, ConditionKind, StateRefusedError, Status
@@ -145,7 +146,7 @@ class Known(KvCase):
         _, out, err = self.kv("get", "k", "--verbose", "--local", self.follower.address)
         self.assertEqual(out, "version\t1\nexpires-in\tunknown\nvalue\tv\n")
         self.leader.handlers[Kind.REQUEST] = lambda body: Refuse(ErrorCode.DISK_FULL)
-        with mock.patch.object(kvactions, "TIME_WAIT_S", 0.2):
+        with mock.patch.object(keys, "TIME_WAIT_S", 0.2):
             status, out, err = self.run_words("--json", "kv", "get", "k")
         found = json.loads(out)
         self.assertEqual((status, found["value"], found["expires_in_s"]), (0, "v", None))

@@ -5,7 +5,7 @@ import os
 import tempfile
 import unittest
 
-from raftnet.cli import memberactions
+from raftnet.cli.commands import cluster
 from raftnet.cli.editing.notation import split_arguments, split_line
 from raftnet.cli.parsers import build_parser
 from raftnet.errors import ErrorCode
@@ -111,7 +111,7 @@ class Commands(CommandLineCase):
         for words, member in (("h:9", "h:9"), ("h 9", "h:9"), ("::1 9", "[::1]:9"),
                               ("[::1]:9", "[::1]:9"), ("00000000000000FF", "00000000000000ff")):
             parsed = build_parser().parse_args(["remove_server_from_list", *words.split()])
-            self.assertEqual((parsed.action, parsed.member), (memberactions.remove, member))
+            self.assertEqual((parsed.action, parsed.member), (cluster.remove, member))
         for words in ([], ["127.0.0.1"], ["127.0.0.1", "x"], ["a:1", "b:2", "c:3"]):
             self.assertEqual(self.run_words("remove_server_from_list", *words)[0], 2)
 

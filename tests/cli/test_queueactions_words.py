@@ -8,12 +8,12 @@ import json
 import unittest
 
 from raftnet.cli import parsers
-from raftnet.cli.queueactions import default_dead_letter
 from raftnet.client import Client
 from raftnet.client.values.checks import reason_text
 from raftnet.client.values.statuses import check_status
 from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.machine import settings
+from raftnet.report.jsonforms import default_dead_letter
 from raftnet.wire.commands import Status
 from tests.cli import test_commandline
 from tests.client import fakenode

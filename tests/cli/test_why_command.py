@@ -5,7 +5,7 @@ import socket
 import unittest
 from unittest import mock
 
-from raftnet.cli import memberactions
+from raftnet.cli.commands import cluster
 from raftnet.client.blocking import link
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import endpoint_of
@@ -30,7 +30,7 @@ class WhyCommandTest(unittest.TestCase):
 
     def test_command(self):
         # all three play node 7, which is a member of none: only the way of the command counts
-        with mock.patch.object(memberactions.reasons, "explain",
+        with mock.patch.object(cluster.reasons, "explain",
                                lambda *_: explain(Play().look())):
             status, out, err = self.run_words("why")
             self.assertEqual((status, out[:12], err), (0, "all is well:", ""))
@@ -43,15 +43,15 @@ class WhyCommandTest(unittest.TestCase):
             play = Play()
             play.kill(2)
             return explain(play.look(), earlier and play.look())
-        with (mock.patch.object(memberactions.reasons, "explain", explain_dead),
-              mock.patch.object(memberactions, "SECOND_LOOK_S", 0.0)):
+        with (mock.patch.object(cluster.reasons, "explain", explain_dead),
+              mock.patch.object(cluster, "SECOND_LOOK_S", 0.0)):
             status, out, _ = self.run_words("why")
         self.assertEqual((status, len(out.splitlines()), len(looks)), (1, 1, 2))
 
     def run_on(self, *looks: Look) -> tuple[int, str]:
         """The command sees these, one after the other, and all of them."""
-        with (mock.patch.object(memberactions.reasons, "look_around", side_effect=looks) as looked,
-              mock.patch.object(memberactions, "SECOND_LOOK_S", 0.01)):
+        with (mock.patch.object(cluster.reasons, "look_around", side_effect=looks) as looked,
+              mock.patch.object(cluster, "SECOND_LOOK_S", 0.01)):
             status, out, _ = self.run_words("why")
         self.assertEqual(looked.call_count, len(looks))
         return status, out
@@ -96,7 +96,7 @@ class WhyCommandTest(unittest.TestCase):
     def test_no_node_is_waited_for_beyond_the_time_limit(self):
         now = clock()
         for word in ("why", "status"):
-            with (self.subTest(word), mock.patch.object(memberactions, "clock", lambda: now),
+            with (self.subTest(word), mock.patch.object(cluster, "clock", lambda: now),
                   mock.patch.object(link, "Connection", side_effect=TimeoutError("late")) as dial,
                   mock.patch.object(link, "is_foreign", lambda error: False)):
                 self.assertEqual(self.run_words("--timeout", "0.8", word)[0], 4)

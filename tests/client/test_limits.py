@@ -3,7 +3,7 @@
 import unittest
 from unittest import mock
 
-from raftnet.cli import memberactions
+from raftnet.cli.commands import cluster
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.report.why import explain, look_around
 from raftnet.wire.frames import Kind
@@ -29,7 +29,7 @@ class MixedTest(CommandLineCase):
         look = look_around(endpoint_of(self.leader.address), 5.0)
         self.assertEqual(look.memory[self.leader.address],
                          MemoryUse(85, 100, False))
-        with mock.patch.object(memberactions, "SECOND_LOOK_S", 0.0):
+        with mock.patch.object(cluster, "SECOND_LOOK_S", 0.0):
             out = self.run_words("why")[1]
         self.assertIn("95 of 100 sessions are used (sessions_max); at the limit new clients are "
                       "refused. Let each program keep one client", out)

@@ -4,7 +4,7 @@ import json
 import unittest
 from unittest import mock
 
-from raftnet.cli import kvactions
+from raftnet.cli.commands import keys as key_commands
 from raftnet.client import Client
 from raftnet.client.calls.keys import KEYS_PAGE
 from raftnet.errors import NoAnswerError
@@ -122,12 +122,12 @@ class ListingTest(CommandLineCase):
             client.execute([{"put": key, "value": "é"} for key in keys[1_000:2_000]])
             client.execute([{"put": key, "value": "é"} for key in keys[2_000:]])
         ahead = []      # keys that were read when one was written, beyond that one
-        real = kvactions.key_object
+        real = key_commands.key_object
 
         def counted(*item):
             ahead.append((self.leader.served - before) * KEYS_PAGE - int(item[0]))
             return real(*item)
-        with mock.patch.object(kvactions, "key_object", counted):
+        with mock.patch.object(key_commands, "key_object", counted):
             for words in ([], ["--verbose"]):
                 before = self.leader.served
                 out = self.run_words("--json", "kv", "list", *words)[1]
@@ -135,7 +135,7 @@ class ListingTest(CommandLineCase):
                 self.assertEqual(out, json.dumps(found, ensure_ascii=False) + "\n")
                 items = found["keys"] if words else found
                 self.assertEqual([item["key"] for item in items], keys)
-        self.assertLessEqual(max(ahead), KEYS_PAGE + kvactions.KEYS_AT_ONCE)
+        self.assertLessEqual(max(ahead), KEYS_PAGE + key_commands.KEYS_AT_ONCE)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@ import unittest
 from collections.abc import Callable
 from functools import partial
 
-from raftnet.cli import watchactions
+from raftnet.cli.commands import watch
 from raftnet.client.core.timeouts import Timeouts
 from raftnet.client.watching import GONE, KEY, PREFIX, QUEUE, Event, Watching
 from raftnet.errors import ErrorCode
@@ -197,7 +197,7 @@ class Printed(unittest.TestCase):
 
     def test_lines(self):
         events = Watching(Node(), PREFIX, b"", 1, False, 9.0, lambda text: None)
-        lines = [watchactions._line(next(events)).split(b"\t") for _ in range(3)]
+        lines = [watch._line(next(events)).split(b"\t") for _ in range(3)]
         self.assertEqual([(line[0], line[2]) for line in lines],
                          [(b"1", b"a"), (b"2", b"b"), (b"3", b"c")])
 

@@ -7,7 +7,6 @@ any command with --json) get it only if stderr is a terminal, because it costs t
 import argparse
 import shlex
 
-from raftnet.cli import actions, queueactions
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.values.checks import to_bytes
@@ -15,18 +14,12 @@ from raftnet.errors import RaftnetError
 from raftnet.report.jsonforms import default_dead_letter
 from raftnet.wire.queuecommands import Setting
 
-_ALWAYS = (queueactions.inspect, queueactions.describe, actions.size)
-_IF_NOTHING_FOUND = (queueactions.redrive, queueactions.leases, queueactions.purge, actions.peek,
-                     actions.dequeue)
-_POLLED = (actions.size, actions.dequeue)
-
 
 def say_hint(client: Client, arguments: argparse.Namespace, output: Output, status: int) -> None:
     """Name the dead-letter queue if it holds messages, after a command ended with `status`."""
-    action = arguments.action
-    if not (action in _ALWAYS or action in _IF_NOTHING_FOUND and status == actions.NOTHING_THERE):
+    if status not in arguments.command.dead_letter_hint:
         return
-    if (output.as_json or action in _POLLED) and not output.stderr.isatty():
+    if (output.as_json or arguments.command.is_polled) and not output.stderr.isatty():
         return
     try:
         name, count = _dead_letters(client, arguments.queue, getattr(arguments, "local", None))

@@ -120,6 +120,13 @@ def subcommands(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentP
                  if isinstance(action, argparse._SubParsersAction)), None)
 
 
+def listed_commands(parser: argparse.ArgumentParser) -> list[str]:
+    """Return the names of the parser's commands, except for those without a help line."""
+    return [command.dest for action in parser._actions
+            if isinstance(action, argparse._SubParsersAction)
+            for command in action._choices_actions]
+
+
 def options_of(parser: argparse.ArgumentParser) -> dict[str, argparse.Action]:
     """Those that are shown in its help."""
     return {name: action for name, action in parser._option_string_actions.items()
@@ -136,10 +143,9 @@ def _option_that_waits(parser: argparse.ArgumentParser, word: str) -> argparse.A
     return None if found is None or found.nargs == 0 else found
 
 
-def complete(parser: argparse.ArgumentParser, typed: TypedLine, names: Names | None,
-             hidden: Iterable[str] = ()) -> list[str]:
+def complete(parser: argparse.ArgumentParser, typed: TypedLine, names: Names | None) -> list[str]:
     """All that the last word may become, as it is written then. One that is whole ends with a
-    space. `hidden`: commands that are not offered."""
+    space."""
     place = find_place(parser, typed.words)
     if place is None:
         return []
@@ -154,8 +160,8 @@ def complete(parser: argparse.ArgumentParser, typed: TypedLine, names: Names | N
                 (f"{option}={name}", ends) for name, ends in _values(action, place, value, names)]
         else:
             found = [(name, True) for name in options_of(place.parser)]
-    elif (commands := subcommands(place.parser)) is not None:
-        found = [(name, True) for name in commands if name not in hidden]
+    elif subcommands(place.parser) is not None:
+        found = [(name, True) for name in listed_commands(place.parser)]
     else:
         argument = _argument(place)
         found = [] if argument is None else _values(argument, place, word, names)

@@ -12,19 +12,17 @@ import os
 import re
 from collections.abc import Callable
 
-from raftnet.cli import actions, kvactions, queueactions
 from raftnet.cli.arguments import Literal
+from raftnet.cli.commands.catalog import COMMANDS
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import is_address
 from raftnet.input.names import QUOTES, describe_name, is_padded
 from raftnet.input.quantities import TIME_UNITS
 from raftnet.input.words import meant_words, names_of
 
-TAKE_TEXT = {"enqueue", "put", "cas"}       # commands with words that may be anything
+TAKE_TEXT = {name.split()[-1] for name, command in COMMANDS.items() if command.takes_text}
 _QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})      # cmd.exe knows double ones alone
 _PLAIN_QUOTES = 'the shell knows only plain quotes, "like these"'
-_MAKE_NAMES = (actions.enqueue, queueactions.configure, kvactions.put, kvactions.put_where,
-               kvactions.cas)
 _NAMES = {"queue": "queue", "key": "key", "dead_letter": "queue", "to": "queue"}
 _TOKEN = r"[0-9a-f]{32}:\d+:[0-9a-f]{16}"
 _TOKEN_PIECES_MAX = 4
@@ -73,7 +71,7 @@ def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
     for attribute, noun in _NAMES.items():
         name = getattr(arguments, attribute, None)
         strange = describe_name(name) if isinstance(name, str) else ""
-        if strange and arguments.action in _MAKE_NAMES:
+        if strange and arguments.command.creates_names:
             raise MalformedError(f"the {noun} {name!r} has {strange} in its name: write it without")
         if strange or isinstance(name, str) and is_padded(name):
             say(f"the {noun} {name!r} has {strange or 'blanks around it'} in its name")
@@ -117,18 +115,19 @@ def hint(message: str, words: list[str]) -> str:
     if not named.isprintable():
         return ""
     if reason == "unrecognized arguments" and first[:1] not in ("", "-"):
+        stray = COMMANDS[command].stray_word if command in COMMANDS else ""
         if any(word[:1] in _QUOTES for word in words):
             text = _PLAIN_QUOTES
         elif first.lower() in TIME_UNITS:
             text = "a time is one word, as 10s"
-        elif command == "enqueue":
+        elif stray == "message":
             text = "messages stand together, options before or behind all of them"
-        elif command in ("add", "transfer", "remove") and first.isdigit():
+        elif stray == "port" and first.isdigit():
             text = "host:port is one word"
-        elif command in ("dequeue", "peek", "size", "describe", "leases", "inspect"):
+        elif stray == "count" and first.isdigit():
+            text = f"{first} messages are -n {first}"
+        elif stray in ("count", "queue"):
             text = f"the queue {first} is -q {first}"
-            if first.isdigit() and command in ("dequeue", "peek"):
-                text = f"{first} messages are -n {first}"
     elif named == "VALUE" and "=" in words[-1]:
         text = "key and value are two words"
     elif named == "MESSAGE":

@@ -12,9 +12,10 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from raftnet.cli import arguments as kinds
+from raftnet.cli.exitstatus import DONE, INTERRUPTED, NOTHING_THERE
 from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
-from raftnet.cli.terminal.interrupts import INTERRUPTED, Interrupts
+from raftnet.cli.terminal.interrupts import Interrupts
 from raftnet.client.client import Client
 from raftnet.client.values.messages import Message
 from raftnet.config import MachineConfig
@@ -25,7 +26,6 @@ MOMENT_S = 0.001            # a wait that is over before anybody notices
 _SETTLE_S = 2.0             # after Ctrl-C, for the outcome of what it broke off
 _WAIT_S = 3600.0            # then the next request waits, for ever
 _PIECE = MachineConfig().dequeue_count_max
-_DONE, _NOTHING_THERE = 0, 3
 
 T = TypeVar("T")
 
@@ -78,10 +78,10 @@ class _Following:
                     self._output.say(f"interrupted: {self._told}; whether more were is not known")
                     return INTERRUPTED
                 if not messages and self._arguments.wait and not self._interrupts.count:
-                    return _DONE if self._taken else _NOTHING_THERE
+                    return DONE if self._taken else NOTHING_THERE
                 self._write(messages)
         if not self._interrupts.count or self._left == 0:
-            return _DONE
+            return DONE
         self._output.interrupted()
         self._say_how_to_go_on(False)
         self._output.say(f"interrupted: {self._told}")

@@ -13,11 +13,12 @@ from collections.abc import Iterator
 from dataclasses import replace
 from zlib import crc32
 
+from raftnet.cli.exitstatus import DONE, INTERRUPTED, REFUSED
 from raftnet.cli.lines.lineinput import read_lines, stdin_descriptor
 from raftnet.cli.lines.lineplace import LinePlace
 from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
-from raftnet.cli.terminal.interrupts import INTERRUPTED, Interrupts
+from raftnet.cli.terminal.interrupts import Interrupts
 from raftnet.client.blocking.stream import OUTCOME_LOST, Stream, resume_stream
 from raftnet.client.calls.enqueues import stream_encoder
 from raftnet.client.client import Client
@@ -28,7 +29,6 @@ from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
 
 IDS_HELD_MAX = 1_000            # until they are printed
-_DONE, _REFUSED = 0, 1
 _END = object()
 _GRACE_S = 3.0                  # after Ctrl-C, for the answers to what was sent
 
@@ -102,7 +102,7 @@ class _Lines:
             raise self._output.failed
         if self._unread is not None:
             raise MalformedError(f"{self._unread}; {told}")
-        return _REFUSED if self._refused else _DONE
+        return REFUSED if self._refused else DONE
 
     def _perform(self, lines: Iterator[bytes | None]) -> None:
         given = self._lines(lines)

@@ -13,7 +13,6 @@ from typing import Any, Self
 
 from raftnet.client.core.clocks import clock
 
-INTERRUPTED = 130           # what shells report for SIGINT
 _PATIENCE = 3
 
 

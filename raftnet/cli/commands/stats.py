@@ -6,9 +6,10 @@ than this program; node ids are texts, and what is not known is null.
 """
 
 import argparse
-from collections.abc import Callable
 
 from raftnet.cli import arguments as kinds
+from raftnet.cli.commands import Commands, Section, argument, local_option
+from raftnet.cli.exitstatus import DONE
 from raftnet.cli.output import Output
 from raftnet.cli.terminal.text import columns
 from raftnet.client.client import Client
@@ -18,14 +19,9 @@ from raftnet.report.jsonforms import text_object
 from raftnet.report.statusview import duration
 from raftnet.wire.describevalues import describe_name
 from raftnet.wire.durations import EDGES_MS
-from raftnet.wire.statistics import (
-    DURATIONS,
-    QUEUES,
-    QueueStatistics,
-    Statistics,
-)
+from raftnet.wire.statistics import DURATIONS, QUEUES, QueueStatistics, Statistics
 
-_DONE = 0
+COMMANDS = Commands()
 _SHOWN = 20             # queues, if nothing is said
 _NODE_IDS = ("voted_for", "node_id")
 _MOST_PERCENT = 99      # of the durations that are told
@@ -36,37 +32,32 @@ _HAPPENED = {"enqueued": "ENQUEUED", "delivered": "DELIVERED", "acknowledged": "
              "returned": "RETURNED", "dead_lettered": "DEAD-LETTERED", "dropped": "DROPPED"}
 
 
-def add_command(command: Callable[..., argparse.ArgumentParser]) -> None:
-    """The parser of `stats`; `command(name, action, text)` makes one."""
-    parser = command("stats", stats, "print what the leader holds and counts: the fullest queues, "
-                     "how near each limit is, how far the other members are, counters since its "
-                     "start")
-    parser.add_argument("-n", dest="count", metavar="COUNT", type=kinds.taken_count, default=_SHOWN,
-                        help=f"at most so many queues, or all (default: {_SHOWN})")
-    parser.add_argument("--sort", dest="order", metavar="COLUMN", choices=ORDERS, default=ORDERS[0],
-                        help=f"the largest number first in this column: {', '.join(ORDERS[:-1])}; "
-                        f"or by name (default: {ORDERS[0]})")
-    parser.add_argument("--find", metavar="TEXT", default="",
-                        help="only queues that have this in their names")
-    parser.add_argument("--prefix", metavar="TEXT", default="",
-                        help="only queues whose names begin so")
-    parser.add_argument("--backlog", action="store_true", help="only queues with ready messages")
-    parser.add_argument("--local", metavar="ADDRESS", type=kinds.node_address,
-                        help="what this node tells of itself, whoever leads")
-
-
+@COMMANDS.add(
+    "stats", (Section.CLUSTER, 3, "counts, limits, times"),
+    "print what the leader holds and counts: the fullest queues, how near each limit is, how far "
+    "the other members are, counters since its start",
+    argument("-n", dest="count", metavar="COUNT", type=kinds.taken_count, default=_SHOWN,
+             help=f"at most so many queues, or all (default: {_SHOWN})"),
+    argument("--sort", dest="order", metavar="COLUMN", choices=ORDERS, default=ORDERS[0],
+             help=f"the largest number first in this column: {', '.join(ORDERS[:-1])}; or by name "
+             f"(default: {ORDERS[0]})"),
+    argument("--find", metavar="TEXT", default="",
+             help="only queues that have this in their names"),
+    argument("--prefix", metavar="TEXT", default="", help="only queues whose names begin so"),
+    argument("--backlog", action="store_true", help="only queues with ready messages"),
+    local_option("what this node tells of itself, whoever leads"))
 def stats(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Ask the leader, or a node."""
     found, queues = _ask(client, arguments)
     if output.as_json:
         output.document(_object(found, queues))
-        return _DONE
+        return DONE
     parts = [_queue_rows(found, queues, _HOLDS), _queue_rows(found, queues, _HAPPENED),
              _limit_rows(found), _peer_rows(found), _duration_rows(found)]
     lines = [line for rows in parts if len(rows) > 1 for line in [*columns(rows), ""]]
     output.lines([*lines, *columns([(name, _number(name, value))
                                     for name, value in found.numbers.items()])])
-    return _DONE
+    return DONE
 
 
 def _ask(client: Client, arguments: argparse.Namespace) -> tuple[Statistics, list[QueueStatistics]]:

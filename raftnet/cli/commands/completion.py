@@ -6,15 +6,19 @@ years is never out of date. Whatever goes wrong offers nothing, and is silent.
 """
 
 import argparse
+from collections.abc import Callable
 
 from raftnet import CLIENT_COMMAND, IS_CHECKOUT
+from raftnet.cli.commands import Commands, Section, argument
+from raftnet.cli.commands.helptopics import INSTALLED_PROGRAMS
 from raftnet.cli.editing import completion, typedline
+from raftnet.cli.exitstatus import DONE
+from raftnet.cli.nextcommand import PROGRAM
 from raftnet.cli.output import Output
-from raftnet.cli.parsers import PROGRAMS, UNLISTED, build_parser
 from raftnet.client.client import Client
 from raftnet.client.core.endpoint import Endpoint
 
-_DONE = 0
+COMMANDS = Commands()
 
 _BASH = """\
 # Tab for raftnet in bash. In ~/.bashrc: source <(PROGRAM completion bash)
@@ -85,20 +89,20 @@ if [[ $zsh_eval_context[-1] == loadautofunc ]]; then "${_comps[$service]:-_raftn
 _SCRIPTS = {"bash": (_BASH, _BASH_PYTHON, ""), "zsh": (_ZSH, _ZSH_PYTHON, _ZSH_END)}
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Those of `completion`."""
-    parser.add_argument("shell", metavar="SHELL", choices=tuple(_SCRIPTS), help="bash or zsh")
+@COMMANDS.add(
+    "completion", (Section.SHELL, 1, "Tab in bash and zsh"),
+    "print a script that makes Tab know the commands, their options, and the queues, keys and "
+    f"nodes that there are. In ~/.bashrc: source <({PROGRAM} completion bash)",
+    argument("shell", metavar="SHELL", choices=tuple(_SCRIPTS), help="bash or zsh"),
     # what the scripts ask: how many words call the program; characters that end a word to the
     # shell, beside spaces; the line up to the cursor
-    parser.add_argument("--complete", nargs=3, help=argparse.SUPPRESS)
-
-
+    argument("--complete", nargs=3, help=argparse.SUPPRESS), at_prompt=False)
 def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the script, or answer it."""
     if arguments.complete is not None:
         count, breaks, line = arguments.complete
-        output.lines(list(answer(int(count), breaks, line, client.endpoint)))
-        return _DONE
+        output.lines([*answer(int(count), breaks, line, client.endpoint, arguments.build_parser)])
+        return DONE
     script, for_python, end = _SCRIPTS[arguments.shell]
     program = names = autoloaded = "raftnet"
     if IS_CHECKOUT:
@@ -106,10 +110,11 @@ def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         script, autoloaded = script + for_python, f"{names} python3"
     script = script.replace("PROGRAM", program).replace("NAMES", names)
     output.write((script.replace("AUTOLOADED", autoloaded) + end).encode())
-    return _DONE
+    return DONE
 
 
-def answer(count: int, breaks: str, line: str, endpoint: Endpoint) -> list[str]:
+def answer(count: int, breaks: str, line: str, endpoint: Endpoint,
+           build_parser: Callable[[list[str]], argparse.ArgumentParser]) -> list[str]:
     """What Tab offers there. A shell that ends words at more than spaces gets the rest of each."""
     typed = typedline.read(line)
     typed = typed._replace(words=typed.words[count:])
@@ -120,9 +125,9 @@ def answer(count: int, breaks: str, line: str, endpoint: Endpoint) -> list[str]:
     if place is not None and place.servers:
         endpoint = endpoint.at(place.servers.split(","))
     names = completion.Names(endpoint)
-    found = completion.complete(parser, typed, names, UNLISTED)
+    found = completion.complete(parser, typed, names)
     if not typed.words:
-        found += [f"{name} " for name in PROGRAMS if name.startswith(typed.written)]
+        found += [f"{name} " for name in INSTALLED_PROGRAMS if name.startswith(typed.written)]
     if not breaks:
         return found
     if typed.quote:         # bash adds a closing quote unless the text ends with one

@@ -1,5 +1,4 @@
-"""What the commands of mqclient about the cluster itself do: status, members, add, remove,
-transfer, snapshot, backup, why. The same form as in actions.py, with the same rules.
+"""The commands about the cluster: status, members, add, remove, transfer, snapshot, backup, why.
 
 Progress of what is waited for goes to stderr, a line about once a second.
 """
@@ -7,7 +6,10 @@ Progress of what is waited for goes to stderr, a line about once a second.
 import argparse
 import time
 
-from raftnet.cli.display import membertable
+import raftnet
+from raftnet.cli import arguments as kinds
+from raftnet.cli.commands import Commands, Section, argument, local_option, stats
+from raftnet.cli.exitstatus import DONE, NO_ANSWER, REFUSED
 from raftnet.cli.output import Output
 from raftnet.client.admin.backup import HeldSnapshot
 from raftnet.client.admin.changes import Changed
@@ -18,12 +20,20 @@ from raftnet.report import statusview, why as reasons
 from raftnet.report.clusterview import ClusterView, Look
 from raftnet.wire.requests import NodeStatus
 
-DONE, REFUSED, NO_ANSWER = 0, 1, 4
+COMMANDS = Commands()
 STATUS_TIMEOUT_S = 5.0
 SECOND_LOOK_S = 1.0         # what moves within it does not stand still
 LOOK_PARTS = 4              # of the time limit: two looks, of two rounds of questions mostly
+_NO_WAIT = argument("--no-wait", action="store_true",
+                    help="return at once; the change goes on by itself")
 
 
+@COMMANDS.add(
+    "status", (Section.CLUSTER, 2, "each node's role and log"),
+    "ask each node for its role, term and indexes",
+    argument("address", metavar="ADDRESS", nargs="*", type=kinds.node_address,
+             help="these nodes alone (default: the servers and all members)"),
+    asks_all_nodes=True)
 def status(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Ask each node how it is. Fail if the servers belong to several clusters."""
     endpoint = client.endpoint.at(arguments.address or client.known_nodes)
@@ -47,6 +57,17 @@ def status(client: Client, arguments: argparse.Namespace, output: Output) -> int
     return DONE if any(node["reachable"] for node in view["nodes"]) else NO_ANSWER
 
 
+COMMANDS += stats.COMMANDS      # Tab and tools/encode.py list it here
+
+
+@COMMANDS.add(
+    "members", (Section.CLUSTER, 4, "who belongs to it"),
+    "print who belongs to the cluster, as the leader sees it; with --set: change it, one step "
+    "after the other. Columns that do not fit the terminal are left out; a pipe and --json get all",
+    argument("--set", metavar="ADDRESS,...", type=kinds.member_list, help="make exactly these "
+             "nodes the members, all of them voters, and wait until it is done; the leader goes on "
+             "by itself, also after a fail-over. Nodes that are no members yet must run, and be "
+             "empty"), _NO_WAIT)
 def members(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Show who belongs to the cluster, as the leader sees it; with --set, change it."""
     if arguments.set is not None:
@@ -61,6 +82,7 @@ def members(client: Client, arguments: argparse.Namespace, output: Output) -> in
         for line in under_way:
             output.say(line)
     else:
+        from raftnet.cli.display import membertable     # slow to load, seldom needed
         found.sort(key=lambda member: membertable.address_order(member["address"]))
         table = statusview.members_lines(found, leader.address)
         notes = [*under_way, statusview.quorum_line(leader)]
@@ -69,17 +91,51 @@ def members(client: Client, arguments: argparse.Namespace, output: Output) -> in
     return DONE
 
 
+@COMMANDS.add(
+    "add", (Section.CLUSTER, 5, "take a node in"),
+    "add a node and wait until it is a voter. It must run, and be empty: "
+    f"{raftnet.NODE_COMMAND} ADDRESS --join LEADER starts one that joins by itself",
+    argument("address", metavar="ADDRESS", type=kinds.node_address,
+             help="where it runs, host:port"),
+    argument("--learner", action="store_true", help="as a permanent learner: it receives "
+             "everything and has no vote (start it without --join)"),
+    _NO_WAIT, stray_word="port")
 def add(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Have a running, empty node taken in."""
     return _tell(client.add(arguments.address, arguments.learner, not arguments.no_wait,
                             output.say), output)
 
 
+class _MemberInWords(argparse.Action):
+    """One member, as one word or two."""
+
+    def __call__(self, parser, namespace, values, option_string=None):
+        try:
+            setattr(namespace, self.dest, kinds.member_in_words(values))
+        except argparse.ArgumentTypeError as error:
+            raise argparse.ArgumentError(self, str(error)) from error
+
+
+@COMMANDS.add(
+    "remove", (Section.CLUSTER, 6, "remove a node for ever"),
+    "remove a member for ever; its process runs until you stop it",
+    argument("member", metavar="ADDRESS|NODE_ID", type=kinds.member,
+             help="host:port, or the 16 hexadecimal digits that members shows"), stray_word="port")
+@COMMANDS.add(
+    "remove_server_from_list", None,
+    "other words for remove; ADDRESS may be two words, host and port",
+    argument("member", metavar="ADDRESS", nargs="+", action=_MemberInWords,
+             help="host:port, or host port"))
 def remove(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Remove a member."""
     return _tell(client.remove(arguments.member), output)
 
 
+@COMMANDS.add(
+    "transfer", (Section.CLUSTER, 7, "choose another leader"),
+    "hand the leadership over to a voter",
+    argument("address", metavar="ADDRESS", type=kinds.node_address, help="the new leader"),
+    stray_word="port")
 def transfer(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Hand the leadership over."""
     return _tell(client.transfer(arguments.address), output)
@@ -103,6 +159,12 @@ def _print_changed(changed: Changed, output: Output) -> None:
         output.line(changed.text)
 
 
+@COMMANDS.add(
+    "snapshot", (Section.FILES, 2, "have nodes save theirs"),
+    "make a snapshot of everything acknowledged so far; prints a line each. (Nodes make them by "
+    "themselves, whenever their logs have grown.) With addresses, one node after the other",
+    argument("address", metavar="ADDRESS", nargs="*", type=kinds.node_address,
+             help="these nodes, each of what it has applied (default: the leader)"))
 def snapshot(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Have the leader, or each of the named nodes in turn, make a snapshot."""
     found, result = [], DONE
@@ -123,6 +185,16 @@ def snapshot(client: Client, arguments: argparse.Namespace, output: Output) -> i
     return result
 
 
+@COMMANDS.add(
+    "backup", (Section.FILES, 1, "save all into a file"),
+    "read a consistent snapshot of the running cluster into a file: everything acknowledged so "
+    "far. The time limit counts from the last byte; it follows a change of leader by itself. Exit "
+    "status 1 where the file cannot be written: then there is none",
+    argument("path", metavar="FILE", type=kinds.file_name, help="must not exist; it is written as "
+             "FILE.partial beside it, and renamed when it is whole"),
+    local_option("from this node, whoever leads: what it has applied, which may be old. For when a "
+                 "majority is lost"),
+    argument("--force", action="store_true", help="replace FILE where it exists"))
 def backup(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Read a snapshot of the running cluster into a file."""
     path, local = arguments.path, arguments.local
@@ -147,6 +219,10 @@ def _snapshot_object(held: HeldSnapshot) -> dict:
             "checksum": f"{held.checksum:08x}", "digest": f"{held.digest:08x}"}
 
 
+@COMMANDS.add(
+    "why", (Section.CLUSTER, 1, "faults, and what to do"),
+    "ask all nodes what is wrong and what to do: a finding a line, the most important first. Exit "
+    "status: 0 all is well, 1 something is wrong, 4 no node answers", asks_all_nodes=True)
 def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Say why something stands still. Where it seems so, a second look tells what moves. A member
     that has just stopped answering is looked at until the leader hears it, or gives it up."""

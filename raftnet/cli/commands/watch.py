@@ -8,13 +8,15 @@ events, or with Ctrl-C. How watching works: watching.py.
 import argparse
 
 from raftnet.cli import arguments as kinds
+from raftnet.cli.commands import Commands, Section, argument, local_option
+from raftnet.cli.exitstatus import DONE
 from raftnet.cli.output import Output
 from raftnet.client import watching
 from raftnet.client.client import Client
 from raftnet.client.values.checks import key_name, queue_name, short_text
 from raftnet.report.jsonforms import watched_object
 
-_DONE = 0
+COMMANDS = Commands()
 _WHATS = {"key": watching.KEY, "prefix": watching.PREFIX, "queue": watching.QUEUE}
 _LISTED = "listed"          # what a listing found, in the place of the type
 _TEXT = """print what changes, as it happens, an event a line: index, type, key, version, value.
@@ -26,22 +28,6 @@ all keys first and no gap behind them, list them with kv list PREFIX --verbose, 
 that line: nothing is missed, and what was printed before may come again (changes of one log entry,
 a listing that was not ended), with a version no higher than before. A watch outlives its node and
 goes on at the next leader; it ends with Ctrl-C"""
-
-
-def add_commands(command) -> None:
-    """The parser of `watch`; `command(name, action, text)` makes one."""
-    parser = command("watch", watch, " ".join(_TEXT.split()))
-    parser.add_argument("what", metavar="key|prefix|queue", choices=_WHATS, help="what to watch")
-    parser.add_argument("name", metavar="NAME", help="of the key or queue, or the prefix of keys "
-                        "('' for all)")
-    parser.add_argument("--from", dest="from_index", metavar="INDEX", type=kinds.positive,
-                        default=0, help="the changes after this index first, as kv list "
-                        "--verbose or a line of watch says one (default: a key as it is, of "
-                        "a prefix what comes; a queue always as it is)")
-    parser.add_argument("--count", dest="events", metavar="N", type=kinds.positive, default=0,
-                        help="end after this many events (default: never)")
-    parser.add_argument("--local", metavar="ADDRESS", type=kinds.node_address,
-                        help="this node's own state, leader or not")
 
 
 def name_of(what: str, name: str) -> bytes:
@@ -56,6 +42,17 @@ def what_of(what: str) -> int:
     return _WHATS[what]
 
 
+@COMMANDS.add(
+    "watch", (Section.KEYS, 2, "see changes as they come"), " ".join(_TEXT.split()),
+    argument("what", metavar="key|prefix|queue", choices=_WHATS, help="what to watch"),
+    argument("name", metavar="NAME",
+             help="of the key or queue, or the prefix of keys ('' for all)"),
+    argument("--from", dest="from_index", metavar="INDEX", type=kinds.positive, default=0,
+             help="the changes after this index first, as kv list --verbose or a line of watch says"
+             " one (default: a key as it is, of a prefix what comes; a queue always as it is)"),
+    argument("--count", dest="events", metavar="N", type=kinds.positive, default=0,
+             help="end after this many events (default: never)"),
+    local_option("this node's own state, leader or not"))
 def watch(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print events."""
     name = name_of(arguments.what, arguments.name)
@@ -70,7 +67,7 @@ def watch(client: Client, arguments: argparse.Namespace, output: Output) -> int:
             left -= 1
             if not left:
                 break
-    return _DONE
+    return DONE
 
 
 def _line(event: watching.Event) -> bytes:

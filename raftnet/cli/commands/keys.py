@@ -1,4 +1,4 @@
-"""What mqclient's key-value commands do. The same form as in actions.py, with the same rules.
+"""The commands about keys: kv get, put, delete, list, cas.
 
 Keys and values are printed byte for byte; in JSON as text, with `base64` where they are no UTF-8.
 A value of the arguments that is `-` stands for all of stdin.
@@ -8,11 +8,14 @@ import argparse
 import itertools
 from collections.abc import Callable
 
+from raftnet.cli import arguments as kinds
 from raftnet.cli.arguments import means_stdin
+from raftnet.cli.commands import Commands, Section, argument, local_option, one_of, resume_option
+from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.lines.lineinput import read_all
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.values.checks import key_name, message_data, to_bytes
+from raftnet.client.values.checks import message_data, to_bytes
 from raftnet.client.values.units import seconds_text
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError, StateRefusedError
@@ -20,11 +23,51 @@ from raftnet.report.jsonforms import item_object, key_object
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind, KvItem
 
-DONE, REFUSED, NOTHING_THERE = 0, 1, 3
+COMMANDS = Commands()
 TIME_WAIT_S = 5.0               # for the time that is left: no more, where nothing can be written
 KEYS_AT_ONCE = 100              # listed: they are written before more are asked for
+_STDIN = "- reads all of stdin, with the newline at its end; after --, it is the text -"
+_KEY = argument("key", metavar="KEY", type=kinds.key, help="1 to 255 bytes")
+_TTL = argument("--ttl", metavar="TIME", type=kinds.ttl, default=0.0,
+                help="the key expires after this time (default: never)")
 
 
+class _Value(argparse.Action):
+    """A value, - for all of stdin. The prompt, which has none to give, refuses a - that it finds
+    as `value`."""
+
+    def __call__(self, parser, namespace, values, option_string=None):
+        setattr(namespace, self.dest, values)
+        if means_stdin(values):
+            namespace.value = values
+
+
+class _Where(argparse.Action):
+    """A condition: the command is another one then, so that nobody performs it without."""
+
+    def __init__(self, kind: ConditionKind, perform, **rest):
+        super().__init__(**rest)
+        self._kind = kind
+        self._perform = perform
+
+    def __call__(self, parser, namespace, values, option_string=None):
+        namespace.condition = self._kind, values if self._kind != ConditionKind.ABSENT else None
+        namespace.action = self._perform
+        if means_stdin(values):
+            namespace.value = values
+
+
+COMMANDS.add("kv", (Section.KEYS, 1, "get put delete list cas"),
+             "the key-value store: kv get, put, delete, list, cas")
+
+
+@COMMANDS.add(
+    "kv get", None, "print a key's value; exit status 3 where it is absent", _KEY,
+    argument("--verbose", action="store_true", help="print version, time to live that is left, and "
+             "value, a line each, and on stderr the log index of all this, from which watch --from "
+             "goes on without a gap. Of a key that expires, this and --json ask the time, which "
+             "costs an entry in the log"),
+    local_option())
 def get(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print a key's value; with --verbose what else is known of it, too."""
     key = to_bytes(arguments.key)
@@ -45,12 +88,6 @@ def get(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     return NOTHING_THERE if found is None else DONE
 
 
-def put(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Set a key; prints its new version."""
-    version = client.kv_put(to_bytes(arguments.key), value_given(arguments.value), arguments.ttl)
-    return _tell_version(version, output)
-
-
 def put_where(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """put with a condition."""
     value, condition = value_given(arguments.value), condition_given(arguments)
@@ -58,9 +95,20 @@ def put_where(client: Client, arguments: argparse.Namespace, output: Output) -> 
         key, value, arguments.ttl, condition))
 
 
-def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Remove a key; prints the version of the deletion."""
-    return _tell_version(client.kv_delete(to_bytes(arguments.key)), output)
+@COMMANDS.add(
+    "kv put", None, "set a key; prints its new version. With a condition that does not hold: the "
+    "value that it has, and exit status 1", resume_option(), _KEY,
+    argument("value", metavar="VALUE", help=f"may be empty; {_STDIN}"), _TTL,
+    one_of(argument("--if-absent", action=_Where, nargs=0, kind=ConditionKind.ABSENT,
+                    perform=put_where, help="only if the key does not exist"),
+           argument("--if-version", metavar="N", action=_Where, type=kinds.number,
+                    kind=ConditionKind.VERSION, perform=put_where,
+                    help="only if it has this version (0: if the key does not exist)")),
+    takes_text=True, creates_names=True)
+def put(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Set a key; prints its new version."""
+    version = client.kv_put(to_bytes(arguments.key), value_given(arguments.value), arguments.ttl)
+    return _tell_version(version, output)
 
 
 def delete_where(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -69,16 +117,27 @@ def delete_where(client: Client, arguments: argparse.Namespace, output: Output) 
     return _attempt(arguments, output, lambda key: client.kv_delete(key, condition))
 
 
-def cas(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Set a key that has a certain value; where it has another, print that one."""
-    if means_stdin(arguments.old) and means_stdin(arguments.new):
-        raise MalformedError("OLD and NEW cannot both be read from stdin")
-    condition = Condition(ConditionKind.EQUALS, value_given(arguments.old))
-    value = value_given(arguments.new)
-    return _attempt(arguments, output, lambda key: client.kv_put(
-        key, value, arguments.ttl, condition))
+@COMMANDS.add(
+    "kv delete", None, "remove a key; prints the version of the deletion; exit status 3 where it "
+    "is absent. With a condition that does not hold: the value that it has, and exit status 1",
+    resume_option(), _KEY,
+    one_of(argument("--if-value", metavar="V", action=_Where, kind=ConditionKind.EQUALS,
+                    perform=delete_where, help=f"only if it has this value; {_STDIN}"),
+           argument("--if-version", metavar="N", action=_Where, type=kinds.positive,
+                    kind=ConditionKind.VERSION, perform=delete_where,
+                    help="only if it has this version")))
+def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Remove a key; prints the version of the deletion."""
+    return _tell_version(client.kv_delete(to_bytes(arguments.key)), output)
 
 
+@COMMANDS.add(
+    "kv list", None, "print key, tab, value of all keys that begin with PREFIX, in byte order; "
+    "exit status 3 where there are none",
+    argument("prefix", metavar="PREFIX", nargs="?", default="", help="default: all"),
+    argument("--verbose", action="store_true", help="print on stderr the log index from which "
+             "watch --from goes on without a gap; with --json: an object of index and keys"),
+    local_option())
 def list_keys(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print keys and values in byte order."""
     items = client.kv_list(to_bytes(arguments.prefix), arguments.local)
@@ -97,6 +156,24 @@ def list_keys(client: Client, arguments: argparse.Namespace, output: Output) -> 
     if output.as_json:
         listed.end()
     return DONE if first else NOTHING_THERE
+
+
+@COMMANDS.add(
+    "kv cas", None, "set a key to NEW where its value is OLD; prints its new version, or, with "
+    "exit status 1, the value that it has instead", resume_option(), _KEY,
+    argument("old", metavar="OLD", action=_Value,
+             help=f"the value that the key must have now; {_STDIN}"),
+    argument("new", metavar="NEW", action=_Value,
+             help="the new value; - reads it from stdin, unless OLD does"),
+    _TTL, takes_text=True, creates_names=True)
+def cas(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Set a key that has a certain value; where it has another, print that one."""
+    if means_stdin(arguments.old) and means_stdin(arguments.new):
+        raise MalformedError("OLD and NEW cannot both be read from stdin")
+    condition = Condition(ConditionKind.EQUALS, value_given(arguments.old))
+    value = value_given(arguments.new)
+    return _attempt(arguments, output, lambda key: client.kv_put(
+        key, value, arguments.ttl, condition))
 
 
 def value_given(text: str) -> bytes:

@@ -1,0 +1,98 @@
+"""The commands, in one file per group. To add one, decorate its action with `@COMMANDS.add(...)`.
+
+The parsers, the help, completion, typo hints and the prompt all follow from that declaration. An
+action prints its result and returns the exit status. It lets errors propagate: run.py turns them
+into a message and an exit status.
+"""
+
+import argparse
+import enum
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from raftnet.cli import arguments as kinds
+from raftnet.cli.output import Output
+from raftnet.client.client import Client
+
+Action = Callable[[Client, argparse.Namespace, Output], int]
+Argument = Callable[[Any], object]      # adds itself to a parser, or to a group of options
+
+
+class Section(enum.Enum):
+    """A heading in the overview that --help prints."""
+
+    MESSAGES = "messages"
+    QUEUES = "queues"
+    KEYS = "keys"
+    CLUSTER = "the cluster"
+    FILES = "files and the log"
+    SHELL = "your shell"
+
+
+Summary = tuple[Section, int, str]      # section, position in it, help line
+
+
+@dataclass(eq=False, repr=False)
+class Command:
+    """A command, or a subcommand such as "kv get". As a decorator, it takes its action."""
+
+    name: str
+    summary: Summary | None             # None: not in the overview
+    description: str
+    arguments: tuple[Argument, ...]
+    action: Action | None = None
+    epilog: str | None = None
+    at_prompt: bool = True              # also available at the prompt and in tools/encode.py
+    takes_text: bool = False            # an argument may be any text, even one like an option
+    creates_names: bool = False         # may create a queue or key, so odd names are refused
+    stray_word: Literal["", "message", "port", "queue", "count"] = ""   # its likely meaning
+    dead_letter_hint: tuple[int, ...] = ()      # the exit statuses that the hint follows
+    is_polled: bool = False             # scripts call it in a loop
+    shows_progress: bool = True
+    asks_all_nodes: bool = False        # itself, so the client cannot tell what is awaited
+
+    def __call__(self, action: Action) -> Action:
+        self.action = action
+        return action
+
+
+class Commands(list[Command]):
+    """The commands of one file, in the order of their declaration."""
+
+    def add(self, name: str, summary: Summary | None, description: str, *arguments: Argument,
+            **traits: Any) -> Command:
+        """Declare a command. `traits` are the optional fields of Command."""
+        self.append(Command(name, summary, description, arguments, **traits))
+        return self[-1]
+
+
+def argument(*names: str, **options: Any) -> Argument:
+    """Declare an argument or option, with the parameters of argparse's `add_argument`."""
+    return lambda parser: parser.add_argument(*names, **options)
+
+
+def one_of(*options: Argument) -> Argument:
+    """Declare options that exclude each other."""
+    def add(parser: argparse.ArgumentParser) -> None:
+        group = parser.add_mutually_exclusive_group()
+        for option in options:
+            option(group)
+    return add
+
+
+def local_option(text: str = "what this node has applied, whoever leads: perhaps old; stderr says "
+                 "up to which index", more: str = "") -> Argument:
+    """Declare --local, which asks one node instead of the leader."""
+    return argument("--local", metavar="ADDRESS", type=kinds.node_address, help=text + more)
+
+
+def resume_option(kind: Callable[[str], object] = kinds.resumed, more: str = "") -> Argument:
+    """Declare --resume, for a command that changes something in one request."""
+    return argument("--resume", metavar="TOKEN", type=kind,
+                    help="learn the outcome of an earlier request: give the token that it printed, "
+                    f"and the same arguments as then{more}")
+
+
+QUEUE = argument("-q", "--queue", metavar="QUEUE", type=kinds.queue, default="default",
+                 help="name of the queue (default: default)")
