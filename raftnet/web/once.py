@@ -24,7 +24,7 @@ from typing import Any
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.aio.idempotent import OnceClient, reply_of
+from raftnet.client.aio.idempotent import IdempotentClient, send_idempotent
 from raftnet.client.calls.steps import Command, result_of
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.errors import (
@@ -87,10 +87,10 @@ class Once:
         # By session, the oldest first: from when on it is only asked for, by the sessions' clock.
         self._seen: dict[bytes, float] = {}
 
-    def client_of(self, request: Request) -> OnceClient:
+    def client_of(self, request: Request) -> IdempotentClient:
         """A client for what this request does. Raises Problem."""
         session = session_of(request.method, request.path, read_key(request.headers[HEADER]))
-        return OnceClient(self._client, functools.partial(self._perform, session))
+        return IdempotentClient(self._client, functools.partial(self._perform, session))
 
     async def _perform(self, session: bytes, command: Command[Any]) -> Any:
         """What the command gives, or gave when it was executed."""
@@ -130,7 +130,7 @@ class Once:
             self._remember(session, asks_from)
             self._room.sessions += not why_full
         try:
-            reply = await reply_of(self._client, session, command, now >= asks_from)
+            reply = await send_idempotent(self._client, session, command, now >= asks_from)
         except RefusedError as error:
             if is_new:
                 self._seen.pop(session, None)

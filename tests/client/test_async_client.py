@@ -9,8 +9,7 @@ from unittest import mock
 
 from raftnet.client import AsyncClient, MalformedError, NoAnswerError, RefusedError
 from raftnet.client import client as clients
-from raftnet.client.aio import cancelled, watching
-from raftnet.client.aio import slots as lanes
+from raftnet.client.aio import cancelled, slots, watching
 from raftnet.client.core import timeouts
 from raftnet.errors import ErrorCode
 from raftnet.wire import commands, requests, watches
@@ -29,7 +28,7 @@ class AsyncCase(unittest.IsolatedAsyncioTestCase):
         self.cluster = FakeCluster()
         self.addCleanup(self.cluster.close)
         self.leader, self.follower = self.cluster.node(), self.cluster.node()
-        for module, name, seconds in ((cancelled, "SPARE_S", 0.05),
+        for module, name, seconds in ((cancelled, "PARK_S", 0.05),
                                       (timeouts, "QUIET_S_MIN", 0.1),
                                       (timeouts, "ANSWER_S_MIN", 0.1)):
             self.enterContext(mock.patch.object(module, name, seconds))
@@ -79,20 +78,20 @@ class AsyncCase(unittest.IsolatedAsyncioTestCase):
         return [message.decode() for message in self.cluster.messages()]
 
 
-class LanesTest(AsyncCase):
+class SlotsTest(AsyncCase):
     """What a call leaves behind."""
 
     async def test_no_answer_is_held(self) -> None:
         await self.client.kv_get("k")
-        (lane,) = self.client._here.line._free
-        self.assertIs(lane.exchange, lane.session)
+        (slot,) = self.client._for_this_loop.link._free
+        self.assertIs(slot.exchange, slot.session)
 
 
 class CancelledTest(AsyncCase):
     """No message is lost."""
 
     async def test_the_next_dequeue_has_the_place_and_the_message(self) -> None:
-        self.enterContext(mock.patch.object(cancelled, "SPARE_S", LIMIT_S))
+        self.enterContext(mock.patch.object(cancelled, "PARK_S", LIMIT_S))
         for take in (lambda: self.queue.dequeue(wait_s=30), self.queue.dequeue,
                      lambda: self.queue.dequeue_many(9)):
             await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)))
@@ -104,7 +103,7 @@ class CancelledTest(AsyncCase):
         self.assertEqual(self.cluster.waits(), [])
 
     async def test_a_loop_with_a_time_limit_asks_once(self) -> None:
-        self.enterContext(mock.patch.object(cancelled, "SPARE_S", LIMIT_S))
+        self.enterContext(mock.patch.object(cancelled, "PARK_S", LIMIT_S))
 
         async def take() -> str:
             while True:
@@ -153,14 +152,14 @@ class CancelledTest(AsyncCase):
         self.assertEqual((again.text, again.deliveries), ("a", 2))
 
     async def test_the_answer_came_in_the_same_moment(self) -> None:
-        self.enterContext(mock.patch.object(cancelled, "SPARE_S", LIMIT_S))
+        self.enterContext(mock.patch.object(cancelled, "PARK_S", LIMIT_S))
         task = await self.waiting(self.queue.dequeue(wait_s=20))
-        answered = cancelled.Line._answered
+        answered = cancelled.AsyncLink._answered
 
-        def and_cancelled(line: cancelled.Line, lane: object) -> None:
-            answered(line, lane)
+        def and_cancelled(link: cancelled.AsyncLink, slot: object) -> None:
+            answered(link, slot)
             task.cancel()
-        with mock.patch.object(cancelled.Line, "_answered", and_cancelled):
+        with mock.patch.object(cancelled.AsyncLink, "_answered", and_cancelled):
             self.cluster.apply(_enqueue(b"a"))
             with self.assertRaises(asyncio.CancelledError):
                 await task
@@ -184,7 +183,7 @@ class CancelledTest(AsyncCase):
         task = asyncio.ensure_future(self.queue.enqueue("a"))
         await self.until(lambda: self.leader.served)
         await self.cancel(task)
-        await self.until(lambda: not self.client._spares.line.under_way)
+        await self.until(lambda: not self.client._cancelled.link.in_flight)
         self.leader.script.clear()
         await self.queue.enqueue("b")
         self.assertEqual(self.left(), ["b"])
@@ -290,8 +289,8 @@ class SharedTest(AsyncCase):
 
     async def test_reads_do_not_keep_a_session(self) -> None:
         await self.queue.enqueue("a")
-        real = lanes.session_clock
-        with mock.patch.object(lanes, "session_clock", lambda: real() + 400.0):
+        real = slots.session_clock
+        with mock.patch.object(slots, "session_clock", lambda: real() + 400.0):
             await self.queue.size()
             await self.queue.enqueue("b")
         heads = [requests.decode_request_head(body) for body in self.cluster.bodies]

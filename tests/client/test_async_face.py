@@ -99,8 +99,8 @@ class WatchingTest(OnAsyncClient, test_watching.AgainstNodes):
 
     def push(self, node: FakeNode, _: int, kind: int, body: bytes) -> None:
         """The ids of requests are others here."""
-        for lane in list(self.client.target._spares.line.under_way.values()):
-            super().push(node, lane.exchange._request_id, kind, body)
+        for slot in list(self.client.target._cancelled.link.in_flight.values()):
+            super().push(node, slot.exchange._request_id, kind, body)
 
 
 if __name__ == "__main__":

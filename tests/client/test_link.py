@@ -8,7 +8,7 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client
-from raftnet.client.aio import link as line
+from raftnet.client.aio import link as async_link
 from raftnet.client.blocking import connection as connections
 from raftnet.client.blocking import link as links
 from raftnet.client.blocking.connection import Connection
@@ -348,7 +348,7 @@ class TestLeaving(LinkTest):
         self.assertEqual(len(self.follower.connections), 1)
 
     def have_margin(self, seconds):
-        for module in (links, line):
+        for module in (links, async_link):
             self.enterContext(mock.patch.object(module, "LAST_TRY_S", seconds))
 
     def test_two_that_name_each_other_are_not_asked_without_a_pause(self):

@@ -6,7 +6,7 @@ import unittest
 from collections import Counter
 from unittest import mock
 
-from raftnet.client.aio.connection import Wire
+from raftnet.client.aio.connection import AsyncConnection
 from raftnet.web.observer import asking, observer
 from raftnet.web.observer.observer import Observer
 from raftnet.wire.frames import Kind
@@ -66,7 +66,7 @@ class ObserverTest(ApiCase):
         for is_seen, connections in ((True, 2), (False, 3)):
             self.node.connections[-1].close()       # as a node does that has many clients
             with contextlib.nullcontext() if is_seen else mock.patch.object(
-                    Wire, "has_ended", False):
+                    AsyncConnection, "has_ended", False):
                 document = (await self.observer.look()).status
             self.assertEqual([node["reachable"] for node in document["nodes"]], [True] * 3)
             self.assertEqual(len(self.node.connections), connections)

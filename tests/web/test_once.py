@@ -8,7 +8,7 @@ from typing import Any
 from unittest import mock
 
 from raftnet.client import AsyncClient
-from raftnet.client.aio import idempotent as commands_once
+from raftnet.client.aio import idempotent
 from raftnet.errors import ErrorCode
 from raftnet.web import once
 from raftnet.web.api.api import Api
@@ -64,7 +64,7 @@ class OnceCase(AsyncCase):
 
     async def asyncSetUp(self) -> None:
         await super().asyncSetUp()
-        self.enterContext(mock.patch.object(commands_once, "AGAIN_S", 0.05))
+        self.enterContext(mock.patch.object(idempotent, "REPEAT_S", 0.05))
         self.web, self.other = Web(self.client), Web(self.new_client())
 
     def let_time_pass(self, seconds: float) -> None:
@@ -136,7 +136,7 @@ class RepeatedTest(OnceCase):
         await self.client.queue("other").size()     # connects, so the next one is sent at once
         self.client.timeout_s = 0.3
         self.leader.script.append(fakenode.DEAF)
-        with mock.patch.object(commands_once, "AGAIN_S", 9.0):
+        with mock.patch.object(idempotent, "REPEAT_S", 9.0):
             answer = await self.web.ask("POST", "/queues/default", "1", b"x")
         self.assertEqual((answer.status, _problem(answer)["outcome"]), (504, "unknown"))
         self.assertIn("the same Idempotency-Key", _problem(answer)["detail"])

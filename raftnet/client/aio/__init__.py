@@ -3,7 +3,7 @@
 What the calls ask and give is defined in client/calls, and where the leader is looked for in
 client/core/leadersearch.py, for both faces. Here is how it travels:
 
-- line.py: the connection that all calls of a client share, and what one call has of it, a Lane;
+- line.py: the connection that all calls of a client share, and what one call has of it, a CallSlot;
 - wire.py: a connection to one node; pulse.py: whether that lives;
 - once.py: a command that several processes may send, and that happens once;
 - spares.py: dequeues and leases whose callers were cancelled, and commands of the library's own;

@@ -15,8 +15,8 @@ import contextlib
 from collections.abc import Coroutine, Iterable
 from typing import Any, NamedTuple
 
-from raftnet.client.aio.link import Line
-from raftnet.client.aio.slots import Lane
+from raftnet.client.aio.link import AsyncLink
+from raftnet.client.aio.slots import CallSlot
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls import returns
 from raftnet.client.calls.steps import OPERATION_AT, Command, result_of
@@ -28,216 +28,216 @@ from raftnet.wire import commands
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 
-SPARE_S = 0.2           # for the next call to come
+PARK_S = 0.2           # for the next call to come
 
 
-class _Spare(NamedTuple):
-    lane: Lane
+class _Parked(NamedTuple):
+    slot: CallSlot
     until: float            # by the clock: then it is ended
 
 
-class Spares:
+class CancelledCalls:
     """Those of one line, which it makes. `give_up_s`: for a request that puts something back."""
 
     def __init__(self, nodes: Nodes, give_up_s: float) -> None:
-        self.line = Line(nodes, self._forsaken)
+        self.link = AsyncLink(nodes, self._on_abandoned)
         self._nodes = nodes
         self._give_up_s = give_up_s
-        self.lanes: dict[int, _Spare] = {}          # by slot, the oldest first
+        self.parked: dict[int, _Parked] = {}          # by slot, the oldest first
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._own: set[int] = set()         # slots of the library's own commands
-        self._spare_s = SPARE_S
+        self._internal: set[int] = set()         # slots of the library's own commands
+        self._park_s = PARK_S
 
     # --- the caller goes
 
-    def leave(self, lane: Lane, caller: "asyncio.Future[Lane]") -> None:
+    def abandon(self, slot: CallSlot, caller: "asyncio.Future[CallSlot]") -> None:
         """The caller of a command was cancelled."""
-        if self.line.loop.is_closed():      # and nothing can be done any more
+        if self.link.loop.is_closed():      # and nothing can be done any more
             return
         if caller.done() and not caller.cancelled():
             if caller.exception() is not None:
-                self.line.discard(lane)
+                self.link.discard(slot)
                 return
-            lane = caller.result()          # the answer was there
-        lane.caller = None
-        request, session = lane.request, lane.session
+            slot = caller.result()          # the answer was there
+        slot.caller = None
+        request, session = slot.request, slot.session
         assert request is not None
         if not returns.takes(request.command):
-            lane.request = None             # it may happen still, as the caller must expect
+            slot.request = None             # it may happen still, as the caller must expect
         if not session.unanswered:
-            self._forsaken(lane, None)
+            self._on_abandoned(slot, None)
         elif session.known:                 # it was never sent, or always refused
-            self.line.discard(lane)
-        elif lane.request is not None:
-            self._keep(lane)
+            self.link.discard(slot)
+        elif slot.request is not None:
+            self._park(slot)
 
-    def _keep(self, lane: Lane) -> None:
-        self.lanes[lane.slot] = _Spare(lane, clock() + self._spare_s)
+    def _park(self, slot: CallSlot) -> None:
+        self.parked[slot.number] = _Parked(slot, clock() + self._park_s)
         if self._timer is None:
-            self._timer = self.line.loop.call_later(self._spare_s, self._look)
+            self._timer = self.link.loop.call_later(self._park_s, self._on_timer)
 
     # --- another one comes
 
     def adopt(self, request: Command,
-              limit_s: float) -> "tuple[Lane, asyncio.Future[Lane]] | None":
+              limit_s: float) -> "tuple[CallSlot, asyncio.Future[CallSlot]] | None":
         """A lane that brings what the call asks for, or has it, and the call's future for that;
         None where there is none."""
         if request.marked is None or not returns.takes(request.command):
             return None
         now = clock()
-        for lane, _ in self.lanes.values():
-            its = lane.request
-            assert its is not None
-            if not returns.suits(request, its):
+        for slot, _ in self.parked.values():
+            earlier = slot.request
+            assert earlier is not None
+            if not returns.suits(request, earlier):
                 continue
-            if not lane.session.unanswered:
-                caller = lane.caller = self.line.loop.create_future()
-                caller.set_result(lane)
-            elif lane.waits and lane.deadline <= now + limit_s:
-                caller = self.line.expect(lane, lane.deadline - now)
+            if not slot.session.unanswered:
+                caller = slot.caller = self.link.loop.create_future()
+                caller.set_result(slot)
+            elif slot.waits and slot.deadline <= now + limit_s:
+                caller = self.link.expect(slot, slot.deadline - now)
             else:
                 continue
-            del self.lanes[lane.slot]
-            return lane, caller
+            del self.parked[slot.number]
+            return slot, caller
         return None
 
     # --- an answer comes, and nobody waits for it
 
-    def _forsaken(self, lane: Lane, error: RaftnetError | None) -> None:
+    def _on_abandoned(self, slot: CallSlot, error: RaftnetError | None) -> None:
         if error is not None:
-            self.lanes.pop(lane.slot, None)
-            if lane.request is not None and not lane.session.known:
-                self._tell_unknown([lane], str(error))
-            self.line.discard(lane)
-        elif not _payload(lane) or lane.request is None:
-            self.lanes.pop(lane.slot, None)
-            self.line.give_back(lane)
-        elif not self._hand_over(lane):
-            self._keep(lane)
+            self.parked.pop(slot.number, None)
+            if slot.request is not None and not slot.session.known:
+                self._report_unknown([slot], str(error))
+            self.link.discard(slot)
+        elif not _payload(slot) or slot.request is None:
+            self.parked.pop(slot.number, None)
+            self.link.give_back(slot)
+        elif not self._hand_over(slot):
+            self._park(slot)
 
-    def _hand_over(self, lane: Lane) -> bool:
+    def _hand_over(self, slot: CallSlot) -> bool:
         """Give what came to a call that waits for the same; its own request takes this place."""
-        assert lane.request is not None
-        for other in self.line.under_way.values():
+        assert slot.request is not None
+        for other in self.link.in_flight.values():
             caller, request = other.caller, other.request
             if (caller is None or caller.done() or request is None
-                    or not returns.suits(request, lane.request)):
+                    or not returns.suits(request, slot.request)):
                 continue
-            self.lanes.pop(lane.slot, None)
-            caller.set_result(lane)
+            self.parked.pop(slot.number, None)
+            caller.set_result(slot)
             other.caller = None
-            self._keep(other)
+            self._park(other)
             return True
         return False
 
     # --- nobody came
 
-    def _look(self) -> None:
+    def _on_timer(self) -> None:
         self._timer, now = None, clock()
-        soon = now + self._spare_s / 4      # those that were left at about the same time
+        soon = now + self._park_s / 4      # those that were left at about the same time
         waiting = []
-        for lane, until in list(self.lanes.values()):
+        for slot, until in list(self.parked.values()):
             if until > soon:
                 continue
-            if not lane.session.unanswered:
-                del self.lanes[lane.slot]
-                self._start(self._put_back(lane))
-            elif lane.waits or lane.slot not in self.line.under_way:
-                del self.lanes[lane.slot]
-                waiting.append(lane)
+            if not slot.session.unanswered:
+                del self.parked[slot.number]
+                self._start(self._put_back(slot))
+            elif slot.waits or slot.number not in self.link.in_flight:
+                del self.parked[slot.number]
+                waiting.append(slot)
             else:                               # its answer is on its way
-                self.lanes[lane.slot] = _Spare(lane, now + SPARE_S)
+                self.parked[slot.number] = _Parked(slot, now + PARK_S)
         if waiting:
             self._start(self._end_waits(waiting))
-        if self.lanes:
-            until = min([spare.until for spare in self.lanes.values()])
-            self._timer = self.line.loop.call_later(max(0.0, until - now), self._look)
+        if self.parked:
+            until = min([parked.until for parked in self.parked.values()])
+            self._timer = self.link.loop.call_later(max(0.0, until - now), self._on_timer)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = self.line.loop.create_task(work)
+        task = self.link.loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def _end_waits(self, lanes: list[Lane]) -> None:
+    async def _end_waits(self, slots: list[CallSlot]) -> None:
         """Have the node cancel them, or tell what came."""
-        line = self.line
-        other = Line(self._nodes, ends=True)
-        other.dial_first(line.address)
-        line.has_moved = True
+        link = self.link
+        other = AsyncLink(self._nodes, half_close=True)
+        other.dial_first(link.address)
+        link.has_moved_calls = True
         callers = []
-        for lane in lanes:
-            line.under_way.pop(lane.slot, None)
-            line.forget_sent(lane)
-            callers.append(other.begin(lane, lane.session, RESEND_S, waits=True))
+        for slot in slots:
+            link.in_flight.pop(slot.number, None)
+            link.forget_sent(slot)
+            callers.append(other.begin(slot, slot.session, RESEND_S, waits=True))
         try:
             errors = await asyncio.gather(*callers, return_exceptions=True)
         except asyncio.CancelledError:
-            self._tell_unknown([lane for lane in lanes if lane.session.unanswered], "no answer in "
-                               "time")
+            self._report_unknown([slot for slot in slots if slot.session.unanswered],
+                                 "no answer in time")
             raise
         finally:
             other.close()
-        for lane, error in zip(lanes, errors, strict=True):
-            lane.caller = None
-            self._forsaken(lane, error if isinstance(error, RaftnetError) else None)
+        for slot, error in zip(slots, errors, strict=True):
+            slot.caller = None
+            self._on_abandoned(slot, error if isinstance(error, RaftnetError) else None)
 
-    async def _put_back(self, lane: Lane) -> None:
+    async def _put_back(self, slot: CallSlot) -> None:
         """Its messages, into their queue."""
-        request, payload = lane.request, _payload(lane)
+        request, payload = slot.request, _payload(slot)
         assert request is not None
-        self.line.give_back(lane)
+        self.link.give_back(slot)
         try:
             for command in returns.give_back(request, payload):
-                await self.perform(command)
+                await self.run_internal(command)
         except (RaftnetError, asyncio.CancelledError) as error:
             if request.command[OPERATION_AT] == Operation.DEQUEUE:      # a lease ends by itself
-                self._tell([request], "took messages that could not all be put back: "
-                           f"{error or 'no answer in time'}", commands.decode_messages(payload))
+                self._report([request], "took messages that could not all be put back: "
+                             f"{error or 'no answer in time'}", commands.decode_messages(payload))
             if not isinstance(error, RaftnetError):
                 raise
 
     # --- commands of the library's own
 
-    async def perform(self, command: Command, limit_s: float | None = None) -> Any:
+    async def run_internal(self, command: Command, limit_s: float | None = None) -> Any:
         """What it gives. It goes on while the client is being closed."""
-        line = self.line
-        lane = line.take()
-        self._own.add(lane.slot)
+        link = self.link
+        slot = link.take()
+        self._internal.add(slot.number)
         try:
-            lane.session.submit(command.command)
-            await line.begin(lane, lane.session, self._give_up_s if limit_s is None else limit_s)
-            found = result_of(command, lane.reply())
+            slot.session.submit(command.command)
+            await link.begin(slot, slot.session, self._give_up_s if limit_s is None else limit_s)
+            found = result_of(command, slot.reply())
         except BaseException:
-            line.discard(lane)
+            link.discard(slot)
             raise
         finally:
-            self._own.discard(lane.slot)
-        line.give_back(lane)
+            self._internal.discard(slot.number)
+        link.give_back(slot)
         return found
 
-    def finish(self, command: Command) -> asyncio.Task[None]:
+    def run_in_background(self, command: Command) -> asyncio.Task[None]:
         """Have it done, whatever becomes of the caller, if that takes no longer than END_S."""
-        return self._start(self._finish(command))
+        return self._start(self._run_quietly(command))
 
-    async def _finish(self, command: Command) -> None:
+    async def _run_quietly(self, command: Command) -> None:
         with contextlib.suppress(RaftnetError):
-            await self.perform(command, END_S)
+            await self.run_internal(command, END_S)
 
     # --- what is told
 
-    def _tell_unknown(self, lanes: list[Lane], why: str) -> None:
-        taken = [lane.request for lane in lanes if lane.request is not None
-                 and lane.request.command[OPERATION_AT] == Operation.DEQUEUE]
+    def _report_unknown(self, slots: list[CallSlot], why: str) -> None:
+        taken = [slot.request for slot in slots if slot.request is not None
+                 and slot.request.command[OPERATION_AT] == Operation.DEQUEUE]
         if taken:
-            self._tell(taken, f"may have taken messages, which are lost then: {why}")
+            self._report(taken, f"may have taken messages, which are lost then: {why}")
 
-    def _tell(self, requests: list[Command], text: str,
-              messages: Iterable[tuple[int, bytes]] = ()) -> None:
+    def _report(self, requests: list[Command], text: str,
+                messages: Iterable[tuple[int, bytes]] = ()) -> None:
         """The program's handler for such things; without one it is logged."""
         queues = ", ".join(sorted({returns.queue_of(request.command) for request in requests}))
-        self.line.loop.call_exception_handler({
+        self.link.loop.call_exception_handler({
             "message": f"raftnet: a cancelled dequeue ({queues}) {text}",
             "messages": list(messages)})
 
@@ -245,32 +245,32 @@ class Spares:
 
     def end_calls(self) -> None:
         """All that are under way end now. What dequeues and leases bring is put back."""
-        for lane in list(self.line.under_way.values()):
-            caller, exchange = lane.caller, lane.exchange
-            if caller is None or caller.done() or lane.slot in self._own:
+        for slot in list(self.link.in_flight.values()):
+            caller, exchange = slot.caller, slot.exchange
+            if caller is None or caller.done() or slot.number in self._internal:
                 continue
             if exchange.known:
                 error = NoAnswerError("the client was closed meanwhile", True)
-            elif lane.request is not None and returns.takes(lane.request.command):
+            elif slot.request is not None and returns.takes(slot.request.command):
                 error = NoAnswerError("the client was closed meanwhile", True)
-                lane.caller = None
-                self._keep(lane)
+                slot.caller = None
+                self._park(slot)
             else:
                 error = NoAnswerError("the client was closed meanwhile; it is unknown whether it "
                                       "was executed", False, exchange.resume)
             caller.set_exception(error)
-            if lane.has_many:
+            if slot.streaming:
                 caller.exception()          # it looks for that when it goes on
 
     async def settle(self) -> None:
         """Nobody comes any more: have all of them ended, and everything put back."""
-        self._spare_s = 0.0
+        self._park_s = 0.0
         await asyncio.sleep(0)          # loops over messages that end now give theirs back
-        while self.lanes or self._tasks:
-            self.lanes = {slot: _Spare(spare.lane, 0.0) for slot, spare in self.lanes.items()}
+        while self.parked or self._tasks:
+            self.parked = {slot.number: _Parked(slot, 0.0) for slot, _ in self.parked.values()}
             if self._timer is not None:
                 self._timer.cancel()
-            self._look()
+            self._on_timer()
             if self._tasks:
                 await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
             else:
@@ -282,17 +282,17 @@ class Spares:
             self._timer.cancel()
         for task in self._tasks:
             task.cancel()
-        self.line.close()
+        self.link.close()
 
-    async def told(self) -> None:
+    async def wait_closed(self) -> None:
         """What `close` ended has said what it may lose."""
         if self._tasks:
             await asyncio.wait(self._tasks)
 
 
-def _payload(lane: Lane) -> bytes:
+def _payload(slot: CallSlot) -> bytes:
     """The messages that its answer has; b"": none."""
-    results = lane.reply().results
+    results = slot.reply().results
     if not results:
         return b""
     status, payload = results[0]

@@ -13,13 +13,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Self
 
 from raftnet.client import client
-from raftnet.client.aio.cancelled import Spares
-from raftnet.client.aio.connection import IdleWires, ask_node
-from raftnet.client.aio.link import Line
+from raftnet.client.aio.cancelled import CancelledCalls
+from raftnet.client.aio.connection import IdleConnections, ask_node
+from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.locks import AsyncLeadership, AsyncLock
 from raftnet.client.aio.methods import absent, awaited, in_thread, iterated
 from raftnet.client.aio.queue import AsyncQueue
-from raftnet.client.aio.slots import Lane
+from raftnet.client.aio.slots import CallSlot
 from raftnet.client.aio.watching import AsyncWatching
 from raftnet.client.base import ClientBase
 from raftnet.client.calls.state import Known, Shared
@@ -46,7 +46,7 @@ from raftnet.wire import commands
 from raftnet.wire.requests import MemberStatus
 
 
-class _OfTask(Known):
+class _TaskState(Known):
     """What each task has for itself."""
 
     def __init__(self, shared: Shared) -> None:
@@ -94,13 +94,13 @@ class AsyncClient(ClientBase):
                          resume)
         if not self.servers:
             raise MalformedError(NO_SERVER)
-        self._spares: Spares | None = None
-        self._idle_wires: IdleWires | None = None       # for questions to one node
-        self._outside = _OfTask(self._shared)       # what is known where no task runs
-        self._of_tasks: weakref.WeakKeyDictionary[asyncio.Task[Any], _OfTask] = (
+        self._cancelled: CancelledCalls | None = None
+        self._idle_connections: IdleConnections | None = None       # for questions to one node
+        self._taskless_state = _TaskState(self._shared)       # what is known where no task runs
+        self._task_states: weakref.WeakKeyDictionary[asyncio.Task[Any], _TaskState] = (
             weakref.WeakKeyDictionary())
         self._newest_task: Callable[[], asyncio.Task[Any] | None] = lambda: None
-        self._of_newest = self._outside
+        self._newest_state = self._taskless_state
 
     async def __aenter__(self) -> Self:
         return self
@@ -109,38 +109,38 @@ class AsyncClient(ClientBase):
         await self.close()
 
     def __del__(self) -> None:
-        spares = self.__dict__.get("_spares")
-        if spares is not None and spares.line.forks == forks.count:
+        cancelled = self.__dict__.get("_cancelled")
+        if cancelled is not None and cancelled.link.forks == forks.count:
             with contextlib.suppress(RuntimeError):     # the loop is closed
-                spares.line.loop.call_soon_threadsafe(spares.close)
+                cancelled.link.loop.call_soon_threadsafe(cancelled.close)
 
     async def close(self) -> None:
         """End all calls that are under way, put back what cancelled ones have taken, and end the
         sessions and the connection, in bounded time."""
-        if self._idle_wires is not None:
-            self._idle_wires.close()
-        if self._spares is None:
+        if self._idle_connections is not None:
+            self._idle_connections.close()
+        if self._cancelled is None:
             return
-        spares, self._spares = self._here, None
-        spares.end_calls()
+        cancelled, self._cancelled = self._for_this_loop, None
+        cancelled.end_calls()
         with contextlib.suppress(TimeoutError):
             try:
                 async with asyncio.timeout(min(client.CLOSE_S, self._timeout_s)):
-                    await spares.settle()
-                    await _end_sessions(spares.line)
+                    await cancelled.settle()
+                    await _end_sessions(cancelled.link)
             finally:
-                spares.close()
-                await spares.told()
+                cancelled.close()
+                await cancelled.wait_closed()
 
     def keep_replies(self) -> None:
         """Let the cluster keep the replies until the sessions expire, 10 minutes: whoever lost the
         newest one can ask again (`resume_token`)."""
-        if self._spares is not None:
-            self._spares.line.leave_sessions()
+        if self._cancelled is not None:
+            self._cancelled.link.leave_sessions()
 
     def keep_connections(self) -> None:
         """Keep the connections of questions to single nodes open, for a program that asks often."""
-        self._idle_wires = self._idle_wires or IdleWires()
+        self._idle_connections = self._idle_connections or IdleConnections()
 
     def blocking(self) -> Client:
         """A blocking client of the same cluster, to be closed by the caller."""
@@ -237,36 +237,36 @@ class AsyncClient(ClientBase):
     # --- where a call is made
 
     @property
-    def _here(self) -> Spares:
+    def _for_this_loop(self) -> CancelledCalls:
         """With the line of this event loop."""
-        spares = self._spares
-        if (spares is None or spares.line.loop is not asyncio.get_running_loop()
-                or spares.line.forks != forks.count):
-            return self._begin_here(spares)
-        return spares
+        cancelled = self._cancelled
+        if (cancelled is None or cancelled.link.loop is not asyncio.get_running_loop()
+                or cancelled.link.forks != forks.count):
+            return self._move_to_this_loop(cancelled)
+        return cancelled
 
-    def _begin_here(self, old: Spares | None) -> Spares:
-        if old is not None and old.line.is_elsewhere:
+    def _move_to_this_loop(self, old: CancelledCalls | None) -> CancelledCalls:
+        if old is not None and old.link.belongs_to_other_loop:
             raise MalformedError("this AsyncClient is used by another event loop: make one for "
                                  "each loop, or close that loop first")
-        spares = self._spares = Spares(self._nodes, self._timeout_s)
-        self._nodes.awaited = spares.line.awaited
-        return spares
+        cancelled = self._cancelled = CancelledCalls(self._nodes, self._timeout_s)
+        self._nodes.awaited = cancelled.link.awaited
+        return cancelled
 
     @property
-    def _known(self) -> _OfTask:        # type: ignore[override]
+    def _known(self) -> _TaskState:        # type: ignore[override]
         try:
             task = asyncio.current_task()
         except RuntimeError:
-            return self._outside
+            return self._taskless_state
         if task is None:
-            return self._outside
+            return self._taskless_state
         if self._newest_task() is not task:
-            known = self._of_tasks.get(task)
+            known = self._task_states.get(task)
             if known is None:
-                known = self._of_tasks[task] = _OfTask(self._shared)
-            self._newest_task, self._of_newest = weakref.ref(task), known
-        return self._of_newest
+                known = self._task_states[task] = _TaskState(self._shared)
+            self._newest_task, self._newest_state = weakref.ref(task), known
+        return self._newest_state
 
     async def _settle(self) -> None:
         """What this task has begun comes before what it asks for now."""
@@ -318,63 +318,64 @@ class AsyncClient(ClientBase):
 
     async def _send(self, request: Command) -> Any:
         """What a command gives, under the session of a lane."""
-        spares, known, shared = self._here, self._known, self._shared
+        cancelled, known, shared = self._for_this_loop, self._known, self._shared
         if known.unsettled:
             await self._settle()
         command, _, wait_s, marked = request
         if marked is None:
             marked = command
         limit_s = wait_s + self._timeout_s
-        line, resumed, sent = spares.line, None, time.time()
-        adopted = spares.adopt(request, limit_s) if spares.lanes and not shared.resumed else None
+        link, resumed, sent = cancelled.link, None, time.time()
+        adopted = (cancelled.adopt(request, limit_s) if cancelled.parked and not shared.resumed
+                   else None)
         if adopted is not None:
-            lane, caller = adopted
-            session = lane.session
+            slot, caller = adopted
+            session = slot.session
             known.newest = session.session, session.next_sequence - 1, marked, sent
         else:
-            lane = line.take()
+            slot = link.take()
             if shared.resumed:
-                resumed = self._resume(line, lane, marked)
+                resumed = self._resume(link, slot, marked)
                 sent = sent if resumed is None else resumed.sent
-            session = lane.session
+            session = slot.session
             known.newest = session.session, session.next_sequence, marked, sent
             session.submit(command)
-            caller = line.begin(lane, session, limit_s, wait_s > 0)
-        lane.request = request
+            caller = link.begin(slot, session, limit_s, wait_s > 0)
+        slot.request = request
         try:
-            lane = await caller             # a spare may have brought it
-            found = result_of(request, lane.reply())
+            slot = await caller             # a spare may have brought it
+            found = result_of(request, slot.reply())
         except MalformedError as error:
             # the session is not used again: the next request would acknowledge that reply
-            line.discard(lane)
+            link.discard(slot)
             if resumed is None:
                 raise
             raise shared.keep_resumed(resumed, error) from error
         except RaftnetError:
-            if lane.caller is not caller:   # the client was closed, and takes care of it
+            if slot.caller is not caller:   # the client was closed, and takes care of it
                 pass
-            elif lane.session.unanswered:
-                line.discard(lane)
+            elif slot.session.unanswered:
+                link.discard(slot)
             else:                           # the command was answered so: all is well
-                line.give_back(lane)
+                link.give_back(slot)
             raise
         except BaseException:
-            spares.leave(lane, caller)
+            cancelled.abandon(slot, caller)
             raise
-        lane.used = session_clock()
-        line.give_back(lane)
+        slot.used = session_clock()
+        link.give_back(slot)
         return found
 
-    def _resume(self, line: Line, lane: Lane, marked: bytes) -> Resumed | None:
+    def _resume(self, link: AsyncLink, slot: CallSlot, marked: bytes) -> Resumed | None:
         """Give the lane the session of the earlier request, if no other call took that."""
         try:
-            taken = self._shared.take_resumed(marked, lane.ids)
+            taken = self._shared.take_resumed(marked, slot.ids)
         except MalformedError:
-            line.give_back(lane)
+            link.give_back(slot)
             raise
         if taken is None:
             return None
-        resumed, lane.session = taken
+        resumed, slot.session = taken
         return resumed
 
     async def _ask(self, question: Question) -> Any:
@@ -382,28 +383,28 @@ class AsyncClient(ClientBase):
         kind, body, reply_kind, read, address, of_leader, wait_s = question
         known, limit_s = self._known, wait_s + self._timeout_s
         if address is None:
-            line = self._here.line
+            link = self._for_this_loop.link
             if known.unsettled:
                 await self._settle()
-            lane = line.take()
-            exchange = Read(kind, body, reply_kind, lane.next_id(), of_leader)
+            slot = link.take()
+            exchange = Read(kind, body, reply_kind, slot.next_id(), of_leader)
             try:
-                await line.begin(lane, exchange, limit_s)
+                await link.begin(slot, exchange, limit_s)
             finally:
-                line.under_way.pop(lane.slot, None)
-                line.give_back(lane)
+                link.in_flight.pop(slot.number, None)
+                link.give_back(slot)
             return read(known, exchange.answer)         # type: ignore[arg-type]
         nodes = self._nodes
         way = nodes.way_to(address)
         try:
             reply = await ask_node(nodes.endpoint.only(way), kind, body, reply_kind, limit_s,
-                                   self._idle_wires)
+                                   self._idle_connections)
         except NoAnswerError as error:
             nodes.not_reached(way, str(error))
             if nodes.way_to(address) == way:
                 raise
             reply = await ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body,
-                                   reply_kind, limit_s, self._idle_wires)
+                                   reply_kind, limit_s, self._idle_connections)
         return read(known, reply)
 
 
@@ -411,13 +412,13 @@ def _say_nothing(_: str) -> None:
     """For whoever wants no texts."""
 
 
-async def _end_sessions(line: Line) -> None:
+async def _end_sessions(link: AsyncLink) -> None:
     """Tell the leader that they are done, where a connection is there."""
     callers = []
-    if not line.is_connected:
+    if not link.is_connected:
         return
-    for lane in line.used_sessions():
-        lane.session.submit(commands.encode_close())
-        callers.append(line.begin(lane, lane.session, client.CLOSE_S))
+    for slot in link.used_sessions():
+        slot.session.submit(commands.encode_close())
+        callers.append(link.begin(slot, slot.session, client.CLOSE_S))
     # a session that is not closed expires by itself
     await asyncio.gather(*callers, return_exceptions=True)

@@ -10,7 +10,7 @@ import math
 import socket
 from collections.abc import Callable
 
-from raftnet.client.blocking import connection
+from raftnet.client.blocking.connection import new_socket, send_promptly
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
@@ -26,7 +26,7 @@ Frame = tuple[int, int, bytes]          # kind, request id, body
 _IDLE_MAX = 2                           # connections to a node
 
 
-class Wire(asyncio.Protocol):
+class AsyncConnection(asyncio.Protocol):
     """A greeted connection, once `dial` gives it. Its attributes are a Connection's."""
 
     def __init__(self, address: str) -> None:
@@ -39,10 +39,10 @@ class Wire(asyncio.Protocol):
         self._stalled_at = math.inf     # bytes sent when more were waiting; see active_at
         self._reader = FrameReader()
         self._transport: asyncio.Transport | None = None
-        self._take: Callable[[list[Frame]], None] = self._keep
+        self._on_frames: Callable[[list[Frame]], None] = self._keep
         self._on_end: Callable[[Exception], None] | None = None
         self._kept: list[Frame] = []
-        self._asked: asyncio.Future[None] | None = None
+        self._waiter: asyncio.Future[None] | None = None
         self._error: Exception | None = None    # why it ended
 
     # --- called by the event loop
@@ -58,7 +58,7 @@ class Wire(asyncio.Protocol):
         reader = self._reader
         frames = reader.feed(data)
         if frames:
-            self._take(frames)
+            self._on_frames(frames)
         if reader.error is not None:
             self._ended(reader.error)
 
@@ -80,8 +80,8 @@ class Wire(asyncio.Protocol):
                 self._on_end(error)
 
     def _wake(self) -> None:
-        if self._asked is not None and not self._asked.done():
-            self._asked.set_result(None)
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
 
     @property
     def has_ended(self) -> bool:
@@ -93,15 +93,15 @@ class Wire(asyncio.Protocol):
         while not self._kept:
             if self._error is not None:
                 raise self._error
-            self._asked = asyncio.get_running_loop().create_future()
-            await self._asked
+            self._waiter = asyncio.get_running_loop().create_future()
+            await self._waiter
         kept, self._kept = self._kept, []
         return kept
 
-    def tell(self, take: Callable[[list[Frame]], None],
-             on_end: Callable[[Exception], None]) -> None:
+    def subscribe(self, take: Callable[[list[Frame]], None],
+                  on_end: Callable[[Exception], None]) -> None:
         """From now on `take` gets what comes, and `on_end` why no more does."""
-        self._take, self._on_end = take, on_end
+        self._on_frames, self._on_end = take, on_end
         kept, self._kept = self._kept, []
         if kept:
             take(kept)
@@ -141,7 +141,7 @@ class Wire(asyncio.Protocol):
     def close(self) -> None:
         """End it, and tell nobody."""
         self._on_end = None
-        self._take = _ignore
+        self._on_frames = _ignore
         if self._transport is not None:
             self._transport.close()
             if self._transport.get_write_buffer_size():
@@ -152,32 +152,32 @@ def _ignore(frames: list[Frame]) -> None:
     """Nobody wants them any more."""
 
 
-async def dial(endpoint: Endpoint, limit_s: float, dial_s: float = math.inf) -> Wire:
+async def dial(endpoint: Endpoint, limit_s: float, dial_s: float = math.inf) -> AsyncConnection:
     """Connect to the endpoint's first node and greet it. Times and errors are as in Connection."""
     address, began = endpoint.address, clock()
-    wire = Wire(address)
+    connection = AsyncConnection(address)
     try:
         sock = await _connect(address, min(limit_s, dial_s))
     except UnicodeError as error:       # what the encoding of host names says of a..b
         raise MalformedError(f"{address} is not an address: {error}") from error
     try:
-        connection.send_promptly(sock)
-        await asyncio.get_running_loop().create_connection(lambda: wire, sock=sock)
+        send_promptly(sock)
+        await asyncio.get_running_loop().create_connection(lambda: connection, sock=sock)
         connected = clock()
         greet_s = greeting_s(dial_s, connected - began)
         async with _within(min(greet_s, began + limit_s - connected)):
-            wire.write(endpoint.greeting())
-            first, *rest = await wire.frames()
-        wire.round_trip_s = clock() - connected
+            connection.write(endpoint.greeting())
+            first, *rest = await connection.frames()
+        connection.round_trip_s = clock() - connected
         node = greeting.read_reply(address, first)
     except BaseException:
-        wire.close()
-        if wire._transport is None:
+        connection.close()
+        if connection._transport is None:
             sock.close()
         raise
-    wire.cluster_id, wire.name = node.cluster_id, node.address
-    wire._kept[:0] = rest
-    return wire
+    connection.cluster_id, connection.name = node.cluster_id, node.address
+    connection._kept[:0] = rest
+    return connection
 
 
 def _within(seconds: float) -> contextlib.AbstractAsyncContextManager:
@@ -191,21 +191,21 @@ async def _connect(address: str, limit_s: float) -> socket.socket:
     loop = asyncio.get_running_loop()
     host, port = parse_address(address)
     try:            # a number needs no look-up, and so no thread
-        places = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM,
-                                    flags=socket.AI_NUMERICHOST)
+        candidates = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM,
+                                        flags=socket.AI_NUMERICHOST)
     except socket.gaierror:
-        places = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        candidates = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     deadline = clock() + limit_s
     while True:
-        family, kind, protocol, _, where = places.pop(0)
-        sock = connection.new_socket(family, kind, protocol)
+        family, kind, protocol, _, sockaddr = candidates.pop(0)
+        sock = new_socket(family, kind, protocol)
         try:
             sock.setblocking(False)
-            async with _within((deadline - clock()) / (len(places) + 1)):
-                await loop.sock_connect(sock, where)
+            async with _within((deadline - clock()) / (len(candidates) + 1)):
+                await loop.sock_connect(sock, sockaddr)
         except OSError:
             sock.close()
-            if not places:
+            if not candidates:
                 raise
         except BaseException:
             sock.close()
@@ -214,35 +214,35 @@ async def _connect(address: str, limit_s: float) -> socket.socket:
             return sock
 
 
-class IdleWires:
+class IdleConnections:
     """Connections between two questions, some for each node: whoever asks the same nodes all day
     need not dial each time."""
 
     def __init__(self) -> None:
-        self._idle: dict[str, list[Wire]] = {}
+        self._idle: dict[str, list[AsyncConnection]] = {}
         self._closed = False
 
-    def take(self, address: str) -> Wire | None:
+    def take(self, address: str) -> AsyncConnection | None:
         """One that has not ended."""
-        wires = self._idle.get(address, [])
-        while wires:
-            wire = wires.pop()
-            if not wire.has_ended:
-                return wire
+        connections = self._idle.get(address, [])
+        while connections:
+            connection = connections.pop()
+            if not connection.has_ended:
+                return connection
         return None
 
-    def keep(self, wire: Wire) -> None:
+    def keep(self, connection: AsyncConnection) -> None:
         """It was answered, and asks nothing now."""
-        wires = self._idle.setdefault(wire.address, [])
-        if self._closed or len(wires) >= _IDLE_MAX:
-            wire.close()
+        connections = self._idle.setdefault(connection.address, [])
+        if self._closed or len(connections) >= _IDLE_MAX:
+            connection.close()
         else:
-            wires.append(wire)
+            connections.append(connection)
 
     def drop(self, address: str) -> None:
         """Those to that node may be as dead as one that got no answer."""
-        for wire in self._idle.pop(address, []):
-            wire.close()
+        for connection in self._idle.pop(address, []):
+            connection.close()
 
     def close(self) -> None:
         """Close them all, and those that are kept from now on."""
@@ -252,42 +252,42 @@ class IdleWires:
 
 
 async def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, limit_s: float,
-                   idle: IdleWires | None = None) -> bytes:
+                   idle: IdleConnections | None = None) -> bytes:
     """Ask the endpoint's first node once, and return the reply's body. The connection is taken
     from `idle` and put back, if that is given. Raises NoAnswerError or RefusedError."""
     address, read = endpoint.address, Read(kind, body, reply_kind, 1)
-    wire = None if idle is None else idle.take(address)
+    connection = None if idle is None else idle.take(address)
     try:
         async with _within(limit_s):
-            if wire is not None:
+            if connection is not None:
                 try:
-                    await _exchange(wire, read)
+                    await _exchange(connection, read)
                 except ConnectionError:         # it ended while nobody asked
                     read.connection_lost()
-                    wire.close()
-                    wire = None
-            if wire is None:
-                wire = await dial(endpoint, limit_s)
-                await _exchange(wire, read)
+                    connection.close()
+                    connection = None
+            if connection is None:
+                connection = await dial(endpoint, limit_s)
+                await _exchange(connection, read)
         if idle is not None:
-            idle.keep(wire)
-            wire = None
+            idle.keep(connection)
+            connection = None
     except (OSError, FrameError, MalformedError) as error:
         raise NoAnswerError(f"{address}: {describe_os_error(error)}", True) from error
     finally:
-        if wire is not None:
-            wire.close()
+        if connection is not None:
+            connection.close()
             if idle is not None:
                 idle.drop(address)
     assert read.answer is not None
     return read.answer
 
 
-async def _exchange(wire: Wire, read: Read) -> None:
+async def _exchange(connection: AsyncConnection, read: Read) -> None:
     """Until it is answered."""
-    wire.write(read.output(clock()))
+    connection.write(read.output(clock()))
     while read.answer is None:
-        for frame in await wire.frames():
+        for frame in await connection.frames():
             refusal = read.receive(*frame)
             if refusal is not None:
-                raise refused_by(wire.address, refusal)
+                raise refused_by(connection.address, refusal)

@@ -49,7 +49,7 @@ class AsyncConsumer:
 
     def __aiter__(self) -> AsyncIterator[AsyncLeasedMessage]:
         self._loop = asyncio.get_running_loop()
-        return _Messages(self)
+        return _MessageIterator(self)
 
     async def _perform(self, request: Command) -> Any:
         """What the request gives; None where the end was asked for while it waited."""
@@ -69,7 +69,7 @@ class AsyncConsumer:
             self._waits.pop().reschedule(0.0)
 
 
-class _Messages:
+class _MessageIterator:
     """One loop. Where a call ended it, by an error or as it was cancelled, the next call begins
     anew."""
 
@@ -137,31 +137,31 @@ class _Messages:
 
     def _check(self) -> None:
         """A loop does not go on in another event loop or process, or after `close`."""
-        self._keeper.spares.line.check()
-        if self._client._spares is not self._keeper.spares:
+        self._keeper.cancelled.link.check_owner()
+        if self._client._cancelled is not self._keeper.cancelled:
             raise NoAnswerError("the client was closed before this loop ended: what was not "
                                 "acknowledged comes back when its lease ends", True)
 
     def __del__(self) -> None:
         keeper = self.__dict__.get("_keeper")       # none, where that is refused
-        if keeper is None or keeper.spares.line.forks != forks.count:
+        if keeper is None or keeper.cancelled.link.forks != forks.count:
             return
         try:
-            is_here = asyncio.get_running_loop() is keeper.spares.line.loop
+            is_here = asyncio.get_running_loop() is keeper.cancelled.link.loop
         except RuntimeError:
             is_here = False
         if is_here:
             keeper.leave()
         else:
             with contextlib.suppress(RuntimeError):         # the event loop is closed
-                keeper.spares.line.loop.call_soon_threadsafe(keeper.leave)
+                keeper.cancelled.link.loop.call_soon_threadsafe(keeper.leave)
 
 
 class _LeaseKeeper:
     """The task that extends the leases of one loop. It does not keep the loop's iterator alive."""
 
     def __init__(self, client: "AsyncClient", consuming: Consuming) -> None:
-        self.spares = client._here
+        self.cancelled = client._for_this_loop
         self._client = client
         self._held = consuming.held
         self._every_s = consuming.extend_every_s
@@ -174,16 +174,16 @@ class _LeaseKeeper:
         """Extend the leases until no message is held."""
         self._has_left = False
         if self._task is None or self._task.done():
-            self._task = self.spares.line.loop.create_task(self._extend(), name="raftnet leases")
+            self._task = self.cancelled.link.loop.create_task(self._extend(), name="raftnet leases")
 
     async def _extend(self) -> None:
         while self._held:
             await asyncio.sleep(self._every_s)
-            if self._client._spares is not self.spares:     # it was closed
+            if self._client._cancelled is not self.cancelled:     # it was closed
                 return
             for command in self._held.extensions():
                 with contextlib.suppress(RaftnetError):     # the next time, perhaps
-                    await self.spares.perform(command)
+                    await self.cancelled.run_internal(command)
 
     async def wait_for_change(self) -> None:
         """Wait until a message is settled, for FULL_WAIT_S at most."""
@@ -199,7 +199,7 @@ class _LeaseKeeper:
         """Called in any thread: a blocking client may settle the message."""
         if self._changed is not None or self._has_left:
             with contextlib.suppress(RuntimeError):         # the event loop is closed
-                self.spares.line.loop.call_soon_threadsafe(self._notice_change)
+                self.cancelled.link.loop.call_soon_threadsafe(self._notice_change)
 
     def _notice_change(self) -> None:
         if self._changed is not None:
@@ -218,7 +218,7 @@ class _LeaseKeeper:
 
     def finish(self, command: Command) -> None:
         """Send a command in the background; the next call of this task waits for it."""
-        task, unsettled = self.spares.finish(command), self._client._known.unsettled
+        task, unsettled = self.cancelled.run_in_background(command), self._client._known.unsettled
 
         async def settle() -> None:
             await asyncio.wait([task])

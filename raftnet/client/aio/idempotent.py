@@ -3,7 +3,7 @@ client for it.
 
 Any process may send such a command, also several at once: it happens once, and all of them get the
 same reply. For that, nothing ever acknowledges the reply, so that the cluster keeps it until the
-session expires. The leader answers only the one that sent last. So each sends again every AGAIN_S,
+session expires. The leader answers only the one that sent last. So each sends again every REPEAT_S,
 until it has the reply.
 
 Rules: a command that is sent again must be read as it was first: the client gives commands in the
@@ -15,7 +15,7 @@ import itertools
 from collections.abc import Awaitable, Callable
 from typing import Any, NoReturn
 
-from raftnet.client.aio.cancelled import Spares
+from raftnet.client.aio.cancelled import CancelledCalls
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.calls import dequeues, leases
@@ -29,7 +29,7 @@ from raftnet.client.values.times import Time, to_seconds
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.wire.requests import Reply
 
-AGAIN_S = 2.0
+REPEAT_S = 2.0
 
 
 class _NamedSession(ClientSession):
@@ -47,28 +47,28 @@ class _NamedSession(ClientSession):
         return None if super().known else super().resume
 
 
-async def reply_of(client: AsyncClient, session: bytes, command: Command[Any],
-                   only_asks: bool) -> Reply:
+async def send_idempotent(client: AsyncClient, session: bytes, command: Command[Any],
+                          only_asks: bool) -> Reply:
     """The reply to the only command of that session, over the connection of the client. With
     `only_asks` it is not executed where the session is unknown: RefusedError SESSION_EXPIRED.
 
     Raises RefusedError where it was not executed, and NoAnswerError where nobody knows; `resume` is
     None there if this call has sent nothing."""
-    line = client._here.line
-    lane = line.take()
-    own = lane.session          # of calls without a name, which would else begin another one
-    lane.session = _NamedSession(session, 1, lane.ids, late=only_asks)
-    lane.session.submit(command.command)
-    caller = line.begin(lane, lane.session, command.wait_s + client.timeout_s, command.wait_s > 0)
+    link = client._for_this_loop.link
+    slot = link.take()
+    own = slot.session          # of calls without a name, which would else begin another one
+    slot.session = _NamedSession(session, 1, slot.ids, late=only_asks)
+    slot.session.submit(command.command)
+    caller = link.begin(slot, slot.session, command.wait_s + client.timeout_s, command.wait_s > 0)
     try:
-        while not (await asyncio.wait([caller], timeout=AGAIN_S))[0]:
-            line.repeat(lane)
+        while not (await asyncio.wait([caller], timeout=REPEAT_S))[0]:
+            link.repeat(slot)
         await caller
-        return lane.reply()
+        return slot.reply()
     finally:
-        line.under_way.pop(lane.slot, None)
-        lane.session = own
-        line.give_back(lane)
+        link.in_flight.pop(slot.number, None)
+        slot.session = own
+        link.give_back(slot)
 
 
 class _OldestForms(Shared):
@@ -80,7 +80,7 @@ class _OldestForms(Shared):
         return False
 
 
-class OnceClient(AsyncClient):
+class IdempotentClient(AsyncClient):
     """A client for one command, which `perform` performs. It has the methods of the AsyncClient
     that it is made of, reads by means of that, and refuses what needs more than one command, or a
     connection: MalformedError, before anything is done."""
@@ -93,21 +93,21 @@ class OnceClient(AsyncClient):
         self._commands = itertools.count()
         self.servers, self._nodes = client.servers, client._nodes
         self._timeout_s = client.timeout_s
-        self._spares = None
+        self._cancelled = None
         self._shared = _OldestForms(client._nodes)
         self._shared.client = client._shared.client     # messages are acknowledged by that
         self._own = Known(self._shared)
 
-    def queue(self, name: str = "default") -> "OnceQueue":
+    def queue(self, name: str = "default") -> "IdempotentQueue":
         """The queue of that name."""
-        return OnceQueue(self, name)
+        return IdempotentQueue(self, name)
 
     @property
     def _known(self) -> Known:          # type: ignore[override]
         return self._own
 
     @property
-    def _here(self) -> Spares:
+    def _for_this_loop(self) -> CancelledCalls:
         raise _refusal("this")
 
     async def _ask(self, question: Question[Any]) -> Any:
@@ -132,9 +132,9 @@ def _refused(what: str) -> Any:
     return property(refuse)
 
 
-class OnceQueue(AsyncQueue):
-    """A queue of an OnceClient. One wait is one command: it ends after dequeues.WAIT_PIECE_S at
-    most, or when the process ends that asked for it last."""
+class IdempotentQueue(AsyncQueue):
+    """A queue of an IdempotentClient. One wait is one command: it ends after dequeues.WAIT_PIECE_S
+    at most, or when the process ends that asked for it last."""
 
     async def dequeue(self, wait_s: Time = 0.0,        # type: ignore[override]
                       lease_s: Time | None = None) -> Message | AsyncLeasedMessage | None:

@@ -1,8 +1,8 @@
 """The connection to the leader that all calls of a client share, made anew as often as needed.
 
-Rules: each call has a Lane while it is under way, and whoever has begun one gives it back. Where to
-go, and when again, is decided as for the blocking Link (leadersearch.py). While the connection is
-there, a call is written and answered without any task of ours; one task looks for the leader.
+Rules: each call has a CallSlot while it is under way, and whoever has begun one gives it back.
+Where to go, and when again, is decided as for the blocking Link (leadersearch.py). While connected,
+a call is written and answered without any task of ours; one task looks for the leader.
 
 One timer is for all calls: it ends those whose time is up, and checks the node (core/liveness.py).
 """
@@ -11,9 +11,9 @@ import asyncio
 import math
 from collections.abc import Callable
 
-from raftnet.client.aio.connection import Frame, Wire, dial
-from raftnet.client.aio.loopowner import Place
-from raftnet.client.aio.slots import SLOT, Lane, Lanes
+from raftnet.client.aio.connection import AsyncConnection, Frame, dial
+from raftnet.client.aio.loopowner import LoopOwner
+from raftnet.client.aio.slots import SLOT_MASK, CallSlot, SlotPool
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import Exchange
 from raftnet.client.core.leadersearch import LeaderSearch, Trouble, refused_for_good
@@ -34,105 +34,105 @@ from raftnet.wire.frames import Kind
 _ERROR = int(Kind.ERROR)
 
 
-class Line(Place, Lanes):
+class AsyncLink(LoopOwner, SlotPool):
     """`forsaken` is told of each lane without a caller whose answer came, or cannot come any more
     (an error). With `ends`, nothing more is sent on a connection once all that was begun has been:
     the node then ends what waits there (protocol.md, Connections)."""
 
     def __init__(self, nodes: Nodes,
-                 forsaken: Callable[[Lane, RaftnetError | None], None] | None = None,
-                 ends: bool = False) -> None:
-        Place.__init__(self)
-        Lanes.__init__(self)
+                 on_abandoned: Callable[[CallSlot, RaftnetError | None], None] | None = None,
+                 half_close: bool = False) -> None:
+        LoopOwner.__init__(self)
+        SlotPool.__init__(self)
         self.nodes = nodes
         self.search = LeaderSearch(nodes)
-        self.under_way: dict[int, Lane] = {}        # by slot
-        self.has_moved = False          # what was begun here is answered elsewhere
+        self.in_flight: dict[int, CallSlot] = {}        # by slot
+        self.has_moved_calls = False          # what was begun here is answered elsewhere
         self.is_closed = False
-        self._forsaken = forsaken
-        self._ends = ends
+        self._on_abandoned = on_abandoned
+        self._half_close = half_close
         # the connection
-        self._wire: Wire | None = None
+        self._connection: AsyncConnection | None = None
         self._is_ready = False          # what is begun may be sent at once
         self._dialled = ""
-        self._finding: asyncio.Task[None] | None = None
+        self._search_task: asyncio.Task[None] | None = None
         self._pause_s = 0.0             # before the next try
-        self._is_first = True           # nothing was written since bytes came last
+        self._write_now = True           # nothing was written since bytes came last
         self._outgoing: list[bytes] = []        # leaves when the tasks have had their turn
         # the timer
         self._timer: asyncio.TimerHandle | None = None
-        self._look_at = math.inf        # when it strikes; inf: there is none
+        self._timer_at = math.inf        # when it strikes; inf: there is none
         self._due = math.inf            # no call's time is up before this
-        self._liveness = Liveness(nodes, clock(), ends)
+        self._liveness = Liveness(nodes, clock(), half_close)
         self._quiet_s = nodes.timeouts.quiet_s("")      # a new call is checked after this time
 
     @property
     def is_connected(self) -> bool:
         """Whether there is a connection now."""
-        return self._wire is not None
+        return self._connection is not None
 
     def awaited(self) -> str:
         """What the calls under way wait for, for people."""
-        if not self.under_way:
+        if not self.in_flight:
             return ""
-        if self._wire is None:
+        if self._connection is None:
             return f"a connection to {self._dialled}" if self._dialled else ""
-        return f"an answer from {self._wire.address}"
+        return f"an answer from {self._connection.address}"
 
-    def discard(self, lane: Lane) -> None:
+    def discard(self, slot: CallSlot) -> None:
         """Its call is over, and what is in its session may be answered still."""
-        self.under_way.pop(lane.slot, None)
-        lane.renew()
-        self.give_back(lane)
+        self.in_flight.pop(slot.number, None)
+        slot.new_session()
+        self.give_back(slot)
 
     # --- calls
 
-    def begin(self, lane: Lane, exchange: Exchange, limit_s: float, waits: bool = False,
-              has_many: bool = False) -> "asyncio.Future[Lane]":
+    def begin(self, slot: CallSlot, exchange: Exchange, limit_s: float, waits: bool = False,
+              streaming: bool = False) -> "asyncio.Future[CallSlot]":
         """Have it sent. The future gives the lane that has the answer, or raises RefusedError or
         NoAnswerError."""
-        lane.exchange, lane.waits, lane.has_many = exchange, waits, has_many
-        self.under_way[lane.slot] = lane
-        caller = self.expect(lane, limit_s)
+        slot.exchange, slot.waits, slot.streaming = exchange, waits, streaming
+        self.in_flight[slot.number] = slot
+        caller = self.expect(slot, limit_s)
         if self._is_ready:
-            self.send(lane)
+            self.send(slot)
         else:
-            self._find()
+            self._start_search()
         return caller
 
-    def expect(self, lane: Lane, limit_s: float) -> "asyncio.Future[Lane]":
+    def expect(self, slot: CallSlot, limit_s: float) -> "asyncio.Future[CallSlot]":
         """The next answer to something that was begun."""
-        caller = lane.caller = self.loop.create_future()
+        caller = slot.caller = self.loop.create_future()
         now = clock()
-        lane.deadline = deadline = now + limit_s
+        slot.deadline = deadline = now + limit_s
         if deadline < self._due:        # noqa: PLR1730  # each call comes here: min() takes longer
             self._due = deadline
-        if now + self._quiet_s < self._look_at or deadline < self._look_at:
-            self._look_soon(now)
+        if now + self._quiet_s < self._timer_at or deadline < self._timer_at:
+            self._schedule_check(now)
         return caller
 
-    def send(self, lane: Lane) -> None:
+    def send(self, slot: CallSlot) -> None:
         """What the exchange has to send, if it may leave now."""
         if not self._is_ready:
             return
-        data = lane.exchange.output(session_clock())
-        if lane.exchange.overdue:
-            self._out_of_time(lane)
+        data = slot.exchange.output(session_clock())
+        if slot.exchange.overdue:
+            self._out_of_time(slot)
         elif data:
             self.write(data)
 
-    def repeat(self, lane: Lane) -> None:
+    def repeat(self, slot: CallSlot) -> None:
         """Send what it has sent before once more, unless that has yet to leave."""
-        if self._is_ready and self._wire is not None and not self._wire.unsent_bytes:
-            self.forget_sent(lane)
-            self.send(lane)
+        if self._is_ready and self._connection is not None and not self._connection.unsent_bytes:
+            self.forget_sent(slot)
+            self.send(slot)
 
     def write(self, data: bytes) -> None:
         """Send a frame. Those of many tasks that go on at once leave together."""
-        if self._is_first:
-            self._is_first = False
-            assert self._wire is not None
-            self._wire.write(data)
+        if self._write_now:
+            self._write_now = False
+            assert self._connection is not None
+            self._connection.write(data)
             return
         if not self._outgoing:
             self.loop.call_soon(self._flush)
@@ -140,152 +140,152 @@ class Line(Place, Lanes):
 
     def _flush(self) -> None:
         outgoing, self._outgoing = self._outgoing, []
-        if outgoing and self._wire is not None:
-            self._wire.write(b"".join(outgoing))
+        if outgoing and self._connection is not None:
+            self._connection.write(b"".join(outgoing))
 
-    def end(self, lane: Lane, error: RaftnetError) -> None:
+    def end(self, slot: CallSlot, error: RaftnetError) -> None:
         """Its call gets no answer any more."""
-        self.under_way.pop(lane.slot, None)
-        if lane.caller is None:
-            if self._forsaken is not None:
-                self._forsaken(lane, error)
-        elif not lane.caller.done():
-            lane.caller.set_exception(error)
-            if lane.has_many:
-                lane.caller.exception()     # it looks for that when it goes on
+        self.in_flight.pop(slot.number, None)
+        if slot.caller is None:
+            if self._on_abandoned is not None:
+                self._on_abandoned(slot, error)
+        elif not slot.caller.done():
+            slot.caller.set_exception(error)
+            if slot.streaming:
+                slot.caller.exception()     # it looks for that when it goes on
 
-    def _out_of_time(self, lane: Lane) -> None:
-        trouble = lane.trouble or self.search.trouble
-        if self._wire is None and self._dialled and not trouble.problem:
+    def _out_of_time(self, slot: CallSlot) -> None:
+        trouble = slot.trouble or self.search.trouble
+        if self._connection is None and self._dialled and not trouble.problem:
             trouble.problem = f"{self._dialled}: no answer in time"
-        self.end(lane, trouble.out_of_time(lane.exchange))
+        self.end(slot, trouble.out_of_time(slot.exchange))
 
     # --- what comes
 
-    def _frames(self, frames: list[Frame]) -> None:
-        self._is_first = not self._outgoing
-        under_way, search = self.under_way, self.search
-        refused: list[tuple[Lane, Refusal]] | None = None
+    def _on_frames(self, frames: list[Frame]) -> None:
+        self._write_now = not self._outgoing
+        in_flight, search = self.in_flight, self.search
+        refused: list[tuple[CallSlot, Refusal]] | None = None
         is_answer = False
         for kind, request_id, body in frames:
-            lane = under_way.get(request_id & SLOT)
-            if lane is None:
+            slot = in_flight.get(request_id & SLOT_MASK)
+            if slot is None:
                 if request_id == PROBE_ID:
                     self._probe_answered(kind, body)
                 continue
             is_answer = True
             try:
-                refusal = lane.exchange.receive(kind, request_id, body)
+                refusal = slot.exchange.receive(kind, request_id, body)
             except MalformedError as error:
-                self._lost(error)
+                self._on_lost(error)
                 return
             if refusal is not None:
                 refused = refused or []
-                refused.append((lane, refusal))
+                refused.append((slot, refusal))
                 continue
             if not search.is_well and kind != _ERROR:
                 search.answered()
-            if lane.has_many or not lane.exchange.unanswered:
-                self._answered(lane)
+            if slot.streaming or not slot.exchange.unanswered:
+                self._answered(slot)
         if is_answer:
             self._liveness.hurry()
         if refused is not None:
-            self._react(refused)
+            self._handle_refusals(refused)
 
-    def _answered(self, lane: Lane) -> None:
-        caller = lane.caller
-        if not lane.has_many:
-            del self.under_way[lane.slot]
+    def _answered(self, slot: CallSlot) -> None:
+        caller = slot.caller
+        if not slot.streaming:
+            del self.in_flight[slot.number]
         if caller is None:
-            if self._forsaken is not None:
-                self._forsaken(lane, None)
+            if self._on_abandoned is not None:
+                self._on_abandoned(slot, None)
         elif not caller.done():             # else it was cancelled, and looks for itself
-            caller.set_result(lane)
+            caller.set_result(slot)
 
-    def _react(self, refused: list[tuple[Lane, Refusal]]) -> None:
+    def _handle_refusals(self, refused: list[tuple[CallSlot, Refusal]]) -> None:
         """Some requests were refused: try these again, here or elsewhere."""
-        if self._wire is None:
+        if self._connection is None:
             return
-        address, search, moves = self._wire.address, self.search, None
-        for lane, refusal in refused:
+        address, search, redirect = self._connection.address, self.search, None
+        for slot, refusal in refused:
             code = refusal.code
-            if lane.caller is None and lane.request is None:
-                self.discard(lane)          # nobody wants it to happen any more
+            if slot.caller is None and slot.request is None:
+                self.discard(slot)          # nobody wants it to happen any more
                 continue
-            if code in RETRY_HERE and not self._ends:       # the others go on
-                trouble = lane.trouble = lane.trouble or Trouble()
+            if code in RETRY_HERE and not self._half_close:       # the others go on
+                trouble = slot.trouble = slot.trouble or Trouble()
                 trouble.note(address, refusal)
                 now = clock()
                 pause_s = trouble.pause_s(now)
-                if self._has_time(lane, now + pause_s):
-                    self.loop.call_later(pause_s, self._again, lane, lane.exchange)
+                if self._has_time(slot, now + pause_s):
+                    self.loop.call_later(pause_s, self._retry, slot, slot.exchange)
                 continue
             search.refused(address, refusal)
             if code not in RETRY_ELSEWHERE and code not in RETRY_HERE:
-                self.end(lane, search.trouble.final(lane.exchange, refusal))
+                self.end(slot, search.trouble.final(slot.exchange, refusal))
             elif code == ErrorCode.NOT_LEADER and not search.redirect:
-                self.end(lane, refused_for_good(lane.exchange, code, search.trouble.problem,
+                self.end(slot, refused_for_good(slot.exchange, code, search.trouble.problem,
                                                 refusal.leader or None))
             else:
-                moves = refusal
-        if moves is not None:
-            leaves, self._pause_s = search.elsewhere(address, moves.leader, clock())
-            if leaves or self._ends:
+                redirect = refusal
+        if redirect is not None:
+            leaves, self._pause_s = search.elsewhere(address, redirect.leader, clock())
+            if leaves or self._half_close:
                 self._drop()
-            self._find()
+            self._start_search()
 
-    def _has_time(self, lane: Lane, now: float) -> bool:
+    def _has_time(self, slot: CallSlot, now: float) -> bool:
         """Whether an answer can come before its end; and if not, whether it matters."""
-        assert self._wire is not None
+        assert self._connection is not None
         timeouts = self.nodes.timeouts
-        rest_s = max(LAST_TRY_S, 2 * timeouts.round_trip_s(self._wire.address))
-        return now + rest_s < lane.deadline + timeouts.extra_s or not lane.exchange.known
+        rest_s = max(LAST_TRY_S, 2 * timeouts.round_trip_s(self._connection.address))
+        return now + rest_s < slot.deadline + timeouts.extra_s or not slot.exchange.known
 
-    def _again(self, lane: Lane, exchange: Exchange) -> None:
-        if self.under_way.get(lane.slot) is lane and lane.exchange is exchange:
-            self.send(lane)
+    def _retry(self, slot: CallSlot, exchange: Exchange) -> None:
+        if self.in_flight.get(slot.number) is slot and slot.exchange is exchange:
+            self.send(slot)
 
     # --- the connection
 
-    def _find(self) -> None:
+    def _start_search(self) -> None:
         """Have everything under way sent to whoever leads."""
         self._is_ready = False
         if self.is_closed:
             self._end_all()
-        elif self._finding is None or self._finding.done():
-            self._finding = self.loop.create_task(self._find_leader())
+        elif self._search_task is None or self._search_task.done():
+            self._search_task = self.loop.create_task(self._find_leader())
 
     async def _find_leader(self) -> None:
         try:
-            while self.under_way:
+            while self.in_flight:
                 pause_s, self._pause_s = self._pause_s, 0.0
                 if pause_s:
                     await asyncio.sleep(pause_s)
-                elif self._wire is None:
+                elif self._connection is None:
                     await self._connect()
                 else:
                     break
         except Exception as error:          # a fault of ours: nobody may hang for it
-            for lane in list(self.under_way.values()):
-                self.end(lane, RaftnetError(f"{type(error).__name__}: {error}"))
+            for slot in list(self.in_flight.values()):
+                self.end(slot, RaftnetError(f"{type(error).__name__}: {error}"))
             raise
         finally:
-            self._finding = None
-        if self._wire is not None:
-            self._send_all(self._wire)
+            self._search_task = None
+        if self._connection is not None:
+            self._send_all(self._connection)
 
-    def _send_all(self, wire: Wire) -> None:
+    def _send_all(self, connection: AsyncConnection) -> None:
         self._is_ready = True
         now = clock()
-        for lane in list(self.under_way.values()):
-            if self._has_time(lane, now):
-                self.send(lane)
-            self._wake(lane)
-        if self.under_way:
-            self._look_soon(now)
-        if self._ends:
+        for slot in list(self.in_flight.values()):
+            if self._has_time(slot, now):
+                self.send(slot)
+            self._wake(slot)
+        if self.in_flight:
+            self._schedule_check(now)
+        if self._half_close:
             self._flush()
-            wire.write_end()
+            connection.write_end()
 
     async def _connect(self) -> None:
         search = self.search
@@ -294,63 +294,63 @@ class Line(Place, Lanes):
         search.dialling(clock())
         self._dialled = address
         dial_s = self.nodes.timeouts.dial_s(address, self.nodes.only_one)
-        wire = None
+        connection = None
         try:
-            wire = await dial(self.nodes.endpoint.only(address), math.inf, dial_s)
-            stranger = search.stranger(wire)
+            connection = await dial(self.nodes.endpoint.only(address), math.inf, dial_s)
+            stranger = search.stranger(connection)
         except (OSError, FrameError, MalformedError) as error:
-            latest = max([lane.deadline for lane in self.under_way.values()], default=0.0)
+            latest = max([slot.deadline for slot in self.in_flight.values()], default=0.0)
             self._pause_s = search.not_reached(address, error, dial_s, clock(), latest)
             return
         except RefusedError as error:
-            if wire is not None:
-                wire.close()
-            for lane in list(self.under_way.values()):
-                self.end(lane, refused_for_good(lane.exchange, error.code, str(error),
+            if connection is not None:
+                connection.close()
+            for slot in list(self.in_flight.values()):
+                self.end(slot, refused_for_good(slot.exchange, error.code, str(error),
                                                 error.leader))
             return
         if stranger is not None:
-            wire.close()
+            connection.close()
             self._pause_s = search.failed(address, stranger, clock())
             return
         now = clock()
-        search.arrived(wire, now)
-        self._wire, self._is_first = wire, True
+        search.arrived(connection, now)
+        self._connection, self._write_now = connection, True
         self._liveness.connected(address, now)
         if self._liveness.needs_refresh(now):
             self._probe(now)
-        wire.tell(self._frames, self._lost)
+        connection.subscribe(self._on_frames, self._on_lost)
 
-    def _lost(self, error: Exception) -> None:
+    def _on_lost(self, error: Exception) -> None:
         """The connection ended, brought damage, or was silent for too long."""
-        if self._wire is None:
+        if self._connection is None:
             return
-        address = self._wire.address
+        address = self._connection.address
         self._drop()
-        if self.under_way:
+        if self.in_flight:
             self._pause_s = self.search.failed(address, error, clock(), dialled=False)
-            self._find()
-        elif not self._ends:
+            self._start_search()
+        elif not self._half_close:
             self.nodes.left(address, clock())
 
     def _drop(self) -> None:
         """Leave the connection: what was sent on it may or may not have been executed."""
-        assert self._wire is not None
-        self._wire.close()
-        self._wire, self._is_ready, self.has_moved = None, False, False
+        assert self._connection is not None
+        self._connection.close()
+        self._connection, self._is_ready, self.has_moved_calls = None, False, False
         self._outgoing.clear()
-        for lane in list(self.under_way.values()):
-            self.forget_sent(lane)
-            self._wake(lane)
-            if lane.caller is None and lane.request is None:
-                self.discard(lane)                  # nobody wants it to happen any more
+        for slot in list(self.in_flight.values()):
+            self.forget_sent(slot)
+            self._wake(slot)
+            if slot.caller is None and slot.request is None:
+                self.discard(slot)                  # nobody wants it to happen any more
 
     @staticmethod
-    def _wake(lane: Lane) -> None:
+    def _wake(slot: CallSlot) -> None:
         """A caller that is told of each answer may have something to do when the connection is
         lost, or there again."""
-        if lane.has_many and lane.caller is not None and not lane.caller.done():
-            lane.caller.set_result(lane)
+        if slot.streaming and slot.caller is not None and not slot.caller.done():
+            slot.caller.set_result(slot)
 
     def dial_first(self, address: str) -> None:
         """Begin the search for the leader there."""
@@ -359,91 +359,91 @@ class Line(Place, Lanes):
     @property
     def address(self) -> str:
         """Of the node that it is connected to; "" where it is not."""
-        return "" if self._wire is None else self._wire.address
+        return "" if self._connection is None else self._connection.address
 
-    def forget_sent(self, lane: Lane) -> None:
+    def forget_sent(self, slot: CallSlot) -> None:
         """What it has sent must be sent again."""
-        if lane.waits:
-            lane.session.heard(self._liveness.received_until)
-        lane.exchange.connection_lost()
-        lane.trouble = None
+        if slot.waits:
+            slot.session.heard(self._liveness.received_until)
+        slot.exchange.connection_lost()
+        slot.trouble = None
 
     def close(self) -> None:
         """End it at once."""
         self.is_closed = True
-        if self._finding is not None:
-            self._finding.cancel()
+        if self._search_task is not None:
+            self._search_task.cancel()
         if self._timer is not None:
             self._timer.cancel()
         self._timer = None
-        if self._wire is not None:
+        if self._connection is not None:
             self._flush()
-            self._wire.close()
-            self._wire, self._is_ready = None, False
+            self._connection.close()
+            self._connection, self._is_ready = None, False
         self._end_all()
 
     def _end_all(self) -> None:
-        for lane in list(self.under_way.values()):
-            self.end(lane, NoAnswerError("the client was closed", lane.exchange.known,
-                                         lane.exchange.resume))
+        for slot in list(self.in_flight.values()):
+            self.end(slot, NoAnswerError("the client was closed", slot.exchange.known,
+                                         slot.exchange.resume))
 
     # --- time
 
-    def _look_soon(self, now: float) -> None:
+    def _schedule_check(self, now: float) -> None:
         """Somebody has begun to wait, or the connection is there."""
         if self._timer is None:
             self._liveness.heard(now)
         self._liveness.hurry()
-        self._look_then(now, min(self._due, now + self._quiet_s))
+        self._set_timer(now, min(self._due, now + self._quiet_s))
 
-    def _look_then(self, now: float, at: float) -> None:
+    def _set_timer(self, now: float, at: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._look_at = at
-        self._timer = self.loop.call_later(max(0.0, at - now), self._look)
+        self._timer_at = at
+        self._timer = self.loop.call_later(max(0.0, at - now), self._on_timer)
 
-    def _look(self) -> None:
-        self._timer, self._look_at, now = None, math.inf, clock()
+    def _on_timer(self) -> None:
+        self._timer, self._timer_at, now = None, math.inf, clock()
         if now >= self._due:
             self._end_overdue(now)
         if self._is_ready and self._liveness.needs_refresh(now):
             self._probe(now)
-        if self.under_way:
+        if self.in_flight:
             at = math.inf
             if self._is_ready:
                 try:
                     at = self._check_node(now)
                 except TimeoutError as error:
-                    self._lost(error)
-            self._look_then(now, min(self._due, at, now + QUIET_S_MAX))
-        elif self.has_moved and self._wire is not None:
+                    self._on_lost(error)
+            self._set_timer(now, min(self._due, at, now + QUIET_S_MAX))
+        elif self.has_moved_calls and self._connection is not None:
             self._drop()        # to the node it would seem to have something under way for ever
 
     def _check_node(self, now: float) -> float:
         """Return when to check again. Raises TimeoutError if the node is silent."""
-        assert self._wire is not None
-        self._quiet_s = self.nodes.timeouts.quiet_s(self._wire.address)
-        self._liveness.heard(self._wire.active_at(now))
+        assert self._connection is not None
+        self._quiet_s = self.nodes.timeouts.quiet_s(self._connection.address)
+        self._liveness.heard(self._connection.active_at(now))
         if self._liveness.needs_probe(now):
             self._probe(now)
         return self._liveness.check(now)
 
     def _probe(self, now: float) -> None:
-        assert self._wire is not None
+        assert self._connection is not None
         self._flush()                   # the probe follows all that was sent
-        self._wire.write(PROBE)
+        self._connection.write(PROBE)
         self._liveness.probed(now, session_clock())
 
     def _probe_answered(self, kind: int, body: bytes) -> None:
         now = clock()
-        if now >= self._look_at:        # other tasks have held up the event loop
+        if now >= self._timer_at:        # other tasks have held up the event loop
             self._liveness.drop_sample()
         self._liveness.replied(kind, body, now)
 
     def _end_overdue(self, now: float) -> None:
         extra_s = self.nodes.timeouts.extra_s
-        for lane in list(self.under_way.values()):
-            if now >= lane.deadline + extra_s:
-                self._out_of_time(lane)
-        self._due = extra_s + min([lane.deadline for lane in self.under_way.values()],
+        for slot in list(self.in_flight.values()):
+            if now >= slot.deadline + extra_s:
+                self._out_of_time(slot)
+        self._due = extra_s + min([slot.deadline for slot in self.in_flight.values()],
                                   default=math.inf)

@@ -5,7 +5,7 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Self
 
-from raftnet.client.aio.cancelled import Spares
+from raftnet.client.aio.cancelled import CancelledCalls
 from raftnet.client.calls.locks import Hold
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
@@ -39,16 +39,16 @@ class AsyncLock(LockState):
         """Wait for it; False where `wait_s` is over before. Nobody has it after a call that was
         cancelled."""
         hold, end = self._wanted()
-        spares = self._spares = self._client._here
+        cancelled = self._cancelled = self._client._for_this_loop
         try:
             while not await self._client._perform(hold.take()):
                 if not await self._wait_until_free(end):
                     return False
         except BaseException:
-            spares.finish(hold.release())       # it may have been ours all the same
+            cancelled.run_in_background(hold.release())       # it may have been ours all the same
             raise
         self._taken(hold)
-        self._renewing = _Renewing(self, spares, hold)
+        self._renewing = _Renewer(self, cancelled, hold)
         return True
 
     async def release(self) -> None:
@@ -62,7 +62,7 @@ class AsyncLock(LockState):
             with contextlib.suppress(RaftnetError):     # who has begun that is told
                 await self._client._settle()
         finally:
-            await asyncio.wait([self._spares.finish(self._hold.release())])
+            await asyncio.wait([self._cancelled.run_in_background(self._hold.release())])
 
     async def __aenter__(self) -> Self:
         if not await self.acquire():
@@ -89,12 +89,12 @@ class AsyncLock(LockState):
         return False
 
 
-class _Renewing:
+class _Renewer:
     """The task that renews a lock, until `end`."""
 
-    def __init__(self, lock: AsyncLock, spares: Spares, hold: Hold) -> None:
+    def __init__(self, lock: AsyncLock, cancelled: CancelledCalls, hold: Hold) -> None:
         self._lock = lock
-        self._spares = spares
+        self._cancelled = cancelled
         self._hold = hold
         self._task = asyncio.create_task(self._run(), name="raftnet lock")
 
@@ -109,7 +109,7 @@ class _Renewing:
             left_s, problem = hold.sure_until - clock(), None
             if left_s > 0:
                 try:
-                    await self._spares.perform(hold.renew(), min(left_s, every_s))
+                    await self._cancelled.run_internal(hold.renew(), min(left_s, every_s))
                 except RaftnetError as error:       # the next time, perhaps
                     problem = error
             self._lock._renewed(hold, problem)

@@ -6,7 +6,7 @@ from raftnet.client.core import forks
 from raftnet.errors import NoAnswerError
 
 
-class Place:
+class LoopOwner:
     """Where it is made."""
 
     def __init__(self) -> None:
@@ -19,12 +19,12 @@ class Place:
         return self.loop is asyncio.get_running_loop() and self.forks == forks.count
 
     @property
-    def is_elsewhere(self) -> bool:
+    def belongs_to_other_loop(self) -> bool:
         """Whether it is another event loop of this process, which may go on."""
         return (self.loop is not asyncio.get_running_loop() and not self.loop.is_closed()
                 and self.forks == forks.count)
 
-    def check(self) -> None:
+    def check_owner(self) -> None:
         """Raises NoAnswerError where the caller is not there."""
         if self.forks != forks.count:
             raise NoAnswerError(forks.FORKED, False)

@@ -42,13 +42,13 @@ def awaited(method: Callable[Concatenate[Any, Parameters], Result],
 
 
 @overload
-def awaited(method: Callable[Concatenate[Any, Parameters], Any], gives: type[Other],
+def awaited(method: Callable[Concatenate[Any, Parameters], Any], returns: type[Other],
             ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Other]]: ...
 
 
-def awaited(method: Any, gives: Any = None) -> Any:
+def awaited(method: Any, returns: Any = None) -> Any:
     """One whose body is `return self._perform(...)`. `gives`: where that is another type here."""
-    return _typed(method, Awaitable, gives or method.__annotations__["return"])
+    return _typed(method, Awaitable, returns or method.__annotations__["return"])
 
 
 @overload
@@ -57,13 +57,13 @@ def iterated(method: Callable[Concatenate[Any, Parameters], Iterator[Result]],
 
 
 @overload
-def iterated(method: Callable[Concatenate[Any, Parameters], Any], gives: type[Other],
+def iterated(method: Callable[Concatenate[Any, Parameters], Any], returns: type[Other],
              ) -> Callable[Concatenate[Any, Parameters], AsyncIterator[Other]]: ...
 
 
-def iterated(method: Any, gives: Any = None) -> Any:
+def iterated(method: Any, returns: Any = None) -> Any:
     """One whose body is `return self._iterate(...)`."""
-    return _typed(method, AsyncIterator, gives or get_args(method.__annotations__["return"])[0])
+    return _typed(method, AsyncIterator, returns or get_args(method.__annotations__["return"])[0])
 
 
 def _typed(method: Any, kind: Any, result: Any) -> Any:

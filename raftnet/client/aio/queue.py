@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from raftnet.client.aio.consumer import AsyncConsumer
 from raftnet.client.aio.methods import absent, awaited, iterated
-from raftnet.client.aio.stream import Stream
+from raftnet.client.aio.stream import AsyncStream
 from raftnet.client.calls import enqueues
 from raftnet.client.calls.state import Known
 from raftnet.client.queue import Queue
@@ -66,7 +66,7 @@ class AsyncQueue:
                        refusals: bool = False) -> AsyncIterator[int | RefusedError]:
         """As Queue.enqueue_stream; the messages may come from an asynchronous iterable."""
         encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s)
-        return Stream(self._client, encode, refusals).ids(messages)
+        return AsyncStream(self._client, encode, refusals).ids(messages)
 
     # --- out
 

@@ -11,12 +11,12 @@ from raftnet.client.core.leadersearch import Trouble
 from raftnet.client.core.session import ClientSession
 from raftnet.wire.requests import Reply
 
-SLOTS = 1 << 20         # so many calls at once; the ids of a lane are that far apart
-SLOT = SLOTS - 1        # the part of a request id that tells its lane
+SLOTS_MAX = 1 << 20         # so many calls at once; the ids of a lane are that far apart
+SLOT_MASK = SLOTS_MAX - 1        # the part of a request id that tells its lane
 _ID_MAX = 0xFFFFFFFF
 
 
-class Lane:
+class CallSlot:
     """Request ids, by which its answers are known, and a session. A call has it until its answer is
     there. `caller` is told then; None: nobody waits for it any more."""
 
@@ -25,27 +25,27 @@ class Lane:
         "caller",
         "deadline",
         "exchange",
-        "has_many",
         "ids",
+        "number",
         "request",
         "session",
-        "slot",
+        "streaming",
         "trouble",
         "used",
         "waits",
     )
 
-    def __init__(self, slot: int) -> None:
-        self.slot = slot
-        self.ids = itertools.count(slot, SLOTS)
+    def __init__(self, number: int) -> None:
+        self.number = number
+        self.ids = itertools.count(number, SLOTS_MAX)
         self.session = ClientSession(request_ids=self.ids)
         self.used = session_clock()             # the session
         self.exchange: Exchange = self.session
         self.request: Command | None = None     # under way in the session
-        self.caller: asyncio.Future[Lane] | None = None
+        self.caller: asyncio.Future[CallSlot] | None = None
         self.deadline = 0.0
         self.waits = False                      # the answer may take as long as the caller wants
-        self.has_many = False                   # the caller is told of each answer
+        self.streaming = False                   # the caller is told of each answer
         self.trouble: Trouble | None = None     # of this call alone
         self._reply: Reply | None = None
 
@@ -53,7 +53,7 @@ class Lane:
         """For a frame that the session does not number."""
         return next(self.ids) & _ID_MAX
 
-    def renew(self) -> None:
+    def new_session(self) -> None:
         """Leave its session, which expires by itself."""
         self.session = ClientSession(request_ids=self.ids)
         self._reply = None
@@ -70,35 +70,35 @@ class Lane:
         self.exchange = self.session            # another one may hold an answer of megabytes
 
 
-class Lanes:
+class SlotPool:
     """The free ones."""
 
     def __init__(self) -> None:
-        self._slots = itertools.count(1)
-        self._free: list[Lane] = []             # the one used last is at the end
+        self._numbers = itertools.count(1)
+        self._free: list[CallSlot] = []             # the one used last is at the end
 
-    def take(self) -> Lane:
+    def take(self) -> CallSlot:
         """One for a call."""
         if not self._free:
-            return Lane(next(self._slots))
-        lane = self._free.pop()
-        if session_clock() - lane.used >= pool.SESSION_IDLE_S:
-            lane.renew()
-        return lane
+            return CallSlot(next(self._numbers))
+        slot = self._free.pop()
+        if session_clock() - slot.used >= pool.SESSION_IDLE_S:
+            slot.new_session()
+        return slot
 
-    def give_back(self, lane: Lane) -> None:
+    def give_back(self, slot: CallSlot) -> None:
         """Its call is over, and everything in its session is answered."""
-        lane.free()
-        self._free.append(lane)
+        slot.free()
+        self._free.append(slot)
 
-    def used_sessions(self) -> list[Lane]:
+    def used_sessions(self) -> list[CallSlot]:
         """Those whose sessions are known to the cluster; they are taken."""
         old, self._free = self._free, []
         now = session_clock()
-        return [lane for lane in old
-                if lane.session.acknowledged and now - lane.used < pool.SESSION_IDLE_S]
+        return [slot for slot in old
+                if slot.session.acknowledged and now - slot.used < pool.SESSION_IDLE_S]
 
     def leave_sessions(self) -> None:
         """Close none of those that were used so far."""
-        for lane in self._free:
-            lane.renew()
+        for slot in self._free:
+            slot.new_session()

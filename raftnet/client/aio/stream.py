@@ -9,18 +9,18 @@ import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from raftnet.client.blocking.stream import _reply_ids
+from raftnet.client.blocking.stream import reply_ids
 from raftnet.client.values.checks import message_data
 from raftnet.errors import RefusedError
 
 if TYPE_CHECKING:
     from raftnet.client.aio.client import AsyncClient
 
-Given = Iterable[str | bytes | None] | AsyncIterable[str | bytes | None]
-_OTHERS_TURN = 1_000        # messages after which other tasks have their turn
+MessagesAndNone = Iterable[str | bytes | None] | AsyncIterable[str | bytes | None]
+_YIELD_EVERY = 1_000        # messages after which other tasks have their turn
 
 
-class Stream:
+class AsyncStream:
     """`encode` makes the command of one message; the rest is Queue.enqueue_stream's to explain."""
 
     def __init__(self, client: "AsyncClient", encode: Callable[[bytes], bytes],
@@ -29,14 +29,14 @@ class Stream:
         self._encode = encode
         self._refusals = refusals
 
-    async def ids(self, messages: Given) -> AsyncIterator[int | RefusedError]:
+    async def ids(self, messages: MessagesAndNone) -> AsyncIterator[int | RefusedError]:
         """The id of each message, in order."""
         client, encode = self._client, self._encode
         unsettled = client._known.unsettled
-        line = self._line = client._here.line
-        lane = self._lane = line.take()
-        lane.caller = None
-        session = lane.session
+        link = self._link = client._for_this_loop.link
+        slot = self._slot = link.take()
+        slot.caller = None
+        session = slot.session
         unsettled.append(self.settle)
         try:
             async for message in _each(messages):
@@ -49,59 +49,59 @@ class Stream:
                         await self._progress()
                 else:
                     await self.settle()
-                for found in self._found():
+                for found in self._take_ids():
                     yield found
             while session.unanswered:
                 await self._progress()
-                for found in self._found():
+                for found in self._take_ids():
                     yield found
-            for found in self._found():         # that another call has waited for
+            for found in self._take_ids():         # that another call has waited for
                 yield found
         except BaseException:
             # Nobody will ask for what is on its way: it goes on, and later answers are passed over.
-            lane.renew()
+            slot.new_session()
             raise
         finally:
             unsettled.remove(self.settle)
-            line.under_way.pop(lane.slot, None)
-            line.give_back(lane)
+            link.in_flight.pop(slot.number, None)
+            link.give_back(slot)
 
-    def _found(self) -> Iterator[int | RefusedError]:
-        for reply in self._lane.session.take_answers():
-            yield from _reply_ids(reply, self._refusals)
+    def _take_ids(self) -> Iterator[int | RefusedError]:
+        for reply in self._slot.session.take_answers():
+            yield from reply_ids(reply, self._refusals)
 
     async def settle(self) -> None:
         """Have all answered that was given to the stream."""
-        while self._lane.session.unanswered:
+        while self._slot.session.unanswered:
             await self._progress()
 
     def _push(self) -> None:
         """Send what may be sent."""
-        line, lane = self._line, self._lane
-        line.check()
-        if lane.caller is not None and lane.caller.done():
-            lane.caller.result()                # an error that came while nobody waited
+        link, slot = self._link, self._slot
+        link.check_owner()
+        if slot.caller is not None and slot.caller.done():
+            slot.caller.result()                # an error that came while nobody waited
         limit_s = self._client.timeout_s        # between two answers
-        if lane.slot in line.under_way:
-            line.expect(lane, limit_s)
-            line.send(lane)
+        if slot.number in link.in_flight:
+            link.expect(slot, limit_s)
+            link.send(slot)
         else:
-            line.begin(lane, lane.session, limit_s, has_many=True)
+            link.begin(slot, slot.session, limit_s, streaming=True)
 
     async def _progress(self) -> None:
         """Until something is answered."""
         self._push()
-        caller = self._lane.caller
+        caller = self._slot.caller
         assert caller is not None
         await caller
 
 
-async def _each(messages: Given) -> AsyncIterator[str | bytes | None]:
+async def _each(messages: MessagesAndNone) -> AsyncIterator[str | bytes | None]:
     if isinstance(messages, AsyncIterable):
         async for message in messages:
             yield message
         return
-    for number, message in enumerate(messages, 1):
+    for count, message in enumerate(messages, 1):
         yield message
-        if not number % _OTHERS_TURN:
+        if not count % _YIELD_EVERY:
             await asyncio.sleep(0)

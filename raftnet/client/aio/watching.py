@@ -12,7 +12,7 @@ import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Self
 
-from raftnet.client.aio.link import Line
+from raftnet.client.aio.link import AsyncLink
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
@@ -34,10 +34,11 @@ HELD_BYTES = 1024 * 1024        # of events that nobody has taken
 class _Exchange(WatchExchange):
     """One that knows what it holds, and its line."""
 
-    def __init__(self, line: Line, what: int, name: bytes, from_index: int, local: bool) -> None:
-        self._line = line
-        self.lane = line.take()
-        super().__init__(what, name, from_index, local, self.lane.ids)
+    def __init__(self, link: AsyncLink, what: int, name: bytes, from_index: int,
+                 local: bool) -> None:
+        self._link = link
+        self.slot = link.take()
+        super().__init__(what, name, from_index, local, self.slot.ids)
         self.held_bytes = 0
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
@@ -50,16 +51,16 @@ class _Exchange(WatchExchange):
 
     def end(self) -> None:
         """Have the node tell no more, until it is asked again."""
-        line, lane = self._line, self.lane
-        if line.under_way.pop(lane.slot, None) is not None and self.begun and line.is_connected:
-            line.write(frames.encode_frame(Kind.UNWATCH, lane.next_id(),
+        link, slot = self._link, self.slot
+        if link.in_flight.pop(slot.number, None) is not None and self.begun and link.is_connected:
+            link.write(frames.encode_frame(Kind.UNWATCH, slot.next_id(),
                                            encode_unwatch(self._request_id)))
         self.connection_lost()
 
     def close(self) -> None:
         """Nobody wants more of it."""
         self.end()
-        self._line.give_back(self.lane)
+        self._link.give_back(self.slot)
 
 
 class AsyncWatching(Outages):
@@ -75,9 +76,9 @@ class AsyncWatching(Outages):
         self._say = say
         self._timeout_s = client.timeout_s
         self._local = local is not None
-        self._own = None if local is None else Line(client._nodes.only(local))
-        self._line = self._own or client._here.line
-        self._exchange = _Exchange(self._line, what, name, from_index, self._local)
+        self._own_link = None if local is None else AsyncLink(client._nodes.only(local))
+        self._link = self._own_link or client._for_this_loop.link
+        self._exchange = _Exchange(self._link, what, name, from_index, self._local)
         self._until = clock() + self._timeout_s     # for the first answer
         self._lost_at: float | None = None          # since when nothing is watched; None: told
         self._is_closed = False
@@ -89,15 +90,15 @@ class AsyncWatching(Outages):
         self.close()
 
     def __del__(self) -> None:
-        if not self.__dict__.get("_is_closed", True) and self._line.forks == forks.count:
+        if not self.__dict__.get("_is_closed", True) and self._link.forks == forks.count:
             with contextlib.suppress(RuntimeError):     # the loop is closed
-                self._line.loop.call_soon_threadsafe(_end, self._exchange, self._own)
+                self._link.loop.call_soon_threadsafe(_end, self._exchange, self._own_link)
 
     def close(self) -> None:
         """End the watch."""
         if not self._is_closed:
             self._is_closed = True
-            _end(self._exchange, self._own)
+            _end(self._exchange, self._own_link)
 
     def __aiter__(self) -> Self:
         return self
@@ -122,17 +123,17 @@ class AsyncWatching(Outages):
 
     async def _progress(self) -> None:
         """Until something came, or the connection is lost."""
-        line, exchange = self._line, self._exchange
-        lane = exchange.lane
-        line.check()
+        link, exchange = self._link, self._exchange
+        slot = exchange.slot
+        link.check_owner()
         if self._is_closed:
             raise NoAnswerError("this watch was closed", True)
         limit_s = math.inf if exchange.begun else self._until - clock()
-        if lane.slot in line.under_way:
-            caller = line.expect(lane, limit_s)
-            line.send(lane)                     # after a listing it is asked for again
+        if slot.number in link.in_flight:
+            caller = link.expect(slot, limit_s)
+            link.send(slot)                     # after a listing it is asked for again
         else:
-            caller = line.begin(lane, exchange, limit_s, has_many=True)
+            caller = link.begin(slot, exchange, limit_s, streaming=True)
         try:
             if exchange.begun or self._until < math.inf:
                 await caller
@@ -162,21 +163,21 @@ class AsyncWatching(Outages):
 
     async def _read(self, command: bytes) -> tuple[int, int, bytes]:
         """(index, status, payload) of a reading command, as fresh as the watch is."""
-        line = self._line
-        lane = line.take()
+        link = self._link
+        slot = link.take()
         read = Read(Kind.READ, requests.encode_read(self._local, command), Kind.READ_REPLY,
-                    lane.next_id())
+                    slot.next_id())
         try:
-            await line.begin(lane, read, math.inf)
+            await link.begin(slot, read, math.inf)
         finally:
-            line.under_way.pop(lane.slot, None)
-            line.give_back(lane)
+            link.in_flight.pop(slot.number, None)
+            link.give_back(slot)
         index, status, payload = requests.decode_read_reply(read.answer)    # type: ignore[arg-type]
         check_status(status, payload)
         return index, status, payload
 
 
-def _end(exchange: _Exchange, own: Line | None) -> None:
+def _end(exchange: _Exchange, own_link: AsyncLink | None) -> None:
     exchange.close()
-    if own is not None:
-        own.close()
+    if own_link is not None:
+        own_link.close()

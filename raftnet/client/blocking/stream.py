@@ -80,7 +80,7 @@ class Stream:
         with self._lock:
             answers = self._session.take_answers()
         for reply in answers:
-            yield from _reply_ids(reply, self._refusals)
+            yield from reply_ids(reply, self._refusals)
 
     def in_flight(self) -> InFlight | None:
         """Return the messages whose outcome is unknown after an error; see `resume_stream`."""
@@ -109,7 +109,7 @@ class Stream:
             if not answers:
                 return
             for reply in answers:
-                yield from _reply_ids(reply, self._refusals)
+                yield from reply_ids(reply, self._refusals)
 
     def _await_answer(self) -> None:
         session = self._session
@@ -144,10 +144,10 @@ def resume_stream(client: Runner, session: bytes, sequence: int, late: bool,
             raise RefusedError(request.refused, str(error)) from error
         raise
     assert request.answer is not None
-    return list(_reply_ids(decode_reply(request.answer), True))
+    return list(reply_ids(decode_reply(request.answer), True))
 
 
-def _reply_ids(reply: Reply, refusals: bool) -> Iterable[int | RefusedError]:
+def reply_ids(reply: Reply, refusals: bool) -> Iterable[int | RefusedError]:
     """The ids of a frame of single enqueues, with a RefusedError in the place of each that was
     refused, or raised at the first."""
     if reply.first_message_id is not None:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from hashlib import sha256
 
 from raftnet.client.aio.queue import AsyncQueue
-from raftnet.client.aio.stream import Stream
+from raftnet.client.aio.stream import AsyncStream
 from raftnet.client.calls.enqueues import encode_enqueue
 from raftnet.client.values.checks import check_request_bytes, queue_name
 from raftnet.client.values.messages import Enqueued
@@ -88,7 +88,7 @@ async def _enqueue_lines(call: Call, options: tuple[int, float, float],
     if dedup is None:
         stream = queue.enqueue_stream(_lines(body), *options, refusals=True)
     else:
-        stream = Stream(call.client, _encoder(queue, options, dedup), True).ids(_lines(body))
+        stream = AsyncStream(call.client, _encoder(queue, options, dedup), True).ids(_lines(body))
     ids: list[int | None] = []
     refusal: RefusedError | None = None
     try:
