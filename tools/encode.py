@@ -32,7 +32,7 @@ from raftnet.errors import MalformedError, RaftnetError
 from raftnet.wire import commands, greeting, kvcommands, queuecommands, requests
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.joining import CHANGE_REMOVE, CHANGE_SET, CHANGE_TRANSFER, encode_change
-from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind
+from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.snapshots import PART_BYTES_MAX, encode_read_snapshot, encode_take_snapshot
 from raftnet.wire.watches import encode_watch
 
@@ -156,10 +156,6 @@ def _redrive(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _put(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _put_value(words, words.value, NO_CONDITION)
-
-
-def _put_where(words: argparse.Namespace) -> tuple[int, bytes]:
     return _put_value(words, words.value, keys.condition_given(words))
 
 
@@ -177,10 +173,6 @@ def _put_value(words: argparse.Namespace, value: str, condition: Condition) -> t
 
 
 def _delete_key(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _request(words, [kvcommands.encode_kv_delete(key_name(words.key))])
-
-
-def _delete_where(words: argparse.Namespace) -> tuple[int, bytes]:
     return _request(words, [kvcommands.encode_kv_delete(
         key_name(words.key), keys.condition_given(words))])
 
@@ -299,9 +291,7 @@ _ENCODERS = {
     queues.inspect: _inspect,
     keys.get: _get,
     keys.put: _put,
-    keys.put_where: _put_where,
     keys.delete: _delete_key,
-    keys.delete_where: _delete_where,
     keys.list_keys: _list_keys,
     keys.cas: _cas,
     watch.watch: _watch,

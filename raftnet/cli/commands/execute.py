@@ -8,7 +8,6 @@ from collections.abc import Callable
 
 from raftnet.cli.commands import Commands, Section, argument, resume_option
 from raftnet.cli.exitstatus import DONE
-from raftnet.cli.lines.lineinput import read_all
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.transactions import json_object, split_document
@@ -103,6 +102,7 @@ def _is_json(name: str) -> bool:
 def _read_file(name: str) -> bytes:
     try:
         if name == "-":
+            from raftnet.cli.lines.lineinput import read_all        # slow to load
             data = read_all(EXECUTE_FILE_BYTES_MAX)
         else:
             with open(name, "rb") as file:

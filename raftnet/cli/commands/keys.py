@@ -12,7 +12,6 @@ from raftnet.cli import arguments as kinds
 from raftnet.cli.arguments import means_stdin
 from raftnet.cli.commands import Commands, Section, argument, local_option, one_of, resume_option
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
-from raftnet.cli.lines.lineinput import read_all
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.values.checks import message_data, to_bytes
@@ -21,7 +20,7 @@ from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError, StateRefusedError
 from raftnet.report.jsonforms import item_object, key_object
 from raftnet.wire.commands import Status
-from raftnet.wire.kvcommands import Condition, ConditionKind, KvItem
+from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
 
 COMMANDS = Commands()
 TIME_WAIT_S = 5.0               # for the time that is left: no more, where nothing can be written
@@ -43,16 +42,10 @@ class _Value(argparse.Action):
 
 
 class _Where(argparse.Action):
-    """A condition: the command is another one then, so that nobody performs it without."""
-
-    def __init__(self, kind: ConditionKind, perform, **rest):
-        super().__init__(**rest)
-        self._kind = kind
-        self._perform = perform
+    """A condition of the kind `const`."""
 
     def __call__(self, parser, namespace, values, option_string=None):
-        namespace.condition = self._kind, values if self._kind != ConditionKind.ABSENT else None
-        namespace.action = self._perform
+        namespace.condition = self.const, values if self.const != ConditionKind.ABSENT else None
         if means_stdin(values):
             namespace.value = values
 
@@ -88,47 +81,35 @@ def get(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     return NOTHING_THERE if found is None else DONE
 
 
-def put_where(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """put with a condition."""
+@COMMANDS.add(
+    "kv put", None, "set a key; prints its new version. With a condition that does not hold: the "
+    "value that it has, and exit status 1", resume_option(), _KEY,
+    argument("value", metavar="VALUE", help=f"may be empty; {_STDIN}"), _TTL,
+    one_of(argument("--if-absent", action=_Where, nargs=0, const=ConditionKind.ABSENT,
+                    help="only if the key does not exist"),
+           argument("--if-version", metavar="N", action=_Where, const=ConditionKind.VERSION,
+                    type=kinds.number,
+                    help="only if it has this version (0: if the key does not exist)")),
+    takes_text=True, creates_names=True)
+def put(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Set a key; prints its new version."""
     value, condition = value_given(arguments.value), condition_given(arguments)
     return _attempt(arguments, output, lambda key: client.kv_put(
         key, value, arguments.ttl, condition))
 
 
 @COMMANDS.add(
-    "kv put", None, "set a key; prints its new version. With a condition that does not hold: the "
-    "value that it has, and exit status 1", resume_option(), _KEY,
-    argument("value", metavar="VALUE", help=f"may be empty; {_STDIN}"), _TTL,
-    one_of(argument("--if-absent", action=_Where, nargs=0, kind=ConditionKind.ABSENT,
-                    perform=put_where, help="only if the key does not exist"),
-           argument("--if-version", metavar="N", action=_Where, type=kinds.number,
-                    kind=ConditionKind.VERSION, perform=put_where,
-                    help="only if it has this version (0: if the key does not exist)")),
-    takes_text=True, creates_names=True)
-def put(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Set a key; prints its new version."""
-    version = client.kv_put(to_bytes(arguments.key), value_given(arguments.value), arguments.ttl)
-    return _tell_version(version, output)
-
-
-def delete_where(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """delete with a condition."""
-    condition = condition_given(arguments)
-    return _attempt(arguments, output, lambda key: client.kv_delete(key, condition))
-
-
-@COMMANDS.add(
     "kv delete", None, "remove a key; prints the version of the deletion; exit status 3 where it "
     "is absent. With a condition that does not hold: the value that it has, and exit status 1",
     resume_option(), _KEY,
-    one_of(argument("--if-value", metavar="V", action=_Where, kind=ConditionKind.EQUALS,
-                    perform=delete_where, help=f"only if it has this value; {_STDIN}"),
-           argument("--if-version", metavar="N", action=_Where, type=kinds.positive,
-                    kind=ConditionKind.VERSION, perform=delete_where,
-                    help="only if it has this version")))
+    one_of(argument("--if-value", metavar="V", action=_Where, const=ConditionKind.EQUALS,
+                    help=f"only if it has this value; {_STDIN}"),
+           argument("--if-version", metavar="N", action=_Where, const=ConditionKind.VERSION,
+                    type=kinds.positive, help="only if it has this version")))
 def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Remove a key; prints the version of the deletion."""
-    return _tell_version(client.kv_delete(to_bytes(arguments.key)), output)
+    condition = condition_given(arguments)
+    return _attempt(arguments, output, lambda key: client.kv_delete(key, condition))
 
 
 @COMMANDS.add(
@@ -180,11 +161,14 @@ def value_given(text: str) -> bytes:
     """A value of the arguments; `-`: all of stdin, at most as much as a value may have."""
     if not means_stdin(text):
         return message_data(to_bytes(text), "value")
+    from raftnet.cli.lines.lineinput import read_all        # slow to load
     return message_data(read_all(WireConfig().message_bytes_max), "value")
 
 
 def condition_given(arguments: argparse.Namespace) -> Condition:
     """What --if-absent, --if-version or --if-value asks for."""
+    if not hasattr(arguments, "condition"):
+        return NO_CONDITION
     kind, value = arguments.condition
     if kind == ConditionKind.EQUALS:
         return Condition(kind, value_given(value))
@@ -209,10 +193,6 @@ def _attempt(arguments: argparse.Namespace, output: Output,
         elif error.version:
             output.line(error.value)
         return REFUSED
-    return _tell_version(version, output)
-
-
-def _tell_version(version: int | None, output: Output) -> int:
     if output.as_json:
         output.document({"version": version})
     elif version is not None:

@@ -9,7 +9,7 @@ from raftnet.cli.commands import (QUEUE, Commands, Section, argument, local_opti
                                   resume_option)
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.lines import lineplace
-from raftnet.cli.lines.following import Unsaid, follow
+from raftnet.cli.lines.following import Following, Unsaid
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.core.resume import is_of
@@ -136,7 +136,10 @@ def _resumed_place(resume: tuple[bytes, int, int | None], commands: list[bytes])
 def dequeue(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Take messages from the head, with --lease for a time."""
     if arguments.follow:
-        return follow(client, arguments, output)
+        if arguments.lease is not None:
+            raise MalformedError("--follow takes messages for good: leave out --lease, or lease "
+                                 "them one after the other")
+        return Following(client, arguments, output).run()
     if arguments.lease is not None:
         pieces = client.queue(arguments.queue).lease_pieces(
             arguments.lease, arguments.count, arguments.wait, arguments.consumer)

@@ -6,6 +6,7 @@ than this program; node ids are texts, and what is not known is null.
 """
 
 import argparse
+from collections.abc import Mapping
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import Commands, Section, argument, local_option
@@ -135,18 +136,13 @@ def _object(found: Statistics, queues: list[QueueStatistics]) -> dict:
         each.name: {describe_name(name) if name else "": _row(row)
                     for name, row in found.rows(each.name).items()}
         for each in found.tables if each.name != QUEUES}
-    tables["numbers"] = {name: _value(name, value) for name, value in found.numbers.items()}
+    tables["numbers"] = _row(found.numbers)
     tables["all_queues"] = found.all_queues
     return {"address": found.address, "version": found.version} | tables | {QUEUES: [
         text_object("queue", queue.name.encode("utf-8", "surrogateescape"))
         | dict(list(queue._asdict().items())[1:]) for queue in queues]}
 
 
-def _row(row: dict[str, int | None]) -> dict[str, int | str | None]:
-    return {name: _value(name, value) for name, value in row.items()}
-
-
-def _value(name: str, number: int | None) -> int | str | None:
-    if name in _NODE_IDS:
-        return f"{number:016x}" if number else None
-    return number
+def _row(row: Mapping[str, int | None]) -> dict[str, int | str | None]:
+    return {name: (_number(name, value) if value else None) if name in _NODE_IDS else value
+            for name, value in row.items()}

@@ -34,11 +34,21 @@ def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Until a signal: 0 after SIGTERM."""
     import logging  # slow to load, seldom needed
 
-    from raftnet.cli.display.poollines import PoolLines
     from raftnet.client.workers.pool import WorkerPool
+
+    class PoolLines(logging.Handler):
+        """A handler that prints the pool's log as diagnostics, and tracebacks unchanged."""
+
+        def emit(self, record: logging.LogRecord) -> None:
+            line, _, trace = record.getMessage().partition("\n")
+            output.say(line)
+            if trace:
+                output.stderr.write(f"{trace}\n")
+                output.stderr.flush()
+
     pool = WorkerPool(client.queue(arguments.queue), arguments.function, arguments.processes,
                       arguments.lease, arguments.prefetch, arguments.grace)
-    logger, handler = logging.getLogger("raftnet"), PoolLines(output)
+    logger, handler = logging.getLogger("raftnet"), PoolLines()
     logger.addHandler(handler)
     logger.setLevel(logging.INFO)
     try:

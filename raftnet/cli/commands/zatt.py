@@ -45,8 +45,9 @@ def import_directory(client: Client, arguments: argparse.Namespace, output: Outp
     if done.same:
         output.say(f"{len(done.same)} were there already")
     if done.kept:
+        names = ", ".join(map(_text, done.kept[:_NAMED_MAX]))
         output.say(f"{len(done.kept)} left alone, with another value (--overwrite replaces it): "
-                   f"{_names(done.kept)}")
+                   f"{names}{', ...' if len(done.kept) > _NAMED_MAX else ''}")
     for key, why in done.refused.items():
         output.say(f"{_text(key)} cannot be stored: {why}")
     return REFUSED if done.refused else DONE
@@ -54,7 +55,3 @@ def import_directory(client: Client, arguments: argparse.Namespace, output: Outp
 
 def _text(key: object) -> str:
     return key if isinstance(key, str) else repr(key)
-
-
-def _names(keys: list[object]) -> str:
-    return ", ".join(map(_text, keys[:_NAMED_MAX])) + (", ..." if len(keys) > _NAMED_MAX else "")

@@ -81,8 +81,7 @@ class Replay:
         for session, first, reply in applied.completions:
             asked_at, piece = self._waits.pop((session, first), (0, b""))
             if asked_at == index:       # it is among those above, still without a result
-                place = found.index(Done(piece))
-                found[place] = Done(piece, _results([piece], reply)[1][0])
+                found[found.index(Done(piece))] = Done(piece, _results([piece], reply)[1][0])
             elif piece:
                 found.append(Done(piece, _results([piece], reply)[1][0], asked_at=asked_at))
         return found

@@ -40,7 +40,13 @@ class Names:
 
     def queues(self, prefix: str) -> list[str]:
         """Those of queues that begin so: NAMES_MAX of them, if there are more."""
-        return self._ask(lambda: self._queues(prefix))
+        def ask() -> list[str]:
+            try:
+                found = self._client.statistics(None, NAMES_MAX, "name", os.fsencode(prefix))
+                return [queue.name for queue in found.queues]
+            except RefusedError:            # an older node
+                return [name for name, _ in self._client.queues() if name.startswith(prefix)]
+        return self._ask(ask)
 
     def keys(self, prefix: str) -> list[str]:
         """The same for keys."""
@@ -51,13 +57,6 @@ class Names:
         """The addresses of all members that the client has heard of, and of its servers."""
         return self._ask(lambda: [member.address for member in self._client.members()]) \
             or self._client.known_nodes
-
-    def _queues(self, prefix: str) -> list[str]:
-        try:
-            found = self._client.statistics(None, NAMES_MAX, "name", os.fsencode(prefix)).queues
-            return [queue.name for queue in found]
-        except RefusedError:            # an older node
-            return [name for name, _ in self._client.queues() if name.startswith(prefix)]
 
     @staticmethod
     def _ask(question: Callable[[], list[str]]) -> list[str]:

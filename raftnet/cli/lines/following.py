@@ -19,7 +19,7 @@ from raftnet.cli.terminal.interrupts import Interrupts
 from raftnet.client.client import Client
 from raftnet.client.values.messages import Message
 from raftnet.config import MachineConfig
-from raftnet.errors import MalformedError, NoAnswerError, RefusedError
+from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.report.jsonforms import message_object
 
 MOMENT_S = 0.001            # a wait that is over before anybody notices
@@ -32,14 +32,6 @@ T = TypeVar("T")
 
 class Unsaid(int):
     """A number that nobody typed."""
-
-
-def follow(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Gives the exit status."""
-    if arguments.lease is not None:
-        raise MalformedError("--follow takes messages for good: leave out --lease, or lease them "
-                             "one after the other")
-    return _Following(client, arguments, output).run()
 
 
 def ask_again(client: Client, question: Callable[[Client], T]) -> T | None:
@@ -55,7 +47,9 @@ def ask_again(client: Client, question: Callable[[Client], T]) -> T | None:
         return None
 
 
-class _Following:
+class Following:
+    """One run of `dequeue --follow`."""
+
     def __init__(self, client: Client, arguments: argparse.Namespace, output: Output):
         self._client = client
         self._arguments = arguments
