@@ -10,8 +10,9 @@ stay leased until it has done so, or until the client is closed.
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING, Any, Self, cast
+from typing import Any, Self, cast
 
+from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.calls import leases
 from raftnet.client.calls.consuming import FULL_WAIT_S, Consuming
 from raftnet.client.calls.steps import Command, Items
@@ -21,14 +22,11 @@ from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.errors import NoAnswerError, RaftnetError
 
-if TYPE_CHECKING:
-    from raftnet.client.aio.client import AsyncClient
-
 
 class AsyncConsumer:
     """What AsyncQueue.consume gives, and says."""
 
-    def __init__(self, client: "AsyncClient", queue: bytes, lease_s: Time, prefetch: int,
+    def __init__(self, client: AsyncRunner, queue: bytes, lease_s: Time, prefetch: int,
                  wait_s: Time | None, consumer: str | None, auto_ack: bool = True) -> None:
         self._client = client
         self._is_stopped = False
@@ -160,7 +158,7 @@ class _MessageIterator:
 class _LeaseKeeper:
     """The task that extends the leases of one loop. It does not keep the loop's iterator alive."""
 
-    def __init__(self, client: "AsyncClient", consuming: Consuming) -> None:
+    def __init__(self, client: AsyncRunner, consuming: Consuming) -> None:
         self.cancelled = client._for_this_loop
         self._client = client
         self._held = consuming.held

@@ -3,18 +3,19 @@ rules are in client/lockstate.py. A task renews them."""
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from raftnet.client.aio.cancelled import CancelledCalls
+from raftnet.client.aio.runner import AsyncRunner
+from raftnet.client.aio.watching import AsyncWatching
+from raftnet.client.calls import keys
 from raftnet.client.calls.locks import Hold
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
 from raftnet.client.lockstate import FREES, LockState
 from raftnet.client.values.times import Time
+from raftnet.client.watching import named
 from raftnet.errors import RaftnetError
-
-if TYPE_CHECKING:
-    from raftnet.client.aio.client import AsyncClient
 
 
 class AsyncLock(LockState):
@@ -28,9 +29,9 @@ class AsyncLock(LockState):
     """
 
     lost: asyncio.Event
-    _client: "AsyncClient"
+    _client: AsyncRunner
 
-    def __init__(self, client: "AsyncClient", key: str | bytes, ttl_s: Time,
+    def __init__(self, client: AsyncRunner, key: str | bytes, ttl_s: Time,
                  wait_s: Time | None) -> None:
         super().__init__(client, key, ttl_s, wait_s)
         self.lost = asyncio.Event()
@@ -78,11 +79,12 @@ class AsyncLock(LockState):
     async def _wait_until_free(self, end: float) -> bool:
         """False where that takes too long."""
         client, key = self._client, self._key
-        if self._is_free(await client.kv_get(key)):
+        if self._is_free(await client._perform(keys.get(key, None))):
             return True
         if clock() >= end:
             return False
-        async with client.watch(key, from_index=client.read_index or 0) as events:
+        what, name = named(key, None, None)
+        async with AsyncWatching(client, what, name, client.read_index or 0, None) as events:
             while (event := await events.take(max(end - clock(), 0.0))) is not None:
                 if event.type in FREES:
                     return True

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 from raftnet.client.aio.consumer import AsyncConsumer
 from raftnet.client.aio.methods import absent, awaited, iterated
+from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.stream import AsyncStream
 from raftnet.client.calls import enqueues
 from raftnet.client.calls.state import Known
@@ -13,9 +14,6 @@ from raftnet.client.values.checks import queue_name
 from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.errors import RefusedError
-
-if TYPE_CHECKING:
-    from raftnet.client.aio.client import AsyncClient
 
 Messages = Iterable[str | bytes] | AsyncIterable[str | bytes]
 MessagesAndNone = Iterable[str | bytes | None] | AsyncIterable[str | bytes | None]
@@ -39,7 +37,7 @@ class AsyncQueue:
     goes to the client's next call for the same, or back to the queue.
     """
 
-    def __init__(self, client: "AsyncClient", name: str) -> None:
+    def __init__(self, client: AsyncRunner, name: str) -> None:
         self.name = name
         self._client = client
         self._name = queue_name(name)

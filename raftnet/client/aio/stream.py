@@ -7,14 +7,11 @@ in the queue first.
 
 import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
-from typing import TYPE_CHECKING
 
+from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.blocking.stream import reply_ids
 from raftnet.client.values.checks import message_data
 from raftnet.errors import RefusedError
-
-if TYPE_CHECKING:
-    from raftnet.client.aio.client import AsyncClient
 
 MessagesAndNone = Iterable[str | bytes | None] | AsyncIterable[str | bytes | None]
 _YIELD_EVERY = 1_000        # messages after which other tasks have their turn
@@ -23,7 +20,7 @@ _YIELD_EVERY = 1_000        # messages after which other tasks have their turn
 class AsyncStream:
     """`encode` makes the command of one message; the rest is Queue.enqueue_stream's to explain."""
 
-    def __init__(self, client: "AsyncClient", encode: Callable[[bytes], bytes],
+    def __init__(self, client: AsyncRunner, encode: Callable[[bytes], bytes],
                  refusals: bool) -> None:
         self._client = client
         self._encode = encode

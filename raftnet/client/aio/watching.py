@@ -10,9 +10,10 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from raftnet.client.aio.link import AsyncLink
+from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
@@ -24,9 +25,6 @@ from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire import frames, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.watches import encode_unwatch
-
-if TYPE_CHECKING:
-    from raftnet.client.aio.client import AsyncClient
 
 HELD_BYTES = 1024 * 1024        # of events that nobody has taken
 
@@ -70,10 +68,10 @@ class AsyncWatching(Outages):
 
     _exchange: _Exchange
 
-    def __init__(self, client: "AsyncClient", what: int, name: bytes, from_index: int,
-                 local: str | None, say: Callable[[str], None]) -> None:
+    def __init__(self, client: AsyncRunner, what: int, name: bytes, from_index: int,
+                 local: str | None, say: Callable[[str], None] | None = None) -> None:
         self._client = client           # which would end the connection with itself
-        self._say = say
+        self._say = say or (lambda _: None)
         self._timeout_s = client.timeout_s
         self._local = local is not None
         self._own_link = None if local is None else AsyncLink(client._nodes.only(local))

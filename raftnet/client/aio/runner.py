@@ -1,0 +1,259 @@
+"""AsyncRunner: runs the operations of calls/ for an AsyncClient.
+
+All calls share one AsyncLink, and each holds a CallSlot until it is answered. A cancelled call
+leaves its slot to CancelledCalls.
+"""
+
+import asyncio
+import contextlib
+import time
+import weakref
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any
+
+from raftnet.client.aio.cancelled import CancelledCalls
+from raftnet.client.aio.connection import IdleConnections, ask_node
+from raftnet.client.aio.link import AsyncLink
+from raftnet.client.aio.slots import CallSlot
+from raftnet.client.base import ClientBase
+from raftnet.client.calls.state import Known, Shared
+from raftnet.client.calls.steps import (
+    Command,
+    Given,
+    Items,
+    Operation,
+    Question,
+    result_of,
+)
+from raftnet.client.core import forks
+from raftnet.client.core.clocks import session_clock
+from raftnet.client.core.exchange import Read
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.resume import Resume, Resumed
+from raftnet.client.values.times import Time
+from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
+from raftnet.wire import commands
+
+
+class _TaskState(Known):
+    """What each task has for itself."""
+
+    def __init__(self, shared: Shared) -> None:
+        super().__init__(shared)
+        # What was begun and comes before the next call: streams, messages that are given back.
+        self.unsettled: list[Callable[[], Awaitable[object]]] = []
+
+
+class AsyncRunner(ClientBase):
+    """The base of AsyncClient, which runs operations over one shared connection."""
+
+    def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
+        super().__init__(nodes, timeout_s, resume)
+        self._cancelled: CancelledCalls | None = None
+        self._idle_connections: IdleConnections | None = None       # for questions to one node
+        self._taskless_state = _TaskState(self._shared)       # what is known where no task runs
+        self._task_states: weakref.WeakKeyDictionary[asyncio.Task[Any], _TaskState] = (
+            weakref.WeakKeyDictionary())
+        self._newest_task: Callable[[], asyncio.Task[Any] | None] = lambda: None
+        self._newest_state = self._taskless_state
+
+    async def _close(self, limit_s: float) -> None:
+        if self._idle_connections is not None:
+            self._idle_connections.close()
+        if self._cancelled is None:
+            return
+        cancelled, self._cancelled = self._for_this_loop, None
+        cancelled.end_calls()
+        with contextlib.suppress(TimeoutError):
+            try:
+                async with asyncio.timeout(min(limit_s, self._timeout_s)):
+                    await cancelled.settle()
+                    await _end_sessions(cancelled.link, limit_s)
+            finally:
+                cancelled.close()
+                await cancelled.wait_closed()
+
+    # --- where a call is made
+
+    @property
+    def _for_this_loop(self) -> CancelledCalls:
+        """With the line of this event loop."""
+        cancelled = self._cancelled
+        if (cancelled is None or cancelled.link.loop is not asyncio.get_running_loop()
+                or cancelled.link.forks != forks.count):
+            return self._move_to_this_loop(cancelled)
+        return cancelled
+
+    def _move_to_this_loop(self, old: CancelledCalls | None) -> CancelledCalls:
+        if old is not None and old.link.belongs_to_other_loop:
+            raise MalformedError("this AsyncClient is used by another event loop: make one for "
+                                 "each loop, or close that loop first")
+        cancelled = self._cancelled = CancelledCalls(self._nodes, self._timeout_s)
+        self._nodes.awaited = cancelled.link.awaited
+        return cancelled
+
+    @property
+    def _known(self) -> _TaskState:        # type: ignore[override]
+        try:
+            task = asyncio.current_task()
+        except RuntimeError:
+            return self._taskless_state
+        if task is None:
+            return self._taskless_state
+        if self._newest_task() is not task:
+            known = self._task_states.get(task)
+            if known is None:
+                known = self._task_states[task] = _TaskState(self._shared)
+            self._newest_task, self._newest_state = weakref.ref(task), known
+        return self._newest_state
+
+    async def _settle(self) -> None:
+        """What this task has begun comes before what it asks for now."""
+        for settle in list(self._known.unsettled):
+            await settle()
+
+    # --- performing operations (calls/)
+
+    def _perform(self, operation: Operation) -> Any:
+        """What gives the operation's result, when it is awaited."""
+        kind = type(operation)
+        if kind is Command:
+            return self._send(operation)        # type: ignore[arg-type]
+        if kind is Question:
+            return self._ask(operation)         # type: ignore[arg-type]
+        return self._follow(operation)
+
+    async def _follow(self, operation: Any) -> Any:
+        try:
+            request = next(operation)
+            while True:
+                try:
+                    found = await (self._send if type(request) is Command else self._ask)(request)
+                except RaftnetError as error:
+                    request = operation.throw(error)
+                else:
+                    request = operation.send(found)
+        except StopIteration as end:
+            return end.value
+
+    async def _iterate(self, operation: Given) -> AsyncIterator[Any]:
+        """What the operation gives, as it comes."""
+        try:
+            request = next(operation)
+            while True:
+                if type(request) is Items:
+                    for item in request.items:
+                        yield item
+                    request = next(operation)
+                    continue
+                try:
+                    found = await self._perform(request)        # type: ignore[arg-type]
+                except RaftnetError as error:
+                    request = operation.throw(error)
+                else:
+                    request = operation.send(found)
+        except StopIteration:
+            return
+
+    async def _send(self, request: Command) -> Any:
+        """What a command gives, under the session of a lane."""
+        cancelled, known, shared = self._for_this_loop, self._known, self._shared
+        if known.unsettled:
+            await self._settle()
+        command, _, wait_s, marked = request
+        if marked is None:
+            marked = command
+        limit_s = wait_s + self._timeout_s
+        link, resumed, sent = cancelled.link, None, time.time()
+        adopted = (cancelled.adopt(request, limit_s) if cancelled.parked and not shared.resumed
+                   else None)
+        if adopted is not None:
+            slot, caller = adopted
+            session = slot.session
+            known.newest = session.session, session.next_sequence - 1, marked, sent
+        else:
+            slot = link.take()
+            if shared.resumed:
+                resumed = self._resume(link, slot, marked)
+                sent = sent if resumed is None else resumed.sent
+            session = slot.session
+            known.newest = session.session, session.next_sequence, marked, sent
+            session.submit(command)
+            caller = link.begin(slot, session, limit_s, wait_s > 0)
+        slot.request = request
+        try:
+            slot = await caller             # a spare may have brought it
+            found = result_of(request, slot.reply())
+        except MalformedError as error:
+            # the session is not used again: the next request would acknowledge that reply
+            link.discard(slot)
+            if resumed is None:
+                raise
+            raise shared.keep_resumed(resumed, error) from error
+        except RaftnetError:
+            if slot.caller is not caller:   # the client was closed, and takes care of it
+                pass
+            elif slot.session.unanswered:
+                link.discard(slot)
+            else:                           # the command was answered so: all is well
+                link.give_back(slot)
+            raise
+        except BaseException:
+            cancelled.abandon(slot, caller)
+            raise
+        slot.used = session_clock()
+        link.give_back(slot)
+        return found
+
+    def _resume(self, link: AsyncLink, slot: CallSlot, marked: bytes) -> Resumed | None:
+        """Give the lane the session of the earlier request, if no other call took that."""
+        try:
+            taken = self._shared.take_resumed(marked, slot.ids)
+        except MalformedError:
+            link.give_back(slot)
+            raise
+        if taken is None:
+            return None
+        resumed, slot.session = taken
+        return resumed
+
+    async def _ask(self, question: Question) -> Any:
+        """What a question gives."""
+        kind, body, reply_kind, read, address, of_leader, wait_s = question
+        known, limit_s = self._known, wait_s + self._timeout_s
+        if address is None:
+            link = self._for_this_loop.link
+            if known.unsettled:
+                await self._settle()
+            slot = link.take()
+            exchange = Read(kind, body, reply_kind, slot.next_id(), of_leader)
+            try:
+                await link.begin(slot, exchange, limit_s)
+            finally:
+                link.in_flight.pop(slot.number, None)
+                link.give_back(slot)
+            return read(known, exchange.answer)         # type: ignore[arg-type]
+        nodes = self._nodes
+        way = nodes.way_to(address)
+        try:
+            reply = await ask_node(nodes.endpoint.only(way), kind, body, reply_kind, limit_s,
+                                   self._idle_connections)
+        except NoAnswerError as error:
+            nodes.not_reached(way, str(error))
+            if nodes.way_to(address) == way:
+                raise
+            reply = await ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body,
+                                   reply_kind, limit_s, self._idle_connections)
+        return read(known, reply)
+
+
+async def _end_sessions(link: AsyncLink, limit_s: float) -> None:
+    """Tell the leader that they are done, where a connection is there."""
+    callers = []
+    if not link.is_connected:
+        return
+    for slot in link.used_sessions():
+        slot.session.submit(commands.encode_close())
+        callers.append(link.begin(slot, slot.session, limit_s))
+    # a session that is not closed expires by itself
+    await asyncio.gather(*callers, return_exceptions=True)
