@@ -3,7 +3,7 @@ the asyncio one."""
 
 import weakref
 
-from raftnet.client.calls.state import Known, Shared
+from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.core import timeouts
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.nodes import Nodes
@@ -13,16 +13,16 @@ from raftnet.wire.requests import NodeStatus
 
 
 class ClientBase:
-    """`_known` is that of the present thread or task."""
+    """`_caller` is that of the present thread or task."""
 
-    _known: Known
+    _caller: CallerState
     _timeout_s: float
 
     def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
         self.servers = list(nodes.endpoint.servers)
         self._nodes = nodes
-        self._shared = Shared(nodes, None if resume is None else Resumed(*resume))
-        self._shared.client = weakref.ref(self)
+        self._client_state = ClientState(nodes, None if resume is None else Resumed(*resume))
+        self._client_state.client = weakref.ref(self)
         self.timeout_s = timeout_s
 
     @property
@@ -51,31 +51,31 @@ class ClientBase:
     @property
     def read_index(self) -> int | None:
         """The newest read of this thread saw all entries of the log up to this one."""
-        return self._known.read_index
+        return self._caller.read_index
 
     @read_index.setter
     def read_index(self, index: int | None) -> None:
-        self._known.read_index = index
+        self._caller.read_index = index
 
     @property
     def known_members(self) -> list[str]:
         """The members' addresses, as the leader named them last to this thread."""
-        return self._known.known_members
+        return self._caller.known_members
 
     @known_members.setter
     def known_members(self, addresses: list[str]) -> None:
-        self._known.known_members = addresses
+        self._caller.known_members = addresses
 
     @property
     def resume_token(self) -> str | None:
         """`session:sequence:number` of this thread's newest request that changes something and can
         be asked about again, whatever became of it; None where there is none."""
-        newest = self._known.newest
+        newest = self._caller.newest
         return None if newest is None else str(Token(*newest))
 
     def forget_token(self) -> None:
         """From here on `resume_token` is about requests that follow."""
-        self._known.newest = None
+        self._caller.newest = None
 
     # --- of all calls
 

@@ -124,20 +124,20 @@ class Client(Runner):
         tuple of Outcome, a version (put, delete), KeyItem (get), how many (purge); None for an
         absent key. Raises MalformedError for a list that is none, and StateRefusedError, with
         nothing done, where a condition does not hold, a receipt is stale, or a queue is full."""
-        return self._perform(execute.execute(self._known, operations_, when))
+        return self._perform(execute.execute(self._caller, operations_, when))
 
     # --- leased messages
 
     def ack(self, receipts_: Receipts) -> list[Outcome]:
         """The messages are done with, and gone. Returns an Outcome for each receipt, as nack and
         extend do; all of them are tried."""
-        return self._perform(leases.ack_of_program(self._known, receipts_))
+        return self._perform(leases.ack_of_program(self._caller, receipts_))
 
     def nack(self, receipts_: Receipts, delay_s: Time | None = 0.0,
              reason: str = "") -> list[Outcome]:
         """The messages come back after `delay_s`, at once to the head of their queue; None: after
         the queue's back-off, longer with each delivery. `reason` stands in their history."""
-        return self._perform(leases.nack_of_program(self._known, receipts_, delay_s, reason))
+        return self._perform(leases.nack_of_program(self._caller, receipts_, delay_s, reason))
 
     def extend(self, receipts_: Receipts, lease_s: Time) -> list[Outcome]:
         """The leases end `lease_s` seconds from now, whenever they would have."""

@@ -33,7 +33,7 @@ class Consumer:
         self._client = client
         self._stop = Stop() if stop is None else stop
         self._begin = lambda: Consuming(
-            client._known, queue, lease_s, prefetch, wait_s, consumer, lambda: self._stop.asked,
+            client._caller, queue, lease_s, prefetch, wait_s, consumer, lambda: self._stop.asked,
             warn, ending, auto_ack)
         self._begin()                   # wrong arguments are told here and now
 

@@ -36,7 +36,7 @@ class Queue:
         self.name = name
         self._client = client
         self._name = queue_name(name)
-        self._known = client._known
+        self._caller = client._caller
         self._perform = client._perform
 
     def enqueue(self, message: str | bytes | None = None, priority: int = 0, delay_s: Time = 0.0,
@@ -96,7 +96,7 @@ class Queue:
         """Take the first message; None where none came within `wait_s` seconds. With `lease_s` it
         is a LeasedMessage, taken for that time only: acknowledge it."""
         if lease_s is not None:
-            return self._perform(leases.lease_one(self._known, self._name, lease_s, wait_s))
+            return self._perform(leases.lease_one(self._caller, self._name, lease_s, wait_s))
         return self._perform(dequeues.dequeue(self._name, wait_s))
 
     def dequeue_many(self, count: int, wait_s: Time = 0.0) -> list[Message]:
@@ -123,13 +123,13 @@ class Queue:
         `consumer`: a name that others are shown (default: host:pid).
         """
         return self._perform(leases.lease(
-            self._known, self._name, lease_s, count, wait_s, consumer))
+            self._caller, self._name, lease_s, count, wait_s, consumer))
 
     def lease_pieces(self, lease_s: Time, count: int | None = None, wait_s: Time = 0.0,
                      consumer: str | None = None) -> Iterator[list[LeasedMessage]]:
         """As `dequeue_pieces`, for `lease_s` seconds each."""
         return self._client._iterate(leases.lease_pieces(
-            self._known, self._name, lease_s, count, wait_s, consumer))
+            self._caller, self._name, lease_s, count, wait_s, consumer))
 
     # --- loops of consumers
 
@@ -200,16 +200,16 @@ class Queue:
     def describe(self, local: str | None = None) -> Description:
         """How much is ready, delayed, leased, and all settings. Read a setting by its name in
         `configure`, as settings["ttl"], or by its Setting; settings.by_name() returns all."""
-        return self._perform(queues.describe(self._known, self._name, local))
+        return self._perform(queues.describe(self._caller, self._name, local))
 
     def leases(self, limit: int = _SHOWN_MAX,
                local: str | None = None) -> tuple[int, list[LeaseUnderWay]]:
         """(replicated time now in ms, the oldest deliveries under way)."""
-        return self._perform(queues.leases(self._known, self._name, limit, local))
+        return self._perform(queues.leases(self._caller, self._name, limit, local))
 
     def inspect(self, limit: int = 10, local: str | None = None) -> tuple[int, list[Inspected]]:
         """(replicated time now in ms, the first messages with what is known of them)."""
-        return self._perform(queues.inspect(self._known, self._name, limit, local))
+        return self._perform(queues.inspect(self._caller, self._name, limit, local))
 
     # --- the queue as a whole
 
@@ -227,11 +227,11 @@ class Queue:
     def purge(self, leased: bool = False) -> int:
         """Remove all messages that nobody holds under a lease, and with `leased` also the others,
         whose receipts are stale then; returns how many."""
-        return self._perform(queues.purge(self._known, self._name, leased))
+        return self._perform(queues.purge(self._caller, self._name, leased))
 
     def redrive(self, to: str = "", limit: int | None = None,
                 ids: Iterable[int] | None = None) -> Moved:
         """Send this queue's dead letters, the first `limit` of them or those with these `ids`, to
         the queue `to`, or each back to where it came from; returns how many. What is no dead letter
         moves with `to` alone."""
-        return self._perform(queues.redrive(self._known, self._name, to, limit, ids))
+        return self._perform(queues.redrive(self._caller, self._name, to, limit, ids))

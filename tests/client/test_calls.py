@@ -14,7 +14,7 @@ from raftnet.client.calls import (
     state,
 )
 from raftnet.client.calls.heldleases import HeldLeases
-from raftnet.client.calls.state import Known, Shared
+from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import Command, Items, Question, result_of
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.client.core.nodes import Nodes
@@ -33,7 +33,7 @@ class CallsCase(unittest.TestCase):
     """Performs an operation with the answers that a test gives."""
 
     def setUp(self) -> None:
-        self.known = Known(Shared(Nodes(endpoint_of("h:1"))))
+        self.caller = CallerState(ClientState(Nodes(endpoint_of("h:1"))))
         self.asked: list[Command | Question] = []
 
     def answer(self, request: Command | Question, answer: object) -> object:
@@ -46,7 +46,7 @@ class CallsCase(unittest.TestCase):
                      else Reply(1, 1, results=[answer]))
             return result_of(request, reply)
         body = answer if isinstance(answer, bytes) else requests.encode_read_reply(7, *answer)
-        return request.read(self.known, body)
+        return request.read(self.caller, body)
 
     def perform(self, operation: object, *answers: object) -> object:
         """The result; for one with Items a list of these."""
@@ -107,7 +107,7 @@ class MessagesTest(CallsCase):
 
     def test_what_was_leased_too_briefly_is_asked_for_again(self) -> None:
         message = Status.OK, queueresults.encode_lease_result([(1, 2, 2, b"x")])
-        (found,) = self.perform(leases.lease(self.known, b"q", 0.001, 1, 0.0, None),
+        (found,) = self.perform(leases.lease(self.caller, b"q", 0.001, 1, 0.0, None),
                                 (Status.CANCELLED, b""), message)
         self.assertEqual(found.receipt, "1:2")
 
@@ -116,7 +116,7 @@ class NewestFormsTest(CallsCase):
     """A node that does not know them is not asked again and again."""
 
     def lease(self, *answers: tuple) -> list:
-        return self.perform(leases.lease(self.known, b"q", 5.0, 1, 0.0, None), *answers)
+        return self.perform(leases.lease(self.caller, b"q", 5.0, 1, 0.0, None), *answers)
 
     def test_the_older_form_then_and_for_a_while(self) -> None:
         none = Status.EMPTY, b""
@@ -144,7 +144,7 @@ class PiecesTest(CallsCase):
                          [(b"a", 1, b"v"), (b"b", 1, b"v")])
         _, command = requests.decode_read(self.asked[1].body)
         self.assertEqual(kvcommands.decode_kv_list(command[4:])[1], b"a")
-        self.assertEqual(self.known.read_index, 7)
+        self.assertEqual(self.caller.read_index, 7)
 
     def test_the_log_ends_where_it_did_at_the_beginning(self) -> None:
         entries = [encode_entry(index, 1, EntryKind.EMPTY, b"").data for index in range(1, 5)]
@@ -155,7 +155,7 @@ class PiecesTest(CallsCase):
 
     def test_no_answer_in_the_midst_of_a_purge(self) -> None:
         moved = Status.OK, queueresults.encode_moved_result(10, 5)
-        purge = queues.purge(self.known, b"q", False)
+        purge = queues.purge(self.caller, b"q", False)
         with self.assertRaisesRegex(NoAnswerError, "^10 messages were dealt with; the others: no"):
             self.perform(purge, moved, NoAnswerError("no answer", False))
 

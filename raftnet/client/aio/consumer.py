@@ -33,7 +33,7 @@ class AsyncConsumer:
         self._loop: asyncio.AbstractEventLoop | None = None     # that of the newest loop over this
         self._waits: set[asyncio.Timeout] = set()
         self._begin = lambda: Consuming(
-            client._known, queue, lease_s, prefetch, wait_s, consumer, lambda: self._is_stopped,
+            client._caller, queue, lease_s, prefetch, wait_s, consumer, lambda: self._is_stopped,
             warn, auto_ack=auto_ack)
         self._begin()                   # wrong arguments are told here and now
 
@@ -216,7 +216,7 @@ class _LeaseKeeper:
 
     def finish(self, command: Command) -> None:
         """Send a command in the background; the next call of this task waits for it."""
-        task, unsettled = self.cancelled.run_in_background(command), self._client._known.unsettled
+        task, unsettled = self.cancelled.run_in_background(command), self._client._caller.unsettled
 
         async def settle() -> None:
             await asyncio.wait([task])

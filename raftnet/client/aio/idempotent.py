@@ -19,7 +19,7 @@ from raftnet.client.aio.cancelled import CancelledCalls
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.calls import dequeues, leases
-from raftnet.client.calls.state import Known, Shared
+from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import Command, Question
 from raftnet.client.core.session import ClientSession
 from raftnet.client.values.checks import check_count
@@ -71,7 +71,7 @@ async def send_idempotent(client: AsyncClient, session: bytes, command: Command[
         link.give_back(slot)
 
 
-class _OldestForms(Shared):
+class _OldestForms(ClientState):
     """Of a client that must not follow what the nodes know."""
 
     @property
@@ -94,16 +94,16 @@ class IdempotentClient(AsyncClient):
         self.servers, self._nodes = client.servers, client._nodes
         self._timeout_s = client.timeout_s
         self._cancelled = None
-        self._shared = _OldestForms(client._nodes)
-        self._shared.client = client._shared.client     # messages are acknowledged by that
-        self._own = Known(self._shared)
+        self._client_state = _OldestForms(client._nodes)
+        self._client_state.client = client._client_state.client     # acknowledges the messages
+        self._own = CallerState(self._client_state)
 
     def queue(self, name: str = "default") -> "IdempotentQueue":
         """The queue of that name."""
         return IdempotentQueue(self, name)
 
     @property
-    def _known(self) -> Known:          # type: ignore[override]
+    def _caller(self) -> CallerState:          # type: ignore[override]
         return self._own
 
     @property
@@ -152,7 +152,7 @@ class IdempotentQueue(AsyncQueue):
                     consumer: str | None = None) -> list[AsyncLeasedMessage]:
         """As Queue.lease. Of messages whose lease has ended since, none is given again."""
         return await self._perform(leases.lease_once(
-            self._known, self._name, to_seconds(lease_s, "lease"), check_count(count),
+            self._caller, self._name, to_seconds(lease_s, "lease"), check_count(count),
             _one_wait(wait_s), consumer))
 
     dequeue_pieces = lease_pieces = _refused("taking in pieces")

@@ -8,7 +8,7 @@ from raftnet.client.aio.methods import absent, awaited, iterated
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.stream import AsyncStream
 from raftnet.client.calls import enqueues
-from raftnet.client.calls.state import Known
+from raftnet.client.calls.state import CallerState
 from raftnet.client.queue import Queue
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.receipts import AsyncLeasedMessage
@@ -44,8 +44,8 @@ class AsyncQueue:
         self._perform = client._perform
 
     @property
-    def _known(self) -> Known:
-        return self._client._known
+    def _caller(self) -> CallerState:
+        return self._client._caller
 
     # --- in
 

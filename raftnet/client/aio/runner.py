@@ -16,7 +16,7 @@ from raftnet.client.aio.connection import IdleConnections, ask_node
 from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.slots import CallSlot
 from raftnet.client.base import ClientBase
-from raftnet.client.calls.state import Known, Shared
+from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import (
     Command,
     Given,
@@ -35,11 +35,11 @@ from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 from raftnet.wire import commands
 
 
-class _TaskState(Known):
+class _TaskState(CallerState):
     """What each task has for itself."""
 
-    def __init__(self, shared: Shared) -> None:
-        super().__init__(shared)
+    def __init__(self, client_state: ClientState) -> None:
+        super().__init__(client_state)
         # What was begun and comes before the next call: streams, messages that are given back.
         self.unsettled: list[Callable[[], Awaitable[object]]] = []
 
@@ -51,7 +51,7 @@ class AsyncRunner(ClientBase):
         super().__init__(nodes, timeout_s, resume)
         self._cancelled: CancelledCalls | None = None
         self._idle_connections: IdleConnections | None = None       # for questions to one node
-        self._taskless_state = _TaskState(self._shared)       # what is known where no task runs
+        self._taskless_state = _TaskState(self._client_state)       # used outside any task
         self._task_states: weakref.WeakKeyDictionary[asyncio.Task[Any], _TaskState] = (
             weakref.WeakKeyDictionary())
         self._newest_task: Callable[[], asyncio.Task[Any] | None] = lambda: None
@@ -93,7 +93,7 @@ class AsyncRunner(ClientBase):
         return cancelled
 
     @property
-    def _known(self) -> _TaskState:        # type: ignore[override]
+    def _caller(self) -> _TaskState:        # type: ignore[override]
         try:
             task = asyncio.current_task()
         except RuntimeError:
@@ -101,15 +101,15 @@ class AsyncRunner(ClientBase):
         if task is None:
             return self._taskless_state
         if self._newest_task() is not task:
-            known = self._task_states.get(task)
-            if known is None:
-                known = self._task_states[task] = _TaskState(self._shared)
-            self._newest_task, self._newest_state = weakref.ref(task), known
+            caller = self._task_states.get(task)
+            if caller is None:
+                caller = self._task_states[task] = _TaskState(self._client_state)
+            self._newest_task, self._newest_state = weakref.ref(task), caller
         return self._newest_state
 
     async def _settle(self) -> None:
         """What this task has begun comes before what it asks for now."""
-        for settle in list(self._known.unsettled):
+        for settle in list(self._caller.unsettled):
             await settle()
 
     # --- performing operations (calls/)
@@ -157,41 +157,41 @@ class AsyncRunner(ClientBase):
 
     async def _send(self, request: Command) -> Any:
         """What a command gives, under the session of a lane."""
-        cancelled, known, shared = self._for_this_loop, self._known, self._shared
-        if known.unsettled:
+        cancelled, caller, client_state = self._for_this_loop, self._caller, self._client_state
+        if caller.unsettled:
             await self._settle()
         command, _, wait_s, marked = request
         if marked is None:
             marked = command
         limit_s = wait_s + self._timeout_s
         link, resumed, sent = cancelled.link, None, time.time()
-        adopted = (cancelled.adopt(request, limit_s) if cancelled.parked and not shared.resumed
-                   else None)
+        adopted = (cancelled.adopt(request, limit_s)
+                   if cancelled.parked and not client_state.resumed else None)
         if adopted is not None:
-            slot, caller = adopted
+            slot, future = adopted
             session = slot.session
-            known.newest = session.session, session.next_sequence - 1, marked, sent
+            caller.newest = session.session, session.next_sequence - 1, marked, sent
         else:
             slot = link.take()
-            if shared.resumed:
+            if client_state.resumed:
                 resumed = self._resume(link, slot, marked)
                 sent = sent if resumed is None else resumed.sent
             session = slot.session
-            known.newest = session.session, session.next_sequence, marked, sent
+            caller.newest = session.session, session.next_sequence, marked, sent
             session.submit(command)
-            caller = link.begin(slot, session, limit_s, wait_s > 0)
+            future = link.begin(slot, session, limit_s, wait_s > 0)
         slot.request = request
         try:
-            slot = await caller             # a spare may have brought it
+            slot = await future             # a spare may have brought it
             found = result_of(request, slot.reply())
         except MalformedError as error:
             # the session is not used again: the next request would acknowledge that reply
             link.discard(slot)
             if resumed is None:
                 raise
-            raise shared.keep_resumed(resumed, error) from error
+            raise client_state.keep_resumed(resumed, error) from error
         except RaftnetError:
-            if slot.caller is not caller:   # the client was closed, and takes care of it
+            if slot.caller is not future:   # the client was closed, and takes care of it
                 pass
             elif slot.session.unanswered:
                 link.discard(slot)
@@ -199,7 +199,7 @@ class AsyncRunner(ClientBase):
                 link.give_back(slot)
             raise
         except BaseException:
-            cancelled.abandon(slot, caller)
+            cancelled.abandon(slot, future)
             raise
         slot.used = session_clock()
         link.give_back(slot)
@@ -208,7 +208,7 @@ class AsyncRunner(ClientBase):
     def _resume(self, link: AsyncLink, slot: CallSlot, marked: bytes) -> Resumed | None:
         """Give the lane the session of the earlier request, if no other call took that."""
         try:
-            taken = self._shared.take_resumed(marked, slot.ids)
+            taken = self._client_state.take_resumed(marked, slot.ids)
         except MalformedError:
             link.give_back(slot)
             raise
@@ -220,10 +220,10 @@ class AsyncRunner(ClientBase):
     async def _ask(self, question: Question) -> Any:
         """What a question gives."""
         kind, body, reply_kind, read, address, of_leader, wait_s = question
-        known, limit_s = self._known, wait_s + self._timeout_s
+        caller, limit_s = self._caller, wait_s + self._timeout_s
         if address is None:
             link = self._for_this_loop.link
-            if known.unsettled:
+            if caller.unsettled:
                 await self._settle()
             slot = link.take()
             exchange = Read(kind, body, reply_kind, slot.next_id(), of_leader)
@@ -232,7 +232,7 @@ class AsyncRunner(ClientBase):
             finally:
                 link.in_flight.pop(slot.number, None)
                 link.give_back(slot)
-            return read(known, exchange.answer)         # type: ignore[arg-type]
+            return read(caller, exchange.answer)         # type: ignore[arg-type]
         nodes = self._nodes
         way = nodes.way_to(address)
         try:
@@ -244,7 +244,7 @@ class AsyncRunner(ClientBase):
                 raise
             reply = await ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body,
                                    reply_kind, limit_s, self._idle_connections)
-        return read(known, reply)
+        return read(caller, reply)
 
 
 async def _end_sessions(link: AsyncLink, limit_s: float) -> None:

@@ -29,7 +29,7 @@ class AsyncStream:
     async def ids(self, messages: MessagesAndNone) -> AsyncIterator[int | RefusedError]:
         """The id of each message, in order."""
         client, encode = self._client, self._encode
-        unsettled = client._known.unsettled
+        unsettled = client._caller.unsettled
         link = self._link = client._for_this_loop.link
         slot = self._slot = link.take()
         slot.caller = None

@@ -16,7 +16,7 @@ from raftnet.client.base import ClientBase
 from raftnet.client.blocking.link import Link, ask_node
 from raftnet.client.blocking.pool import Channel, Pool
 from raftnet.client.blocking.stopping import Stop
-from raftnet.client.calls.state import Known, Shared
+from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import Command, Items, Question, result_of
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
@@ -28,11 +28,11 @@ from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedE
 from raftnet.wire.requests import Reply
 
 
-class _OfThread(Known):
+class _OfThread(CallerState):
     """What each thread has for itself."""
 
-    def __init__(self, shared: Shared) -> None:
-        super().__init__(shared)
+    def __init__(self, client_state: ClientState) -> None:
+        super().__init__(client_state)
         self.unsettled: list[Callable[[], None]] = []       # waits for each running stream
 
 
@@ -45,14 +45,14 @@ def _thread_local(local: type) -> type[_OfThread]:
 class Runner(ClientBase):
     """What a Client is made of."""
 
-    _known: _OfThread
+    _caller: _OfThread
 
     def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
         super().__init__(nodes, timeout_s, resume)
         self._request_ids = itertools.count(1)
         self._template = Link(nodes)
         self._pool = Pool(self._template, self._request_ids)
-        self._known = _thread_local(threading.local)(self._shared)
+        self._caller = _thread_local(threading.local)(self._client_state)
 
     def _close_pool(self, limit_s: float) -> None:
         pool, self._pool = self._pool, Pool(self._template, self._request_ids)
@@ -107,13 +107,14 @@ class Runner(ClientBase):
 
     def _send(self, request: Command, stop: Stop | None = None) -> Any:
         """What a command gives, under the session of a channel."""
-        known, shared, pool = self._known, self._shared, self._pool
-        if known.unsettled:
+        caller, client_state, pool = self._caller, self._client_state, self._pool
+        if caller.unsettled:
             self._settle_streams()
         command, _, wait_s, marked = request
         if marked is None:
             marked = command
-        taken = shared.take_resumed(marked, self._request_ids) if shared.resumed else None
+        taken = (client_state.take_resumed(marked, self._request_ids) if client_state.resumed
+                 else None)
         channel = pool.take()
         if taken is None:
             resumed, sent = None, time.time()
@@ -121,7 +122,7 @@ class Runner(ClientBase):
             resumed, channel.session = taken
             sent = resumed.sent
         session = channel.session
-        known.newest = session.session, session.next_sequence, marked, sent
+        caller.newest = session.session, session.next_sequence, marked, sent
         try:
             deadline = clock() + wait_s + self._timeout_s
             reply = None
@@ -145,7 +146,7 @@ class Runner(ClientBase):
             channel.link.close()
             if resumed is None:
                 raise
-            raise shared.keep_resumed(resumed, error) from error
+            raise client_state.keep_resumed(resumed, error) from error
         except BaseException:
             channel.link.close()
             raise
@@ -154,7 +155,7 @@ class Runner(ClientBase):
 
     def _settle_streams(self) -> None:
         """What this thread has given to its streams comes before what it asks for now."""
-        for settle in list(self._known.unsettled):
+        for settle in list(self._caller.unsettled):
             settle()
 
     def _ask(self, question: Question) -> Any:
@@ -165,7 +166,7 @@ class Runner(ClientBase):
             exchange: Any = Read(kind, body, reply_kind, next(self._request_ids) & 0xFFFFFFFF,
                                  of_leader)
             self._exchange(exchange, deadline)
-            return read(self._known, exchange.answer)
+            return read(self._caller, exchange.answer)
         nodes = self._nodes
         way = nodes.way_to(address)
         try:
@@ -176,11 +177,11 @@ class Runner(ClientBase):
                 raise
             reply = ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body, reply_kind,
                              deadline)
-        return read(self._known, reply)
+        return read(self._caller, reply)
 
     def _exchange(self, exchange: Any, deadline: float) -> None:
         """Perform one that needs no session."""
-        if self._known.unsettled:
+        if self._caller.unsettled:
             self._settle_streams()
         pool = self._pool
         channel = pool.take()

@@ -39,7 +39,7 @@ class Stream:
     def __init__(self, client: Runner, encode: Callable[[bytes], bytes], refusals: bool,
                  after_turn: Callable[[], None] = lambda: None):
         self._pool = client._pool
-        self._unsettled = client._known.unsettled
+        self._unsettled = client._caller.unsettled
         self._timeout_s = client.timeout_s      # between two answers
         self._encode = encode
         self._refusals = refusals

@@ -12,14 +12,14 @@ gives one of these (steps.py):
   or is thrown its error, and returns its own result. `yield from` includes another generator;
 - a generator that also yields Items, where the user takes results as they come.
 
-An operation that looks at what the client knows, or changes it, takes its Known (state.py).
+An operation that looks at what the client knows, or changes it, takes its CallerState (state.py).
 
 To perform one: `_perform` of either client for a result, `_iterate` for Items. Both are a loop
 around `_send` (a Command) and `_ask` (a Question), which are the only I/O. A new method whose body
 is `return self._perform(...)` gets a line in client/aio: `name = awaited(Queue.name)`.
 
-A leased message refers to the client that took it (`Shared.client`), and calls its ack, nack and
-extend. That of an AsyncClient is an AsyncLeasedMessage, whose methods are awaited.
+A leased message refers to the client that took it (`ClientState.client`), and calls its ack, nack
+and extend. That of an AsyncClient is an AsyncLeasedMessage, whose methods are awaited.
 
 Consumers and locks are made of operations, and of something beside them. Consuming (consuming.py)
 is a loop over messages: whoever performs it extends its leases meanwhile, and gives back what is

@@ -1,6 +1,6 @@
 """The cluster: its nodes, its members, its log."""
 
-from raftnet.client.calls.state import Known
+from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Given, Items, Question, Steps
 from raftnet.client.values.statistics import encode_question, in_words
 from raftnet.errors import RefusedError
@@ -15,9 +15,9 @@ LOG_PAGE = 10_000
 
 def status(address: str) -> Question[NodeStatus]:
     """Of that node."""
-    def read(known: Known, body: bytes) -> NodeStatus:
+    def read(caller: CallerState, body: bytes) -> NodeStatus:
         found = requests.decode_status(body)
-        nodes = known.shared.nodes
+        nodes = caller.client_state.nodes
         nodes.reached(nodes.way_to(address), found.address)
         nodes.learn_from(found)
         return found
@@ -30,9 +30,9 @@ def leader_status() -> Question[NodeStatus]:
     return Question(Kind.STATUS, b"", Kind.STATUS_REPLY, _read_leader_status, of_leader=True)
 
 
-def _read_leader_status(known: Known, body: bytes) -> NodeStatus:
+def _read_leader_status(caller: CallerState, body: bytes) -> NodeStatus:
     found = requests.decode_status(body)
-    known.learn_members(found)
+    caller.learn_members(found)
     return found
 
 
@@ -66,7 +66,7 @@ def log(from_index: int, limit: int | None, local: str | None) -> Given:
         limit = None if limit is None else limit - len(entries)
 
 
-def read_log(known: Known, body: bytes) -> tuple[int, int, list[Entry]]:
+def read_log(caller: CallerState, body: bytes) -> tuple[int, int, list[Entry]]:
     """(commit index, next index, entries)."""
     _, commit_index, next_index, count, offset = requests.decode_log_reply(body)
     return commit_index, next_index, decode_entries(body, offset, count)

@@ -15,7 +15,7 @@ from typing import Any
 
 from raftnet.client.calls import dequeues, leases
 from raftnet.client.calls.heldleases import HeldLeases
-from raftnet.client.calls.state import Known
+from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Given, Items, Operation, Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import (
@@ -39,7 +39,7 @@ class Consuming:
     came for so long; `ending`: what ends a message whose turn is over; `say` gets a line where
     something takes long, or a lease was lost."""
 
-    def __init__(self, known: Known, queue: bytes, lease_s: Time, prefetch: int,
+    def __init__(self, caller: CallerState, queue: bytes, lease_s: Time, prefetch: int,
                  wait_s: Time | None, consumer: str | None, stopped: Callable[[], bool],
                  say: Callable[[str], None],
                  ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
@@ -51,7 +51,7 @@ class Consuming:
             raise MalformedError(f"auto_ack: True or False is needed, not {auto_ack!r}")
         self.held = HeldLeases(lease_ms / 1000, say)
         self.extend_every_s = lease_ms / 1000 / EXTENDS
-        self._known = known
+        self._caller = caller
         self._queue = queue
         self._lease_s = lease_ms / 1000
         self._prefetch = prefetch
@@ -87,7 +87,7 @@ class Consuming:
     def _turn(self, message: LeasedMessage) -> Given:
         if not self._auto_ack:
             message._handed_over = True
-            self._known.shared.handed_over[message.id, message.delivery] = message
+            self._caller.client_state.handed_over[message.id, message.delivery] = message
         yield Items([message])
         if self.claim(message):
             yield from self._patiently(lambda: self._ending(message))
@@ -122,7 +122,7 @@ class Consuming:
             # A wait has its own time on top of the time limit: the first answer must come sooner.
             wait_s = min(left, dequeues.WAIT_PIECE_S) if self._began else 0.0
             found = yield from self._patiently(functools.partial(
-                leases.lease_once, self._known, self._queue, self._lease_s, count, wait_s,
+                leases.lease_once, self._caller, self._queue, self._lease_s, count, wait_s,
                 self._consumer))
             if found or self._stopped() or not left:
                 for message in found or ():

@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable
 
 from raftnet.client.calls.queues import size
-from raftnet.client.calls.state import Known
+from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Given, Items, Steps, in_newest_form
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import COUNT_MAX, check_count
@@ -75,8 +75,8 @@ def _dequeue(queue: bytes, count: int, wait_s: Time, wanted: int) -> Steps[list[
 
 
 def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[int, bytes], list],
-         count: int, wait_s: Time, known: Known | None = None) -> Steps[list]:
-    """Up to `count` messages by what `encode` makes of a wait in milliseconds. With `known`, that
+         count: int, wait_s: Time, caller: CallerState | None = None) -> Steps[list]:
+    """Up to `count` messages by what `encode` makes of a wait in milliseconds. With `caller`, that
     has a newer form. One request for the whole wait keeps the place among those who wait."""
     def read_some(status: int, payload: bytes) -> _Found:
         found = read_taken(status, payload)
@@ -93,10 +93,10 @@ def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[in
     while True:
         piece = min(max(left, 0.0), WAIT_PIECE_S) if left else 0.0
         command = encode(round(piece * 1000))
-        if known is None:
+        if caller is None:
             found = yield Command(command, read_some, piece, marked)
         else:
-            found = yield from in_newest_form(known, command, ask)
+            found = yield from in_newest_form(caller, command, ask)
         if found is None and not piece:
             continue        # leased, but the answer came after the lease: no sign of emptiness
         # none: the connection broke for too long, or a piece of the wait is over

@@ -3,20 +3,20 @@
 import functools
 from typing import Any
 
-from raftnet.client.calls.state import Known
+from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Steps, in_newest_form
 from raftnet.client.calls.transactions import Reader, decode_outcomes, encode_list
 from raftnet.client.values.receipts import as_messages, note_outcomes, read_leased
 from raftnet.client.values.times import to_seconds
 
 
-def execute(known: Known, operations: list[dict], when: list[dict] | None) -> Steps[list]:
+def execute(caller: CallerState, operations: list[dict], when: list[dict] | None) -> Steps[list]:
     """All of the operations where all conditions of `when` hold; gives a value for each."""
     command, readers = encode_list(operations, when)
     has_lease = any("lease" in operation for operation in operations)
     newest = encode_list(operations, when, newest=True)[0] if has_lease else command
     if has_lease:
-        readers = [_reader_of_lease(known, operation) if "lease" in operation else reader
+        readers = [_reader_of_lease(caller, operation) if "lease" in operation else reader
                    for operation, reader in zip(operations, readers, strict=True)]
 
     def ask(form: bytes) -> Command[list]:
@@ -25,21 +25,21 @@ def execute(known: Known, operations: list[dict], when: list[dict] | None) -> St
     def read(_: int, payload: bytes) -> list:
         outcomes = decode_outcomes(payload, readers)
         for operation, outcome in zip(operations, outcomes, strict=True):
-            _tell_messages(known, operation, outcome)
+            _tell_messages(caller, operation, outcome)
         return outcomes
 
-    return in_newest_form(known, command, ask, newest)
+    return in_newest_form(caller, command, ask, newest)
 
 
-def _reader_of_lease(known: Known, operation: dict) -> Reader:
+def _reader_of_lease(caller: CallerState, operation: dict) -> Reader:
     """Its messages know who took them, and for how long."""
-    return functools.partial(read_leased, client=known.shared.client(),
+    return functools.partial(read_leased, client=caller.client_state.client(),
                              lease_s=to_seconds(operation["seconds"], "seconds"))
 
 
-def _tell_messages(known: Known, operation: dict, outcome: Any) -> None:
+def _tell_messages(caller: CallerState, operation: dict, outcome: Any) -> None:
     """Those that were given know what became of them."""
     for verb in ("ack", "nack", "extend"):
         if verb in operation:
-            messages = as_messages(operation[verb], known.shared.handed_over)
+            messages = as_messages(operation[verb], caller.client_state.handed_over)
             note_outcomes(messages, outcome, ends=verb != "extend")

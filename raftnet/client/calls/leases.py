@@ -3,7 +3,7 @@
 import functools
 
 from raftnet.client.calls import dequeues
-from raftnet.client.calls.state import Known
+from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Given, Steps, in_newest_form
 from raftnet.client.values.checks import (
     check_count,
@@ -30,37 +30,38 @@ from raftnet.wire.queueresults import Outcome
 _Leasing = Steps[list[LeasedMessage]]       # made once, not in each call
 
 
-def lease(known: Known, queue: bytes, lease_s: Time, count: int, wait_s: Time,
+def lease(caller: CallerState, queue: bytes, lease_s: Time, count: int, wait_s: Time,
           consumer: str | None) -> Steps[list[LeasedMessage]]:
     """Up to `count` messages by one request."""
     check_count(count)
-    return _taking(known, queue, lease_s, consumer)(count, wait_s, count)
+    return _taking(caller, queue, lease_s, consumer)(count, wait_s, count)
 
 
-def lease_one(known: Known, queue: bytes, lease_s: Time,
+def lease_one(caller: CallerState, queue: bytes, lease_s: Time,
               wait_s: Time) -> Steps[LeasedMessage | None]:
     """The first message; None where none came."""
-    found = yield from lease(known, queue, lease_s, 1, wait_s, None)
+    found = yield from lease(caller, queue, lease_s, 1, wait_s, None)
     return found[0] if found else None
 
 
-def lease_once(known: Known, queue: bytes, lease_s: float, count: int, wait_s: float,
+def lease_once(caller: CallerState, queue: bytes, lease_s: float, count: int, wait_s: float,
                consumer: str | None) -> Steps[list[LeasedMessage]]:
     """The same, [] whatever ended the wait, which is WAIT_PIECE_S at most: for a loop that asks
     again by itself."""
     name, lease_ms = _consumer(consumer), milliseconds(lease_s, "lease")
     command = queuecommands.encode_lease(queue, lease_ms, count, round(wait_s * 1000), name)
-    read = functools.partial(read_leased, client=known.shared.client(), lease_s=lease_s)
-    return in_newest_form(known, command, lambda form: Command(form, read, wait_s, command))
+    read = functools.partial(read_leased, client=caller.client_state.client(), lease_s=lease_s)
+    return in_newest_form(caller, command, lambda form: Command(form, read, wait_s, command))
 
 
-def lease_pieces(known: Known, queue: bytes, lease_s: Time, count: int | None, wait_s: Time,
+def lease_pieces(caller: CallerState, queue: bytes, lease_s: Time, count: int | None, wait_s: Time,
                  consumer: str | None) -> Given:
     """Up to `count` messages, or all, by as many requests as that needs: Items of lists."""
-    return dequeues.pieces(queue, _taking(known, queue, lease_s, consumer), count, wait_s)
+    return dequeues.pieces(queue, _taking(caller, queue, lease_s, consumer), count, wait_s)
 
 
-def _taking(known: Known, queue: bytes, lease_s: Time, consumer: str | None) -> dequeues.Take:
+def _taking(caller: CallerState, queue: bytes, lease_s: Time,
+            consumer: str | None) -> dequeues.Take:
     lease_s = to_seconds(lease_s, "lease")
     lease_ms = milliseconds(lease_s, "lease")
     name = _consumer(consumer)
@@ -72,8 +73,8 @@ def _taking(known: Known, queue: bytes, lease_s: Time, consumer: str | None) -> 
 
         # another process that resumes it has another name by default
         marked = queuecommands.encode_lease(queue, lease_ms, wanted, 0, given)
-        read = functools.partial(read_leased, client=known.shared.client(), lease_s=lease_s)
-        return dequeues.take(encode, marked, read, count, wait_s, known)
+        read = functools.partial(read_leased, client=caller.client_state.client(), lease_s=lease_s)
+        return dequeues.take(encode, marked, read, count, wait_s, caller)
 
     return take
 
@@ -82,18 +83,18 @@ def _consumer(name: str | None) -> bytes:
     return default_consumer().encode() if name is None else short_text(name, "consumer")
 
 
-def ack_of_program(known: Known, receipts: Receipts) -> Command[list[Outcome]]:
+def ack_of_program(caller: CallerState, receipts: Receipts) -> Command[list[Outcome]]:
     """Acknowledge messages for the program, and let their loops know."""
-    receipts = as_messages(receipts, known.shared.handed_over)
+    receipts = as_messages(receipts, caller.client_state.handed_over)
     command = ack(receipts)
     note_settling(receipts, "ack")
     return command
 
 
-def nack_of_program(known: Known, receipts: Receipts, delay_s: Time | None,
+def nack_of_program(caller: CallerState, receipts: Receipts, delay_s: Time | None,
                     reason: str) -> Command[list[Outcome]]:
     """Give messages back for the program, and let their loops know."""
-    receipts = as_messages(receipts, known.shared.handed_over)
+    receipts = as_messages(receipts, caller.client_state.handed_over)
     command = nack(receipts, delay_s, reason)
     note_settling(receipts, "nack")
     return command

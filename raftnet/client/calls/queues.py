@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Sequence
 from typing import Self
 
-from raftnet.client.calls.state import Known
+from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Question, Steps, in_newest_form, read
 from raftnet.client.values.checks import check_count, check_ids, queue_name, short_text
 from raftnet.client.values.messages import Message, QueueSize, read_messages
@@ -101,7 +101,7 @@ def _read_size(status: int, payload: bytes) -> QueueSize:
     return QueueSize(*commands.decode_size_result(payload))
 
 
-def describe(known: Known, queue: bytes, local: str | None) -> Steps[Description]:
+def describe(caller: CallerState, queue: bytes, local: str | None) -> Steps[Description]:
     """How much is ready, delayed, leased, and all settings."""
     command = queuecommands.encode_describe(queue)
 
@@ -110,17 +110,17 @@ def describe(known: Known, queue: bytes, local: str | None) -> Steps[Description
                   else queueresults.decode_describe_with_result)
         return read(form, lambda _, payload: _with_names(decode(payload)), local)
 
-    return in_newest_form(known, command, ask)
+    return in_newest_form(caller, command, ask)
 
 
 def _with_names(found: Description) -> Description:
     return found._replace(settings=Settings(found.settings))
 
 
-def leases(known: Known, queue: bytes, limit: int,
+def leases(caller: CallerState, queue: bytes, limit: int,
            local: str | None) -> Steps[tuple[int, list[LeaseUnderWay]]]:
     """(replicated time now in ms, the oldest deliveries under way)."""
-    return _look_now(known, queuecommands.encode_leases(queue, check_count(limit)),
+    return _look_now(caller, queuecommands.encode_leases(queue, check_count(limit)),
                      _read_leases, local)
 
 
@@ -128,10 +128,10 @@ def _read_leases(status: int, payload: bytes) -> tuple[int, list[LeaseUnderWay]]
     return queueresults.decode_leases_result(payload) if status == Status.OK else (0, [])
 
 
-def inspect(known: Known, queue: bytes, limit: int,
+def inspect(caller: CallerState, queue: bytes, limit: int,
             local: str | None) -> Steps[tuple[int, list[Inspected]]]:
     """(replicated time now in ms, the first messages with what is known of them)."""
-    return _look_now(known, queuecommands.encode_inspect(queue, check_count(limit)),
+    return _look_now(caller, queuecommands.encode_inspect(queue, check_count(limit)),
                      _read_inspected, local)
 
 
@@ -144,16 +144,16 @@ def _read_inspected(status: int, payload: bytes) -> tuple[int, Sequence[Inspecte
         return queueresults.decode_inspect_result(payload)
 
 
-def _look_now(known: Known, command: bytes, result: Callable[[int, bytes], tuple],
+def _look_now(caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple],
               local: str | None) -> Steps[tuple]:
     """A command whose result tells the time: as an entry of its own, for a READ has only that of
     the last one."""
     if local is not None:
-        return (yield from in_newest_form(known, command, lambda form: read(form, result, local)))
+        return (yield from in_newest_form(caller, command, lambda form: read(form, result, local)))
     try:
-        return (yield from in_newest_form(known, command, lambda form: Command(form, result)))
+        return (yield from in_newest_form(caller, command, lambda form: Command(form, result)))
     except NoAnswerError as error:      # whatever became of it, it changed nothing
-        known.newest = None
+        caller.newest = None
         raise NoAnswerError(f"{error}; nothing was changed: ask again", True) from error
 
 
@@ -191,45 +191,45 @@ def _read_nothing(status: int, payload: bytes) -> bool:
 # --- purge and redrive, in as many requests as they need
 
 
-def purge(known: Known, queue: bytes, leased: bool) -> Steps[Moved]:
+def purge(caller: CallerState, queue: bytes, leased: bool) -> Steps[Moved]:
     """Remove all messages that nobody holds under a lease; with `leased` the others too."""
     def encode(limit: int) -> bytes:
         return (queuecommands.encode_purge_with(queue, limit, True) if leased
                 else queuecommands.encode_purge(queue, limit))
 
-    return _in_pieces(known, encode, _LIMITS.purge_count_max, None)
+    return _in_pieces(caller, encode, _LIMITS.purge_count_max, None)
 
 
-def redrive(known: Known, queue: bytes, to: str, limit: int | None,
+def redrive(caller: CallerState, queue: bytes, to: str, limit: int | None,
             ids: Iterable[int] | None) -> Steps[Moved]:
     """Send dead letters to the queue `to`, or each back to where it came from."""
     target = queue_name(to) if to else b""
     if ids is not None:
-        return (yield from _redrive_chosen(known, queue, target, check_ids(ids)))
+        return (yield from _redrive_chosen(caller, queue, target, check_ids(ids)))
     moved = yield from _in_pieces(
-        known, lambda limit: queuecommands.encode_redrive(queue, target, limit),
+        caller, lambda limit: queuecommands.encode_redrive(queue, target, limit),
         _LIMITS.redrive_count_max, limit)
     if not moved.in_vain or moved.in_vain == moved.left:
         return moved
     # Too many other messages are in front of those that are left.
     most = moved + moved.left if limit is None else limit
     try:
-        return (yield from _redrive_on(known, queue, b"", (), most, moved))
+        return (yield from _redrive_on(caller, queue, b"", (), most, moved))
     except RefusedError as error:
         if error.code != ErrorCode.UNKNOWN_KIND:
             raise
         return moved            # some node is too old
 
 
-def _redrive_chosen(known: Known, queue: bytes, to: bytes, ids: list[int]) -> Steps[Moved]:
+def _redrive_chosen(caller: CallerState, queue: bytes, to: bytes, ids: list[int]) -> Steps[Moved]:
     moved = Moved(0)
     for at in range(0, len(ids), _LIMITS.redrive_count_max):
         some = ids[at:at + _LIMITS.redrive_count_max]
-        moved = yield from _redrive_on(known, queue, to, some, moved + len(some), moved)
+        moved = yield from _redrive_on(caller, queue, to, some, moved + len(some), moved)
     return moved
 
 
-def _redrive_on(known: Known, queue: bytes, to: bytes, ids: Sequence[int], most: int,
+def _redrive_on(caller: CallerState, queue: bytes, to: bytes, ids: Sequence[int], most: int,
                 before: int) -> Steps[Moved]:
     """Go on with those of `ids`, or with all dead letters, until `most` are moved or all was looked
     at."""
@@ -237,7 +237,7 @@ def _redrive_on(known: Known, queue: bytes, to: bytes, ids: Sequence[int], most:
     while done < most:
         rest = len(ids) or min(most - done, _LIMITS.redrive_count_max)
         command = queuecommands.encode_redrive_with(queue, to, rest, after, ids)
-        moved, left, after = yield from _piece(known, command, _read_moved_on, done,
+        moved, left, after = yield from _piece(caller, command, _read_moved_on, done,
                                                bool(done or after))
         done += moved
         if not after:
@@ -245,14 +245,14 @@ def _redrive_on(known: Known, queue: bytes, to: bytes, ids: Sequence[int], most:
     return Moved(done, left, left)
 
 
-def _in_pieces(known: Known, encode: Callable[[int], bytes], piece: int,
+def _in_pieces(caller: CallerState, encode: Callable[[int], bytes], piece: int,
                limit: int | None) -> Steps[Moved]:
     """What a command that has a limit does, up to `limit` or as many as there were first. Only its
     first request can be resumed: those behind it depend on what came before."""
     done = left = in_vain = 0
     while limit is None or done < limit:
         rest = piece if limit is None else min(piece, limit - done)
-        moved, left = yield from _piece(known, encode(rest), _read_moved, done, done > 0)
+        moved, left = yield from _piece(caller, encode(rest), _read_moved, done, done > 0)
         if not done:            # what comes meanwhile must not keep us here for ever
             limit = moved + left if limit is None else min(limit, moved + left)
         done += moved
@@ -262,7 +262,7 @@ def _in_pieces(known: Known, encode: Callable[[int], bytes], piece: int,
     return Moved(done, left, in_vain)
 
 
-def _piece(known: Known, command: bytes, result: Callable[[int, bytes], tuple], done: int,
+def _piece(caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple], done: int,
            goes_on: bool) -> Steps[tuple]:
     """One request of several; `goes_on`: it is not the first."""
     try:
@@ -273,7 +273,7 @@ def _piece(known: Known, command: bytes, result: Callable[[int, bytes], tuple], 
         raise NoAnswerError(f"{done} messages were dealt with; the others: {error}",
                             error.known) from error
     if goes_on:
-        known.newest = None
+        caller.newest = None
     return found
 
 

@@ -1,8 +1,8 @@
 """What a client knows from one call to the next. Operations look at it and add to it.
 
-Rules: no I/O. Any number of threads use a Shared, and a signal handler may interrupt each of them
-anywhere: every change is one assignment, or one operation of a list. A Known belongs to one thread,
-or to one task.
+Rules: no I/O. Any number of threads use a ClientState, and a signal handler may interrupt each of
+them anywhere: every change is one assignment or one list operation. A CallerState belongs to one
+thread or task.
 """
 
 import weakref
@@ -19,7 +19,7 @@ from raftnet.wire.requests import NodeStatus
 NEWEST_AGAIN_S = 30.0       # after a node that did not know the newest form of a command
 
 
-class Shared:
+class ClientState:
     """What all calls of a client share. `resumed`: an earlier request, until a call takes it."""
 
     def __init__(self, nodes: Nodes, resumed: Resumed | None = None) -> None:
@@ -68,11 +68,11 @@ class Shared:
                               f"where it is ({error})")
 
 
-class Known:
+class CallerState:
     """What the calls of one thread share besides."""
 
-    def __init__(self, shared: Shared) -> None:
-        self.shared = shared
+    def __init__(self, client_state: ClientState) -> None:
+        self.client_state = client_state
         self.read_index: int | None = None      # up to this entry the newest read saw everything
         self.known_members: list[str] = []      # addresses, as the leader named them last
         # The newest request that can be resumed: what a Token is made of, when somebody asks.
@@ -81,4 +81,4 @@ class Known:
     def learn_members(self, status: NodeStatus) -> None:
         """Take over the members that the leader names."""
         self.known_members = [member.address for member in status.members]
-        self.shared.nodes.learn_from(status)
+        self.client_state.nodes.learn_from(status)

@@ -7,7 +7,7 @@ fit. Errors of a request are thrown into the generator that yielded it.
 from collections.abc import Callable, Generator, Iterable
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from raftnet.client.calls.state import Known
+from raftnet.client.calls.state import CallerState
 from raftnet.client.values.statuses import check_status
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.wire import commands, queuecommands, requests
@@ -36,7 +36,7 @@ class Question(NamedTuple, Generic[Result]):
     kind: int
     body: bytes
     reply_kind: int
-    read: Callable[[Known, bytes], Result]  # the reply's body
+    read: Callable[[CallerState, bytes], Result]  # the reply's body
     address: str | None = None
     of_leader: bool = False         # a STATUS that only the leader's answer satisfies
     wait_s: float = 0.0             # added to the time limit
@@ -58,8 +58,8 @@ def read(command: bytes, result: Callable[[int, bytes], Result],
          local: str | None = None) -> Question[Result]:
     """A reading command: linearizable, or what the node at the address `local` has applied.
     `result` makes it of status and payload."""
-    def read_reply(known: Known, body: bytes) -> Result:
-        known.read_index, status, payload = requests.decode_read_reply(body)
+    def read_reply(caller: CallerState, body: bytes) -> Result:
+        caller.read_index, status, payload = requests.decode_read_reply(body)
         check_status(status, payload)
         return result(status, payload)
 
@@ -89,17 +89,17 @@ def result_of(command: Command[Result], reply: Reply) -> Result:
     return command.read(status, payload)
 
 
-def in_newest_form(known: Known, command: bytes, ask: Callable[[bytes], Request],
+def in_newest_form(caller: CallerState, command: bytes, ask: Callable[[bytes], Request],
                    newest: bytes | None = None) -> Steps[Any]:
     """What `ask` gives for the newest form of a command; while some node of the cluster does not
     know that, for the command itself."""
     if newest is None:
         newest = queuecommands.newest_form(command)
-    if newest != command and known.shared.takes_newest:
+    if newest != command and caller.client_state.takes_newest:
         try:
             return (yield ask(newest))
         except RefusedError as error:
             if error.code != ErrorCode.UNKNOWN_KIND:
                 raise
-        known.shared.newest_refused()
+        caller.client_state.newest_refused()
     return (yield ask(command))
