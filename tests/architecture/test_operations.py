@@ -5,6 +5,8 @@ import unittest
 from contextlib import suppress
 from pathlib import Path
 
+from raftnet.client import Queue
+from raftnet.client.aio.queue import AsyncQueue
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine.executor import Executor
@@ -102,6 +104,10 @@ class CompletenessTest(unittest.TestCase):
                     known.remove(operation)
         known |= LISTS | {Operation.CLOSE, Operation.CANCEL, Operation.TIME}    # in reference.py
         self.assertEqual(omitted(known), [], "add it to tools/simulation/referencestate.py")
+
+    def test_the_asyncio_queue_has_each_method_of_the_blocking_one(self):
+        public = {name for name in dir(Queue) if not name.startswith("_")}
+        self.assertEqual(public - set(dir(AsyncQueue)), set(), "add it to client/aio/queue.py")
 
     def test_each_row_is_consistent(self):
         for row in ROWS:
