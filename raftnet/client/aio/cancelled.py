@@ -164,7 +164,7 @@ class CancelledCalls:
         """Have the node cancel them, or tell what came."""
         link = self.link
         other = AsyncLink(self._nodes, half_close=True)
-        other.dial_first(link.address)
+        other.search.target = link.address or None
         link.has_moved_calls = True
         callers = []
         for slot in slots:

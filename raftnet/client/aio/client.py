@@ -1,6 +1,5 @@
 """AsyncClient: the client for asyncio. Its queues are in queue.py, and runner.py does its I/O."""
 
-import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Self
 
@@ -12,7 +11,6 @@ from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.watching import AsyncWatching
 from raftnet.client.client import Client
-from raftnet.client.core import forks
 from raftnet.client.core.endpoint import Endpoint, endpoint_of
 from raftnet.client.core.nodes import NO_SERVER, Nodes
 from raftnet.client.core.resume import Resume
@@ -71,9 +69,8 @@ class AsyncClient(AsyncRunner):
 
     def __del__(self) -> None:
         cancelled = self.__dict__.get("_cancelled")
-        if cancelled is not None and cancelled.link.forks == forks.count:
-            with contextlib.suppress(RuntimeError):     # the loop is closed
-                cancelled.link.loop.call_soon_threadsafe(cancelled.close)
+        if cancelled is not None:
+            cancelled.link.call_from_any_thread(cancelled.close)
 
     async def close(self) -> None:
         """End all calls that are under way, put back what cancelled ones have taken, and end the

@@ -141,15 +141,11 @@ class AsyncConnection(asyncio.Protocol):
     def close(self) -> None:
         """End it, and tell nobody."""
         self._on_end = None
-        self._on_frames = _ignore
+        self._on_frames = lambda _: None
         if self._transport is not None:
             self._transport.close()
             if self._transport.get_write_buffer_size():
                 self._transport.abort()
-
-
-def _ignore(frames: list[Frame]) -> None:
-    """Nobody wants them any more."""
 
 
 async def dial(endpoint: Endpoint, limit_s: float, dial_s: float = math.inf) -> AsyncConnection:

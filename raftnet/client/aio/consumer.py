@@ -135,24 +135,23 @@ class _MessageIterator:
 
     def _check(self) -> None:
         """A loop does not go on in another event loop or process, or after `close`."""
-        self._keeper.cancelled.link.check_owner()
+        self._keeper.link.check_owner()
         if self._client._cancelled is not self._keeper.cancelled:
             raise NoAnswerError("the client was closed before this loop ended: what was not "
                                 "acknowledged comes back when its lease ends", True)
 
     def __del__(self) -> None:
         keeper = self.__dict__.get("_keeper")       # none, where that is refused
-        if keeper is None or keeper.cancelled.link.forks != forks.count:
+        if keeper is None or keeper.link.forks != forks.count:
             return
         try:
-            is_here = asyncio.get_running_loop() is keeper.cancelled.link.loop
+            is_here = asyncio.get_running_loop() is keeper.link.loop
         except RuntimeError:
             is_here = False
         if is_here:
             keeper.leave()
         else:
-            with contextlib.suppress(RuntimeError):         # the event loop is closed
-                keeper.cancelled.link.loop.call_soon_threadsafe(keeper.leave)
+            keeper.link.call_from_any_thread(keeper.leave)
 
 
 class _LeaseKeeper:
@@ -160,6 +159,7 @@ class _LeaseKeeper:
 
     def __init__(self, client: AsyncRunner, consuming: Consuming) -> None:
         self.cancelled = client._for_this_loop
+        self.link = self.cancelled.link
         self._client = client
         self._held = consuming.held
         self._every_s = consuming.extend_every_s
@@ -172,7 +172,7 @@ class _LeaseKeeper:
         """Extend the leases until no message is held."""
         self._has_left = False
         if self._task is None or self._task.done():
-            self._task = self.cancelled.link.loop.create_task(self._extend(), name="raftnet leases")
+            self._task = self.link.loop.create_task(self._extend(), name="raftnet leases")
 
     async def _extend(self) -> None:
         while self._held:
@@ -197,7 +197,7 @@ class _LeaseKeeper:
         """Called in any thread: a blocking client may settle the message."""
         if self._changed is not None or self._has_left:
             with contextlib.suppress(RuntimeError):         # the event loop is closed
-                self.cancelled.link.loop.call_soon_threadsafe(self._notice_change)
+                self.link.loop.call_soon_threadsafe(self._notice_change)
 
     def _notice_change(self) -> None:
         if self._changed is not None:

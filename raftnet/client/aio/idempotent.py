@@ -66,7 +66,6 @@ async def send_idempotent(client: AsyncClient, session: bytes, command: Command[
         await caller
         return slot.reply()
     finally:
-        link.in_flight.pop(slot.number, None)
         slot.session = own
         link.give_back(slot)
 

@@ -46,7 +46,6 @@ class AsyncLink(LoopOwner, SlotPool):
         SlotPool.__init__(self)
         self.nodes = nodes
         self.search = LeaderSearch(nodes)
-        self.in_flight: dict[int, CallSlot] = {}        # by slot
         self.has_moved_calls = False          # what was begun here is answered elsewhere
         self.is_closed = False
         self._on_abandoned = on_abandoned
@@ -78,12 +77,6 @@ class AsyncLink(LoopOwner, SlotPool):
         if self._connection is None:
             return f"a connection to {self._dialled}" if self._dialled else ""
         return f"an answer from {self._connection.address}"
-
-    def discard(self, slot: CallSlot) -> None:
-        """Its call is over, and what is in its session may be answered still."""
-        self.in_flight.pop(slot.number, None)
-        slot.new_session()
-        self.give_back(slot)
 
     # --- calls
 
@@ -351,10 +344,6 @@ class AsyncLink(LoopOwner, SlotPool):
         lost, or there again."""
         if slot.streaming and slot.caller is not None and not slot.caller.done():
             slot.caller.set_result(slot)
-
-    def dial_first(self, address: str) -> None:
-        """Begin the search for the leader there."""
-        self.search.target = address or None
 
     @property
     def address(self) -> str:

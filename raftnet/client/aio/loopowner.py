@@ -1,6 +1,8 @@
 """The event loop and the process that something was begun in, and goes on in."""
 
 import asyncio
+import contextlib
+from collections.abc import Callable
 
 from raftnet.client.core import forks
 from raftnet.errors import NoAnswerError
@@ -12,11 +14,6 @@ class LoopOwner:
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
         self.forks = forks.count
-
-    @property
-    def is_here(self) -> bool:
-        """Whether that is where the caller is."""
-        return self.loop is asyncio.get_running_loop() and self.forks == forks.count
 
     @property
     def belongs_to_other_loop(self) -> bool:
@@ -31,3 +28,9 @@ class LoopOwner:
         if self.loop is not asyncio.get_running_loop():
             raise NoAnswerError("this began in another event loop, and goes on there: start again "
                                 "here", False)
+
+    def call_from_any_thread(self, callback: Callable[..., object], *args: object) -> None:
+        """Schedule the callback in the owning loop, unless that is closed or this is a fork."""
+        if self.forks == forks.count:
+            with contextlib.suppress(RuntimeError):
+                self.loop.call_soon_threadsafe(callback, *args)

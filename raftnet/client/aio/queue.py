@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from raftnet.client.aio.consumer import AsyncConsumer
 from raftnet.client.aio.methods import absent, awaited, iterated
 from raftnet.client.aio.runner import AsyncRunner
-from raftnet.client.aio.stream import AsyncStream
+from raftnet.client.aio.stream import AsyncStream, MessagesAndNone
 from raftnet.client.calls import enqueues
 from raftnet.client.calls.state import CallerState
 from raftnet.client.queue import Queue
@@ -16,7 +16,6 @@ from raftnet.client.values.times import Time
 from raftnet.errors import RefusedError
 
 Messages = Iterable[str | bytes] | AsyncIterable[str | bytes]
-MessagesAndNone = Iterable[str | bytes | None] | AsyncIterable[str | bytes | None]
 
 
 class AsyncQueue:

@@ -230,7 +230,6 @@ class AsyncRunner(ClientBase):
             try:
                 await link.begin(slot, exchange, limit_s)
             finally:
-                link.in_flight.pop(slot.number, None)
                 link.give_back(slot)
             return read(caller, exchange.answer)         # type: ignore[arg-type]
         nodes = self._nodes

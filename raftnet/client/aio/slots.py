@@ -64,16 +64,12 @@ class CallSlot:
             (self._reply,) = self.session.take_answers()
         return self._reply
 
-    def free(self) -> None:
-        """All is answered: another call may have it."""
-        self._reply = self.request = self.trouble = None
-        self.exchange = self.session            # another one may hold an answer of megabytes
-
 
 class SlotPool:
     """The free ones."""
 
     def __init__(self) -> None:
+        self.in_flight: dict[int, CallSlot] = {}        # by number
         self._numbers = itertools.count(1)
         self._free: list[CallSlot] = []             # the one used last is at the end
 
@@ -88,8 +84,15 @@ class SlotPool:
 
     def give_back(self, slot: CallSlot) -> None:
         """Its call is over, and everything in its session is answered."""
-        slot.free()
+        self.in_flight.pop(slot.number, None)
+        slot._reply = slot.request = slot.trouble = None
+        slot.exchange = slot.session            # another one may hold an answer of megabytes
         self._free.append(slot)
+
+    def discard(self, slot: CallSlot) -> None:
+        """Its call is over, and what is in its session may be answered still."""
+        slot.new_session()
+        self.give_back(slot)
 
     def used_sessions(self) -> list[CallSlot]:
         """Those whose sessions are known to the cluster; they are taken."""

@@ -60,7 +60,6 @@ class AsyncStream:
             raise
         finally:
             unsettled.remove(self.settle)
-            link.in_flight.pop(slot.number, None)
             link.give_back(slot)
 
     def _take_ids(self) -> Iterator[int | RefusedError]:

@@ -14,7 +14,6 @@ from typing import Self
 
 from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.runner import AsyncRunner
-from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
 from raftnet.client.core.session import Refusal
@@ -88,9 +87,8 @@ class AsyncWatching(Outages):
         self.close()
 
     def __del__(self) -> None:
-        if not self.__dict__.get("_is_closed", True) and self._link.forks == forks.count:
-            with contextlib.suppress(RuntimeError):     # the loop is closed
-                self._link.loop.call_soon_threadsafe(_end, self._exchange, self._own_link)
+        if not self.__dict__.get("_is_closed", True):
+            self._link.call_from_any_thread(_end, self._exchange, self._own_link)
 
     def close(self) -> None:
         """End the watch."""
@@ -168,7 +166,6 @@ class AsyncWatching(Outages):
         try:
             await link.begin(slot, read, math.inf)
         finally:
-            link.in_flight.pop(slot.number, None)
             link.give_back(slot)
         index, status, payload = requests.decode_read_reply(read.answer)    # type: ignore[arg-type]
         check_status(status, payload)
