@@ -102,6 +102,13 @@ class CancelledTest(AsyncCase):
             self.assertEqual((await self.queue.dequeue()).text, "b")
         self.assertEqual(self.cluster.waits(), [])
 
+    async def test_the_next_dequeue_has_the_resume_token(self) -> None:
+        self.enterContext(mock.patch.object(cancelled, "PARK_S", LIMIT_S))
+        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a")
+        self.assertIsNone(self.client.resume_token)
+        await self.queue.dequeue(wait_s=30)
+        self.assertIsNotNone(self.client.resume_token)
+
     async def test_a_loop_with_a_time_limit_asks_once(self) -> None:
         self.enterContext(mock.patch.object(cancelled, "PARK_S", LIMIT_S))
 

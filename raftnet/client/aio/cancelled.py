@@ -51,16 +51,16 @@ class CancelledCalls:
 
     # --- the caller goes
 
-    def abandon(self, slot: CallSlot, caller: "asyncio.Future[CallSlot]") -> None:
+    def abandon(self, slot: CallSlot, future: "asyncio.Future[CallSlot]") -> None:
         """The caller of a command was cancelled."""
         if self.link.loop.is_closed():      # and nothing can be done any more
             return
-        if caller.done() and not caller.cancelled():
-            if caller.exception() is not None:
+        if future.done() and not future.cancelled():
+            if future.exception() is not None:
                 self.link.discard(slot)
                 return
-            slot = caller.result()          # the answer was there
-        slot.caller = None
+            slot = future.result()          # the answer was there
+        slot.future = None
         request, session = slot.request, slot.session
         assert request is not None
         if not returns.takes(request.command):
@@ -92,14 +92,14 @@ class CancelledCalls:
             if not returns.suits(request, earlier):
                 continue
             if not slot.session.unanswered:
-                caller = slot.caller = self.link.loop.create_future()
-                caller.set_result(slot)
+                future = slot.future = self.link.loop.create_future()
+                future.set_result(slot)
             elif slot.waits and slot.deadline <= now + limit_s:
-                caller = self.link.expect(slot, slot.deadline - now)
+                future = self.link.expect(slot, slot.deadline - now)
             else:
                 continue
             del self.parked[slot.number]
-            return slot, caller
+            return slot, future
         return None
 
     # --- an answer comes, and nobody waits for it
@@ -120,13 +120,13 @@ class CancelledCalls:
         """Give what came to a call that waits for the same; its own request takes this place."""
         assert slot.request is not None
         for other in self.link.in_flight.values():
-            caller, request = other.caller, other.request
-            if (caller is None or caller.done() or request is None
+            future, request = other.future, other.request
+            if (future is None or future.done() or request is None
                     or not returns.suits(request, slot.request)):
                 continue
             self.parked.pop(slot.number, None)
-            caller.set_result(slot)
-            other.caller = None
+            future.set_result(slot)
+            other.future = None
             self._park(other)
             return True
         return False
@@ -166,13 +166,13 @@ class CancelledCalls:
         other = AsyncLink(self._nodes, half_close=True)
         other.search.target = link.address or None
         link.has_moved_calls = True
-        callers = []
+        futures = []
         for slot in slots:
             link.in_flight.pop(slot.number, None)
             link.forget_sent(slot)
-            callers.append(other.begin(slot, slot.session, RESEND_S, waits=True))
+            futures.append(other.begin(slot, slot.session, RESEND_S, waits=True))
         try:
-            errors = await asyncio.gather(*callers, return_exceptions=True)
+            errors = await asyncio.gather(*futures, return_exceptions=True)
         except asyncio.CancelledError:
             self._report_unknown([slot for slot in slots if slot.session.unanswered],
                                  "no answer in time")
@@ -180,7 +180,7 @@ class CancelledCalls:
         finally:
             other.close()
         for slot, error in zip(slots, errors, strict=True):
-            slot.caller = None
+            slot.future = None
             self._on_abandoned(slot, error if isinstance(error, RaftnetError) else None)
 
     async def _put_back(self, slot: CallSlot) -> None:
@@ -246,21 +246,21 @@ class CancelledCalls:
     def end_calls(self) -> None:
         """All that are under way end now. What dequeues and leases bring is put back."""
         for slot in list(self.link.in_flight.values()):
-            caller, exchange = slot.caller, slot.exchange
-            if caller is None or caller.done() or slot.number in self._internal:
+            future, exchange = slot.future, slot.exchange
+            if future is None or future.done() or slot.number in self._internal:
                 continue
             if exchange.known:
                 error = NoAnswerError("the client was closed meanwhile", True)
             elif slot.request is not None and returns.takes(slot.request.command):
                 error = NoAnswerError("the client was closed meanwhile", True)
-                slot.caller = None
+                slot.future = None
                 self._park(slot)
             else:
                 error = NoAnswerError("the client was closed meanwhile; it is unknown whether it "
                                       "was executed", False, exchange.resume)
-            caller.set_exception(error)
+            future.set_exception(error)
             if slot.streaming:
-                caller.exception()          # it looks for that when it goes on
+                future.exception()          # it looks for that when it goes on
 
     async def settle(self) -> None:
         """Nobody comes any more: have all of them ended, and everything put back."""

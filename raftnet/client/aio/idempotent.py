@@ -59,11 +59,11 @@ async def send_idempotent(client: AsyncClient, session: bytes, command: Command[
     own = slot.session          # of calls without a name, which would else begin another one
     slot.session = _NamedSession(session, 1, slot.ids, late=only_asks)
     slot.session.submit(command.command)
-    caller = link.begin(slot, slot.session, command.wait_s + client.timeout_s, command.wait_s > 0)
+    future = link.begin(slot, slot.session, command.wait_s + client.timeout_s, command.wait_s > 0)
     try:
-        while not (await asyncio.wait([caller], timeout=REPEAT_S))[0]:
+        while not (await asyncio.wait([future], timeout=REPEAT_S))[0]:
             link.repeat(slot)
-        await caller
+        await future
         return slot.reply()
     finally:
         slot.session = own

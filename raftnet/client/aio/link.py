@@ -86,23 +86,23 @@ class AsyncLink(LoopOwner, SlotPool):
         NoAnswerError."""
         slot.exchange, slot.waits, slot.streaming = exchange, waits, streaming
         self.in_flight[slot.number] = slot
-        caller = self.expect(slot, limit_s)
+        future = self.expect(slot, limit_s)
         if self._is_ready:
             self.send(slot)
         else:
             self._start_search()
-        return caller
+        return future
 
     def expect(self, slot: CallSlot, limit_s: float) -> "asyncio.Future[CallSlot]":
         """The next answer to something that was begun."""
-        caller = slot.caller = self.loop.create_future()
+        future = slot.future = self.loop.create_future()
         now = clock()
         slot.deadline = deadline = now + limit_s
         if deadline < self._due:        # noqa: PLR1730  # each call comes here: min() takes longer
             self._due = deadline
         if now + self._quiet_s < self._timer_at or deadline < self._timer_at:
             self._schedule_check(now)
-        return caller
+        return future
 
     def send(self, slot: CallSlot) -> None:
         """What the exchange has to send, if it may leave now."""
@@ -139,13 +139,13 @@ class AsyncLink(LoopOwner, SlotPool):
     def end(self, slot: CallSlot, error: RaftnetError) -> None:
         """Its call gets no answer any more."""
         self.in_flight.pop(slot.number, None)
-        if slot.caller is None:
+        if slot.future is None:
             if self._on_abandoned is not None:
                 self._on_abandoned(slot, error)
-        elif not slot.caller.done():
-            slot.caller.set_exception(error)
+        elif not slot.future.done():
+            slot.future.set_exception(error)
             if slot.streaming:
-                slot.caller.exception()     # it looks for that when it goes on
+                slot.future.exception()     # it looks for that when it goes on
 
     def _out_of_time(self, slot: CallSlot) -> None:
         trouble = slot.trouble or self.search.trouble
@@ -186,14 +186,14 @@ class AsyncLink(LoopOwner, SlotPool):
             self._handle_refusals(refused)
 
     def _answered(self, slot: CallSlot) -> None:
-        caller = slot.caller
+        future = slot.future
         if not slot.streaming:
             del self.in_flight[slot.number]
-        if caller is None:
+        if future is None:
             if self._on_abandoned is not None:
                 self._on_abandoned(slot, None)
-        elif not caller.done():             # else it was cancelled, and looks for itself
-            caller.set_result(slot)
+        elif not future.done():             # else it was cancelled, and looks for itself
+            future.set_result(slot)
 
     def _handle_refusals(self, refused: list[tuple[CallSlot, Refusal]]) -> None:
         """Some requests were refused: try these again, here or elsewhere."""
@@ -202,7 +202,7 @@ class AsyncLink(LoopOwner, SlotPool):
         address, search, redirect = self._connection.address, self.search, None
         for slot, refusal in refused:
             code = refusal.code
-            if slot.caller is None and slot.request is None:
+            if slot.future is None and slot.request is None:
                 self.discard(slot)          # nobody wants it to happen any more
                 continue
             if code in RETRY_HERE and not self._half_close:       # the others go on
@@ -335,15 +335,15 @@ class AsyncLink(LoopOwner, SlotPool):
         for slot in list(self.in_flight.values()):
             self.forget_sent(slot)
             self._wake(slot)
-            if slot.caller is None and slot.request is None:
+            if slot.future is None and slot.request is None:
                 self.discard(slot)                  # nobody wants it to happen any more
 
     @staticmethod
     def _wake(slot: CallSlot) -> None:
         """A caller that is told of each answer may have something to do when the connection is
         lost, or there again."""
-        if slot.streaming and slot.caller is not None and not slot.caller.done():
-            slot.caller.set_result(slot)
+        if slot.streaming and slot.future is not None and not slot.future.done():
+            slot.future.set_result(slot)
 
     @property
     def address(self) -> str:

@@ -191,7 +191,7 @@ class AsyncRunner(ClientBase):
                 raise
             raise client_state.keep_resumed(resumed, error) from error
         except RaftnetError:
-            if slot.caller is not future:   # the client was closed, and takes care of it
+            if slot.future is not future:   # the client was closed, and takes care of it
                 pass
             elif slot.session.unanswered:
                 link.discard(slot)
@@ -248,11 +248,11 @@ class AsyncRunner(ClientBase):
 
 async def _end_sessions(link: AsyncLink, limit_s: float) -> None:
     """Tell the leader that they are done, where a connection is there."""
-    callers = []
+    futures = []
     if not link.is_connected:
         return
     for slot in link.used_sessions():
         slot.session.submit(commands.encode_close())
-        callers.append(link.begin(slot, slot.session, limit_s))
+        futures.append(link.begin(slot, slot.session, limit_s))
     # a session that is not closed expires by itself
-    await asyncio.gather(*callers, return_exceptions=True)
+    await asyncio.gather(*futures, return_exceptions=True)

@@ -22,9 +22,9 @@ class CallSlot:
 
     __slots__ = (
         "_reply",
-        "caller",
         "deadline",
         "exchange",
+        "future",
         "ids",
         "number",
         "request",
@@ -42,7 +42,7 @@ class CallSlot:
         self.used = session_clock()             # the session
         self.exchange: Exchange = self.session
         self.request: Command | None = None     # under way in the session
-        self.caller: asyncio.Future[CallSlot] | None = None
+        self.future: asyncio.Future[CallSlot] | None = None
         self.deadline = 0.0
         self.waits = False                      # the answer may take as long as the caller wants
         self.streaming = False                   # the caller is told of each answer

@@ -32,7 +32,7 @@ class AsyncStream:
         unsettled = client._caller.unsettled
         link = self._link = client._for_this_loop.link
         slot = self._slot = link.take()
-        slot.caller = None
+        slot.future = None
         session = slot.session
         unsettled.append(self.settle)
         try:
@@ -75,8 +75,8 @@ class AsyncStream:
         """Send what may be sent."""
         link, slot = self._link, self._slot
         link.check_owner()
-        if slot.caller is not None and slot.caller.done():
-            slot.caller.result()                # an error that came while nobody waited
+        if slot.future is not None and slot.future.done():
+            slot.future.result()                # an error that came while nobody waited
         limit_s = self._client.timeout_s        # between two answers
         if slot.number in link.in_flight:
             link.expect(slot, limit_s)
@@ -87,9 +87,9 @@ class AsyncStream:
     async def _progress(self) -> None:
         """Until something is answered."""
         self._push()
-        caller = self._slot.caller
-        assert caller is not None
-        await caller
+        future = self._slot.future
+        assert future is not None
+        await future
 
 
 async def _each(messages: MessagesAndNone) -> AsyncIterator[str | bytes | None]:

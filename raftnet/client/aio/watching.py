@@ -126,17 +126,17 @@ class AsyncWatching(Outages):
             raise NoAnswerError("this watch was closed", True)
         limit_s = math.inf if exchange.begun else self._until - clock()
         if slot.number in link.in_flight:
-            caller = link.expect(slot, limit_s)
+            future = link.expect(slot, limit_s)
             link.send(slot)                     # after a listing it is asked for again
         else:
-            caller = link.begin(slot, exchange, limit_s, streaming=True)
+            future = link.begin(slot, exchange, limit_s, streaming=True)
         try:
             if exchange.begun or self._until < math.inf:
-                await caller
+                await future
             else:
-                await asyncio.wait([caller], timeout=OUTAGE_S / 10)
-                if caller.done():
-                    caller.result()
+                await asyncio.wait([future], timeout=OUTAGE_S / 10)
+                if future.done():
+                    future.result()
         except RaftnetError:
             exchange.connection_lost()          # whoever goes on asks again
             raise
