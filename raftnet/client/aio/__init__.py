@@ -1,14 +1,12 @@
-"""The asyncio face of the client library: AsyncClient (client.py) and AsyncQueue (queue.py).
+"""The asyncio client. It shares client/calls and client/core with the blocking client.
 
-What the calls ask and give is defined in client/calls, and where the leader is looked for in
-client/core/leadersearch.py, for both faces. Here is how it travels:
+- client.py, queue.py: AsyncClient and AsyncQueue; methods.py adapts the blocking methods for them.
+- consumer.py, locks.py, stream.py, watching.py: counterparts of the blocking modules.
+- runner.py runs operations; cancelled.py cleans up after cancelled calls.
+- link.py: the shared connection to the leader; slots.py: the state of each call on it.
+- connection.py: a connection to one node; loopowner.py: the loop and process that own a link.
+- idempotent.py: a command that several processes may send, and that is executed once.
 
-- line.py: the connection that all calls of a client share, and what one call has of it, a CallSlot;
-- wire.py: a connection to one node; pulse.py: whether that lives;
-- once.py: a command that several processes may send, and that happens once;
-- spares.py: dequeues and leases whose callers were cancelled, and commands of the library's own;
-- consumer.py, locks.py, stream.py, watching.py: as the files of those names of the blocking face.
-
-Rules: a client belongs to one event loop and one process at a time. Waiting costs no timer, no task
-and no connection of its own: one sign of life is for all that wait.
+Rules: a client belongs to one event loop and one process at a time. A waiting call has no timer,
+task or connection of its own: one liveness check covers all of them.
 """

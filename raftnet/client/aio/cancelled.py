@@ -1,13 +1,13 @@
-"""What goes on without a caller. Calls whose callers were cancelled: no message is lost with them.
-Commands of the library's own, such as those that give messages back.
+"""CancelledCalls: keeps cancelled calls from losing messages, and runs the library's internal
+commands, such as those that return messages.
 
-A dequeue or lease goes on without its caller. For a moment the next call that asks for the same may
-have it, and what it brings: a loop with a time limit around each dequeue keeps its place that way,
-and sends nothing. After that its wait is ended, and messages that came go back to their queue.
+A cancelled dequeue or lease stays in flight and is parked for PARK_S. The next call for the same
+messages adopts it, so a loop with a timeout around each dequeue keeps its place and sends nothing.
+If no such call comes, the wait is ended and any messages go back to their queue.
 
-To end a wait, its request is sent again on another connection, on which nothing follows: then the
-node cancels it, or gives the reply that is kept (protocol.md, Connections). So no reply is lost on
-the way, the other calls go on, and each version of a node knows it.
+To end a wait, its request is sent again on a second connection, which is then half-closed. The node
+cancels the request or returns the stored reply (protocol.md, Connections). No reply is lost, other
+calls continue, and nodes of every version support this.
 """
 
 import asyncio
@@ -28,43 +28,43 @@ from raftnet.wire import commands
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 
-PARK_S = 0.2           # for the next call to come
+PARK_S = 0.2        # how long a cancelled call can be adopted
 
 
 class _Parked(NamedTuple):
     slot: CallSlot
-    until: float            # by the clock: then it is ended
+    until: float            # by `clock`: when parking ends
 
 
 class CancelledCalls:
-    """Those of one line, which it makes. `give_up_s`: for a request that puts something back."""
+    """The cancelled calls of one link, which it creates. `give_up_s` limits returning messages."""
 
     def __init__(self, nodes: Nodes, give_up_s: float) -> None:
         self.link = AsyncLink(nodes, self._on_abandoned)
         self._nodes = nodes
         self._give_up_s = give_up_s
-        self.parked: dict[int, _Parked] = {}          # by slot, the oldest first
+        self.parked: dict[int, _Parked] = {}        # by slot number, oldest first
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._internal: set[int] = set()         # slots of the library's own commands
+        self._internal: set[int] = set()        # slot numbers of internal commands
         self._park_s = PARK_S
 
-    # --- the caller goes
+    # --- cancelling a call
 
     def abandon(self, slot: CallSlot, future: "asyncio.Future[CallSlot]") -> None:
-        """The caller of a command was cancelled."""
-        if self.link.loop.is_closed():      # and nothing can be done any more
+        """Take over the slot of a command whose caller was cancelled."""
+        if self.link.loop.is_closed():      # nothing can be sent any more
             return
         if future.done() and not future.cancelled():
             if future.exception() is not None:
                 self.link.discard(slot)
                 return
-            slot = future.result()          # the answer was there
+            slot = future.result()          # the answer had already arrived
         slot.future = None
         request, session = slot.request, slot.session
         assert request is not None
         if not returns.takes(request.command):
-            slot.request = None             # it may happen still, as the caller must expect
+            slot.request = None             # it may still be executed, as documented
         if not session.unanswered:
             self._on_abandoned(slot, None)
         elif session.known:                 # it was never sent, or always refused
@@ -77,12 +77,12 @@ class CancelledCalls:
         if self._timer is None:
             self._timer = self.link.loop.call_later(self._park_s, self._on_timer)
 
-    # --- another one comes
+    # --- adopting a parked call
 
     def adopt(self, request: Command,
               limit_s: float) -> "tuple[CallSlot, asyncio.Future[CallSlot]] | None":
-        """A lane that brings what the call asks for, or has it, and the call's future for that;
-        None where there is none."""
+        """Return a parked slot whose request suits this one, and a future for its answer. Returns
+        None if there is no such slot."""
         if request.marked is None or not returns.takes(request.command):
             return None
         now = clock()
@@ -102,7 +102,7 @@ class CancelledCalls:
             return slot, future
         return None
 
-    # --- an answer comes, and nobody waits for it
+    # --- answers to abandoned calls
 
     def _on_abandoned(self, slot: CallSlot, error: RaftnetError | None) -> None:
         if error is not None:
@@ -117,7 +117,7 @@ class CancelledCalls:
             self._park(slot)
 
     def _hand_over(self, slot: CallSlot) -> bool:
-        """Give what came to a call that waits for the same; its own request takes this place."""
+        """Pass the messages to a call that waits for the same, and park that call's request."""
         assert slot.request is not None
         for other in self.link.in_flight.values():
             future, request = other.future, other.request
@@ -131,11 +131,11 @@ class CancelledCalls:
             return True
         return False
 
-    # --- nobody came
+    # --- parked calls that nobody adopted
 
     def _on_timer(self) -> None:
         self._timer, now = None, clock()
-        soon = now + self._park_s / 4      # those that were left at about the same time
+        soon = now + self._park_s / 4   # include calls parked at about the same time
         waiting = []
         for slot, until in list(self.parked.values()):
             if until > soon:
@@ -146,7 +146,7 @@ class CancelledCalls:
             elif slot.waits or slot.number not in self.link.in_flight:
                 del self.parked[slot.number]
                 waiting.append(slot)
-            else:                               # its answer is on its way
+            else:                               # its answer is on the way
                 self.parked[slot.number] = _Parked(slot, now + PARK_S)
         if waiting:
             self._start(self._end_waits(waiting))
@@ -161,7 +161,7 @@ class CancelledCalls:
         return task
 
     async def _end_waits(self, slots: list[CallSlot]) -> None:
-        """Have the node cancel them, or tell what came."""
+        """Make the node cancel these waiting requests, or return their results."""
         link = self.link
         other = AsyncLink(self._nodes, half_close=True)
         other.search.target = link.address or None
@@ -184,7 +184,7 @@ class CancelledCalls:
             self._on_abandoned(slot, error if isinstance(error, RaftnetError) else None)
 
     async def _put_back(self, slot: CallSlot) -> None:
-        """Its messages, into their queue."""
+        """Return the messages in the slot's reply to their queue."""
         request, payload = slot.request, _payload(slot)
         assert request is not None
         self.link.give_back(slot)
@@ -192,16 +192,16 @@ class CancelledCalls:
             for command in returns.give_back(request, payload):
                 await self.run_internal(command)
         except (RaftnetError, asyncio.CancelledError) as error:
-            if request.command[OPERATION_AT] == Operation.DEQUEUE:      # a lease ends by itself
+            if request.command[OPERATION_AT] == Operation.DEQUEUE:      # a lease expires anyway
                 self._report([request], "took messages that could not all be put back: "
                              f"{error or 'no answer in time'}", commands.decode_messages(payload))
             if not isinstance(error, RaftnetError):
                 raise
 
-    # --- commands of the library's own
+    # --- internal commands
 
     async def run_internal(self, command: Command, limit_s: float | None = None) -> Any:
-        """What it gives. It goes on while the client is being closed."""
+        """Run a command and return its result. `end_calls` does not interrupt it."""
         link = self.link
         slot = link.take()
         self._internal.add(slot.number)
@@ -218,14 +218,14 @@ class CancelledCalls:
         return found
 
     def run_in_background(self, command: Command) -> asyncio.Task[None]:
-        """Have it done, whatever becomes of the caller, if that takes no longer than END_S."""
+        """Run a command in its own task for at most END_S, even if the caller is cancelled."""
         return self._start(self._run_quietly(command))
 
     async def _run_quietly(self, command: Command) -> None:
         with contextlib.suppress(RaftnetError):
             await self.run_internal(command, END_S)
 
-    # --- what is told
+    # --- reporting lost messages
 
     def _report_unknown(self, slots: list[CallSlot], why: str) -> None:
         taken = [slot.request for slot in slots if slot.request is not None
@@ -235,16 +235,16 @@ class CancelledCalls:
 
     def _report(self, requests: list[Command], text: str,
                 messages: Iterable[tuple[int, bytes]] = ()) -> None:
-        """The program's handler for such things; without one it is logged."""
+        """Call the event loop's exception handler, which logs the problem by default."""
         queues = ", ".join(sorted({returns.queue_of(request.command) for request in requests}))
         self.link.loop.call_exception_handler({
             "message": f"raftnet: a cancelled dequeue ({queues}) {text}",
             "messages": list(messages)})
 
-    # --- the end
+    # --- closing
 
     def end_calls(self) -> None:
-        """All that are under way end now. What dequeues and leases bring is put back."""
+        """Fail the program's calls in flight. Dequeues and leases among them are parked."""
         for slot in list(self.link.in_flight.values()):
             future, exchange = slot.future, slot.exchange
             if future is None or future.done() or slot.number in self._internal:
@@ -260,12 +260,12 @@ class CancelledCalls:
                                       "was executed", False, exchange.resume)
             future.set_exception(error)
             if slot.streaming:
-                future.exception()          # it looks for that when it goes on
+                future.exception()          # mark as retrieved: the caller checks it later
 
     async def settle(self) -> None:
-        """Nobody comes any more: have all of them ended, and everything put back."""
+        """End all parked calls now, and wait until their messages are returned."""
         self._park_s = 0.0
-        await asyncio.sleep(0)          # loops over messages that end now give theirs back
+        await asyncio.sleep(0)          # let ending consumer loops return their messages
         while self.parked or self._tasks:
             self.parked = {slot.number: _Parked(slot, 0.0) for slot, _ in self.parked.values()}
             if self._timer is not None:
@@ -277,7 +277,7 @@ class CancelledCalls:
                 await asyncio.sleep(0.001)
 
     def close(self) -> None:
-        """End what is left, and tell what that may lose."""
+        """Cancel the remaining work, which reports any messages that may be lost."""
         if self._timer is not None:
             self._timer.cancel()
         for task in self._tasks:
@@ -285,13 +285,13 @@ class CancelledCalls:
         self.link.close()
 
     async def wait_closed(self) -> None:
-        """What `close` ended has said what it may lose."""
+        """Wait until the tasks that `close` cancelled have made their reports."""
         if self._tasks:
             await asyncio.wait(self._tasks)
 
 
 def _payload(slot: CallSlot) -> bytes:
-    """The messages that its answer has; b"": none."""
+    """Return the encoded messages in the slot's reply, or b"" if it has none."""
     results = slot.reply().results
     if not results:
         return b""

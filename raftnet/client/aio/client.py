@@ -134,7 +134,7 @@ class AsyncClient(AsyncRunner):
         kv = absent("only a blocking client has keys as a dict, as kv[key] can't be awaited: "
                     "use `await client.kv_get(key)`, kv_put, kv_delete, kv_list")
 
-    # --- one at a time
+    # --- locks
 
     def lock(self, name: str | bytes, ttl_s: Time = 10.0,
              wait_s: Time | None = None) -> AsyncLock:

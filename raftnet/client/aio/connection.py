@@ -1,7 +1,6 @@
-"""A connection to one node, in an event loop: dial, greet, send, receive.
+"""One asyncio connection to one node: dial, greet, send, receive.
 
-Rules: as in blocking/connection.py. Frames are kept until a caller asks for them (`frames`) or
-subscribes to them (`tell`).
+Rules: as in blocking/connection.py. Frames are buffered until `frames` or `subscribe` is called.
 """
 
 import asyncio
@@ -23,11 +22,11 @@ from raftnet.wire.frames import FrameReader
 from raftnet.wire.requests import NO_CLUSTER
 
 Frame = tuple[int, int, bytes]          # kind, request id, body
-_IDLE_MAX = 2                           # connections to a node
+_IDLE_MAX = 2                           # idle connections per node
 
 
 class AsyncConnection(asyncio.Protocol):
-    """A greeted connection, once `dial` gives it. Its attributes are a Connection's."""
+    """A connection, greeted once `dial` returns it. Its public attributes match Connection's."""
 
     def __init__(self, address: str) -> None:
         self.address = address
@@ -43,17 +42,17 @@ class AsyncConnection(asyncio.Protocol):
         self._on_end: Callable[[Exception], None] | None = None
         self._kept: list[Frame] = []
         self._waiter: asyncio.Future[None] | None = None
-        self._error: Exception | None = None    # why it ended
+        self._error: Exception | None = None    # why the connection ended
 
     # --- called by the event loop
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """It can be written to."""
+        """Keep the transport for writing."""
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
 
     def data_received(self, data: bytes) -> None:
-        """Bytes came."""
+        """Decode the bytes and deliver the complete frames."""
         self._heard_at = clock()
         reader = self._reader
         frames = reader.feed(data)
@@ -63,10 +62,10 @@ class AsyncConnection(asyncio.Protocol):
             self._ended(reader.error)
 
     def connection_lost(self, error: Exception | None) -> None:
-        """It ended, or was closed here."""
+        """Record that either side closed the connection."""
         self._ended(error or ConnectionResetError(f"{self.address} closed the connection"))
 
-    # --- in
+    # --- receiving
 
     def _keep(self, frames: list[Frame]) -> None:
         self._kept += frames
@@ -85,11 +84,11 @@ class AsyncConnection(asyncio.Protocol):
 
     @property
     def has_ended(self) -> bool:
-        """Whether nothing more can come."""
+        """Whether the connection has ended."""
         return self._error is not None
 
     async def frames(self) -> list[Frame]:
-        """What has come, at least one frame. Raises OSError or FrameError where no more can."""
+        """Wait for at least one frame. Raises OSError or FrameError if the connection has ended."""
         while not self._kept:
             if self._error is not None:
                 raise self._error
@@ -100,7 +99,7 @@ class AsyncConnection(asyncio.Protocol):
 
     def subscribe(self, take: Callable[[list[Frame]], None],
                   on_end: Callable[[Exception], None]) -> None:
-        """From now on `take` gets what comes, and `on_end` why no more does."""
+        """Pass all frames to `take` from now on, and the error that ends them to `on_end`."""
         self._on_frames, self._on_end = take, on_end
         kept, self._kept = self._kept, []
         if kept:
@@ -108,16 +107,16 @@ class AsyncConnection(asyncio.Protocol):
         if self._error is not None:
             on_end(self._error)
 
-    # --- out
+    # --- sending
 
     def write(self, data: bytes) -> None:
-        """Send it; what cannot leave yet is kept."""
+        """Send the data. The transport buffers bytes that cannot be sent yet."""
         assert self._transport is not None
         self._written_bytes += len(data)
         self._transport.write(data)
 
     def write_end(self) -> None:
-        """Nothing more is sent, and the node ends what waits here. Its answers still come."""
+        """Half-close: the node ends the waiting requests, and its answers still arrive."""
         assert self._transport is not None
         if not self._transport.is_closing():
             self._transport.write_eof()
@@ -134,12 +133,12 @@ class AsyncConnection(asyncio.Protocol):
 
     @property
     def unsent_bytes(self) -> int:
-        """How many have yet to leave."""
+        """The number of bytes in the transport's write buffer."""
         assert self._transport is not None
         return self._transport.get_write_buffer_size()
 
     def close(self) -> None:
-        """End it, and tell nobody."""
+        """Close the connection without notifying the subscriber."""
         self._on_end = None
         self._on_frames = lambda _: None
         if self._transport is not None:
@@ -154,7 +153,7 @@ async def dial(endpoint: Endpoint, limit_s: float, dial_s: float = math.inf) -> 
     connection = AsyncConnection(address)
     try:
         sock = await _connect(address, min(limit_s, dial_s))
-    except UnicodeError as error:       # what the encoding of host names says of a..b
+    except UnicodeError as error:       # the IDNA codec rejects names such as a..b
         raise MalformedError(f"{address} is not an address: {error}") from error
     try:
         send_promptly(sock)
@@ -177,16 +176,16 @@ async def dial(endpoint: Endpoint, limit_s: float, dial_s: float = math.inf) -> 
 
 
 def _within(seconds: float) -> contextlib.AbstractAsyncContextManager:
-    """A time limit, if it is one."""
+    """Return an asyncio timeout; math.inf means no limit."""
     return asyncio.timeout(None if seconds == math.inf else max(0.0, seconds))
 
 
 async def _connect(address: str, limit_s: float) -> socket.socket:
-    """A connected socket: the addresses of a name in turn, within that time for all of them. The
-    system's look-up of a name has its own time limit."""
+    """Try each address of the host in turn and return a connected socket. `limit_s` covers all
+    attempts, but not the name lookup, which has the system's own timeout."""
     loop = asyncio.get_running_loop()
     host, port = parse_address(address)
-    try:            # a number needs no look-up, and so no thread
+    try:            # a numeric address needs no lookup, and so no thread
         candidates = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM,
                                         flags=socket.AI_NUMERICHOST)
     except socket.gaierror:
@@ -211,15 +210,14 @@ async def _connect(address: str, limit_s: float) -> socket.socket:
 
 
 class IdleConnections:
-    """Connections between two questions, some for each node: whoever asks the same nodes all day
-    need not dial each time."""
+    """A pool of idle connections per node, so that frequent polling does not dial each time."""
 
     def __init__(self) -> None:
         self._idle: dict[str, list[AsyncConnection]] = {}
         self._closed = False
 
     def take(self, address: str) -> AsyncConnection | None:
-        """One that has not ended."""
+        """Return an open connection to that node, or None."""
         connections = self._idle.get(address, [])
         while connections:
             connection = connections.pop()
@@ -228,7 +226,7 @@ class IdleConnections:
         return None
 
     def keep(self, connection: AsyncConnection) -> None:
-        """It was answered, and asks nothing now."""
+        """Store a connection that has no request in flight, or close it if there is no room."""
         connections = self._idle.setdefault(connection.address, [])
         if self._closed or len(connections) >= _IDLE_MAX:
             connection.close()
@@ -236,12 +234,12 @@ class IdleConnections:
             connections.append(connection)
 
     def drop(self, address: str) -> None:
-        """Those to that node may be as dead as one that got no answer."""
+        """Close the connections to a node after one failed: the others may be dead too."""
         for connection in self._idle.pop(address, []):
             connection.close()
 
     def close(self) -> None:
-        """Close them all, and those that are kept from now on."""
+        """Close all connections, including any passed to `keep` later."""
         self._closed = True
         for address in list(self._idle):
             self.drop(address)
@@ -258,7 +256,7 @@ async def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, 
             if connection is not None:
                 try:
                     await _exchange(connection, read)
-                except ConnectionError:         # it ended while nobody asked
+                except ConnectionError:         # the connection ended while it was idle
                     read.connection_lost()
                     connection.close()
                     connection = None
@@ -280,7 +278,7 @@ async def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, 
 
 
 async def _exchange(connection: AsyncConnection, read: Read) -> None:
-    """Until it is answered."""
+    """Send the request and wait for its answer."""
     connection.write(read.output(clock()))
     while read.answer is None:
         for frame in await connection.frames():

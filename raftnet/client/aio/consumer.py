@@ -1,10 +1,10 @@
-"""AsyncConsumer: the messages of a queue one after the other, for an `async for` loop.
+"""AsyncConsumer: iterates over the messages of a queue in an `async for` loop.
 
-Rules: what is asked, and when, is calls/consuming.py's affair. Leases are extended by a task that
-is there while messages are held: a loop that waits costs none. Nothing tells an iterator that its
-loop was left, except that nobody refers to it any more. What it holds then goes back before the
-next call of the same task, and before the client is closed. Messages that the program has to settle
-stay leased until it has done so, or until the client is closed.
+Rules: calls/consuming.py decides which requests to send. A task extends the leases only while
+messages are held, so a waiting loop needs none. An iterator learns that its loop was left only when
+it is garbage collected. Its messages are then returned before the same task's next call, and before
+the client closes. Messages that the program must settle stay leased until it does so, or until the
+client closes.
 """
 
 import asyncio
@@ -30,12 +30,12 @@ class AsyncConsumer:
                  wait_s: Time | None, consumer: str | None, auto_ack: bool = True) -> None:
         self._client = client
         self._is_stopped = False
-        self._loop: asyncio.AbstractEventLoop | None = None     # that of the newest loop over this
+        self._loop: asyncio.AbstractEventLoop | None = None     # of the latest `async for`
         self._waits: set[asyncio.Timeout] = set()
         self._begin = lambda: Consuming(
             client._caller, queue, lease_s, prefetch, wait_s, consumer, lambda: self._is_stopped,
             warn, auto_ack=auto_ack)
-        self._begin()                   # wrong arguments are told here and now
+        self._begin()                   # raises now for invalid arguments
 
     def stop(self) -> None:
         """End the loop, when the message of now is done with. Another thread or a signal handler
@@ -50,7 +50,7 @@ class AsyncConsumer:
         return _MessageIterator(self)
 
     async def _perform(self, request: Command) -> Any:
-        """What the request gives; None where the end was asked for while it waited."""
+        """Run the request and return its result, or None if `stop` interrupted its wait."""
         if not request.wait_s:
             return await self._client._send(request)
         with contextlib.suppress(TimeoutError):
@@ -68,15 +68,14 @@ class AsyncConsumer:
 
 
 class _MessageIterator:
-    """One loop. Where a call ended it, by an error or as it was cancelled, the next call begins
-    anew."""
+    """The iterator of one `async for` loop. It starts again after an error or a cancellation."""
 
     def __init__(self, consumer: AsyncConsumer) -> None:
         self._consumer = consumer
         self._client = consumer._client
         self._consuming = consumer._begin()
         self._steps = self._consuming.steps()
-        self._current: Any = None           # the message of this turn
+        self._current: Any = None           # the message of this iteration
         self._keeper = _LeaseKeeper(self._client, self._consuming)
 
     def __aiter__(self) -> Self:
@@ -86,7 +85,7 @@ class _MessageIterator:
         try:
             await self._end_turn()
             message = self._current = await self._next()
-        except BaseException:           # whose traceback may keep this object for long
+        except BaseException:           # the traceback may keep this object alive for long
             self._keeper.leave()
             self._steps = self._consuming.steps()
             raise
@@ -103,7 +102,7 @@ class _MessageIterator:
             return
         try:
             await asyncio.sleep(0)
-        except asyncio.CancelledError:      # the turn was complete all the same
+        except asyncio.CancelledError:      # the iteration was complete nevertheless
             if self._consuming.claim(message):
                 self._consuming.held.drop(message)
                 self._keeper.finish(leases.ack(message))
@@ -134,14 +133,14 @@ class _MessageIterator:
             return None
 
     def _check(self) -> None:
-        """A loop does not go on in another event loop or process, or after `close`."""
+        """Raise NoAnswerError in another event loop or process, or after the client was closed."""
         self._keeper.link.check_owner()
         if self._client._cancelled is not self._keeper.cancelled:
             raise NoAnswerError("the client was closed before this loop ended: what was not "
                                 "acknowledged comes back when its lease ends", True)
 
     def __del__(self) -> None:
-        keeper = self.__dict__.get("_keeper")       # none, where that is refused
+        keeper = self.__dict__.get("_keeper")       # missing if __init__ raised
         if keeper is None or keeper.link.forks != forks.count:
             return
         try:
@@ -177,10 +176,10 @@ class _LeaseKeeper:
     async def _extend(self) -> None:
         while self._held:
             await asyncio.sleep(self._every_s)
-            if self._client._cancelled is not self.cancelled:     # it was closed
+            if self._client._cancelled is not self.cancelled:   # the client was closed
                 return
             for command in self._held.extensions():
-                with contextlib.suppress(RaftnetError):     # the next time, perhaps
+                with contextlib.suppress(RaftnetError):     # retried in the next round
                     await self.cancelled.run_internal(command)
 
     async def wait_for_change(self) -> None:
@@ -194,7 +193,7 @@ class _LeaseKeeper:
             self._changed = None
 
     def _on_change(self) -> None:
-        """Called in any thread: a blocking client may settle the message."""
+        """Schedule _notice_change. Any thread may call this: a blocking client can settle too."""
         if self._changed is not None or self._has_left:
             with contextlib.suppress(RuntimeError):         # the event loop is closed
                 self.link.loop.call_soon_threadsafe(self._notice_change)
@@ -207,7 +206,7 @@ class _LeaseKeeper:
             self._task = None
 
     def leave(self) -> None:
-        """Give back what the loop still holds, and end once the program has settled the rest."""
+        """Return the loop's messages, and stop once the program has settled those it was handed."""
         command = self._held.leave()
         self._has_left = True
         self._notice_change()

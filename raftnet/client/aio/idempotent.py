@@ -1,13 +1,12 @@
-"""One command under a session whose name is known to whoever may have to send it again, and a
-client for it.
+"""Idempotent commands: each runs alone in a named session, so that any process can send it again.
 
-Any process may send such a command, also several at once: it happens once, and all of them get the
-same reply. For that, nothing ever acknowledges the reply, so that the cluster keeps it until the
-session expires. The leader answers only the one that sent last. So each sends again every REPEAT_S,
-until it has the reply.
+Several processes may send the command at once. It is executed once and all get the same reply,
+because the reply is never acknowledged and the cluster keeps it until the session expires. The
+leader answers only the latest sender, so each sender repeats it every REPEAT_S until it is
+answered.
 
-Rules: a command that is sent again must be read as it was first: the client gives commands in the
-oldest form alone, whatever the nodes know meanwhile.
+Rules: a repeated command must be decoded like the first one, so IdempotentClient always uses the
+oldest form of a command, whichever forms the nodes support.
 """
 
 import asyncio
@@ -33,30 +32,30 @@ REPEAT_S = 2.0
 
 
 class _NamedSession(ClientSession):
-    """Other processes may have sent its only command, so that silence never means that it was not
-    executed. A refusal for good does: nodes look for the reply first."""
+    """A session whose only command other processes may have sent, so a missing answer never proves
+    that it was not executed. A final refusal does, as nodes look for a stored reply first."""
 
     @property
     def known(self) -> bool:
-        """Whether the command was not executed, by anybody."""
+        """Whether the command was certainly not executed for any sender."""
         return self.dead
 
     @property
     def resume(self) -> str | None:     # type: ignore[override]
-        """None where this process has not sent it."""
+        """The resume token, or None if this process has not sent the command."""
         return None if super().known else super().resume
 
 
 async def send_idempotent(client: AsyncClient, session: bytes, command: Command[Any],
                           only_asks: bool) -> Reply:
-    """The reply to the only command of that session, over the connection of the client. With
-    `only_asks` it is not executed where the session is unknown: RefusedError SESSION_EXPIRED.
+    """Send the session's only command over the client's link and return the reply. With
+    `only_asks`, an unknown session does not execute it: RefusedError SESSION_EXPIRED.
 
-    Raises RefusedError where it was not executed, and NoAnswerError where nobody knows; `resume` is
-    None there if this call has sent nothing."""
+    Raises RefusedError if the command was not executed, and NoAnswerError if the outcome is
+    unknown. That error's `resume` is None if this call sent nothing."""
     link = client._for_this_loop.link
     slot = link.take()
-    own = slot.session          # of calls without a name, which would else begin another one
+    own = slot.session          # restored below, or the next call would open a new session
     slot.session = _NamedSession(session, 1, slot.ids, late=only_asks)
     slot.session.submit(command.command)
     future = link.begin(slot, slot.session, command.wait_s + client.timeout_s, command.wait_s > 0)
@@ -71,22 +70,22 @@ async def send_idempotent(client: AsyncClient, session: bytes, command: Command[
 
 
 class _OldestForms(ClientState):
-    """Of a client that must not follow what the nodes know."""
+    """A ClientState that never uses the newest form of a command."""
 
     @property
     def takes_newest(self) -> bool:
-        """Never."""
+        """Always False."""
         return False
 
 
 class IdempotentClient(AsyncClient):
-    """A client for one command, which `perform` performs. It has the methods of the AsyncClient
-    that it is made of, reads by means of that, and refuses what needs more than one command, or a
-    connection: MalformedError, before anything is done."""
+    """A client that runs one command, through `perform`. It has the methods of `client` and reads
+    through it. A call that needs several commands, or a connection, raises MalformedError before
+    anything is done."""
 
     def __init__(self, client: AsyncClient,
                  perform: Callable[[Command[Any]], Awaitable[Any]]) -> None:
-        # It has nothing of its own that must be closed, unlike the one that __init__ makes.
+        # No super().__init__: this client owns nothing that must be closed.
         self._client = client
         self._perform_once = perform
         self._commands = itertools.count()
@@ -98,11 +97,11 @@ class IdempotentClient(AsyncClient):
         self._own = CallerState(self._client_state)
 
     def queue(self, name: str = "default") -> "IdempotentQueue":
-        """The queue of that name."""
+        """Return the queue of that name."""
         return IdempotentQueue(self, name)
 
     @property
-    def _caller(self) -> CallerState:          # type: ignore[override]
+    def _caller(self) -> CallerState:       # type: ignore[override]
         return self._own
 
     @property
@@ -132,24 +131,24 @@ def _refused(what: str) -> Any:
 
 
 class IdempotentQueue(AsyncQueue):
-    """A queue of an IdempotentClient. One wait is one command: it ends after dequeues.WAIT_PIECE_S
-    at most, or when the process ends that asked for it last."""
+    """A queue of an IdempotentClient. A wait is a single command: it ends after at most
+    dequeues.WAIT_PIECE_S, or when the process that sent it last exits."""
 
-    async def dequeue(self, wait_s: Time = 0.0,        # type: ignore[override]
+    async def dequeue(self, wait_s: Time = 0.0,     # type: ignore[override]
                       lease_s: Time | None = None) -> Message | AsyncLeasedMessage | None:
-        """As Queue.dequeue."""
+        """Take one message, like Queue.dequeue."""
         found = (await self.dequeue_many(1, wait_s) if lease_s is None
                  else await self.lease(lease_s, 1, wait_s))
         return found[0] if found else None
 
     async def dequeue_many(self, count: int, wait_s: Time = 0.0) -> list[Message]:
-        """As Queue.dequeue_many."""
+        """Take up to `count` messages, like Queue.dequeue_many."""
         return await self._perform(dequeues.dequeue_once(
             self._name, check_count(count), _one_wait(wait_s)))
 
     async def lease(self, lease_s: Time, count: int = 1, wait_s: Time = 0.0,
                     consumer: str | None = None) -> list[AsyncLeasedMessage]:
-        """As Queue.lease. Of messages whose lease has ended since, none is given again."""
+        """Lease messages, like Queue.lease. A repeat omits those whose lease has ended since."""
         return await self._perform(leases.lease_once(
             self._caller, self._name, to_seconds(lease_s, "lease"), check_count(count),
             _one_wait(wait_s), consumer))

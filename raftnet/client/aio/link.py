@@ -1,10 +1,10 @@
-"""The connection to the leader that all calls of a client share, made anew as often as needed.
+"""AsyncLink: the connection to the leader that all calls of a client share. It reconnects itself.
 
-Rules: each call has a CallSlot while it is under way, and whoever has begun one gives it back.
-Where to go, and when again, is decided as for the blocking Link (leadersearch.py). While connected,
-a call is written and answered without any task of ours; one task looks for the leader.
+Rules: each call in flight holds a CallSlot, and the code that began the call gives the slot back.
+core/leadersearch.py decides which node to try and when, as for the blocking Link. One task searches
+for the leader; while connected, calls are sent and answered without any task of the library.
 
-One timer is for all calls: it ends those whose time is up, and checks the node (core/liveness.py).
+One timer serves all calls: it fails the overdue ones and checks the node (core/liveness.py).
 """
 
 import asyncio
@@ -35,9 +35,9 @@ _ERROR = int(Kind.ERROR)
 
 
 class AsyncLink(LoopOwner, SlotPool):
-    """`forsaken` is told of each lane without a caller whose answer came, or cannot come any more
-    (an error). With `ends`, nothing more is sent on a connection once all that was begun has been:
-    the node then ends what waits there (protocol.md, Connections)."""
+    """The shared connection. `on_abandoned` is called when a slot without a future is answered or
+    fails. With `half_close`, the connection is shut down for writing after all calls are sent, so
+    that the node ends those that wait (protocol.md, Connections)."""
 
     def __init__(self, nodes: Nodes,
                  on_abandoned: Callable[[CallSlot, RaftnetError | None], None] | None = None,
@@ -46,32 +46,32 @@ class AsyncLink(LoopOwner, SlotPool):
         SlotPool.__init__(self)
         self.nodes = nodes
         self.search = LeaderSearch(nodes)
-        self.has_moved_calls = False          # what was begun here is answered elsewhere
+        self.has_moved_calls = False        # calls sent here have moved to another connection
         self.is_closed = False
         self._on_abandoned = on_abandoned
         self._half_close = half_close
         # the connection
         self._connection: AsyncConnection | None = None
-        self._is_ready = False          # what is begun may be sent at once
+        self._is_ready = False          # new calls can be sent at once
         self._dialled = ""
         self._search_task: asyncio.Task[None] | None = None
-        self._pause_s = 0.0             # before the next try
-        self._write_now = True           # nothing was written since bytes came last
-        self._outgoing: list[bytes] = []        # leaves when the tasks have had their turn
+        self._pause_s = 0.0             # before the next attempt
+        self._write_now = True          # nothing was written since frames last arrived
+        self._outgoing: list[bytes] = []        # sent after the ready tasks have run
         # the timer
         self._timer: asyncio.TimerHandle | None = None
-        self._timer_at = math.inf        # when it strikes; inf: there is none
-        self._due = math.inf            # no call's time is up before this
+        self._timer_at = math.inf       # when the timer fires; inf if it is not set
+        self._due = math.inf            # no call times out before this
         self._liveness = Liveness(nodes, clock(), half_close)
         self._quiet_s = nodes.timeouts.quiet_s("")      # a new call is checked after this time
 
     @property
     def is_connected(self) -> bool:
-        """Whether there is a connection now."""
+        """Whether the link has a connection now."""
         return self._connection is not None
 
     def awaited(self) -> str:
-        """What the calls under way wait for, for people."""
+        """Describe what the calls in flight are waiting for."""
         if not self.in_flight:
             return ""
         if self._connection is None:
@@ -82,8 +82,8 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def begin(self, slot: CallSlot, exchange: Exchange, limit_s: float, waits: bool = False,
               streaming: bool = False) -> "asyncio.Future[CallSlot]":
-        """Have it sent. The future gives the lane that has the answer, or raises RefusedError or
-        NoAnswerError."""
+        """Start a call. The future returns the slot that holds the answer, or raises RefusedError
+        or NoAnswerError."""
         slot.exchange, slot.waits, slot.streaming = exchange, waits, streaming
         self.in_flight[slot.number] = slot
         future = self.expect(slot, limit_s)
@@ -94,18 +94,18 @@ class AsyncLink(LoopOwner, SlotPool):
         return future
 
     def expect(self, slot: CallSlot, limit_s: float) -> "asyncio.Future[CallSlot]":
-        """The next answer to something that was begun."""
+        """Return a future for the next answer to a call in flight."""
         future = slot.future = self.loop.create_future()
         now = clock()
         slot.deadline = deadline = now + limit_s
-        if deadline < self._due:        # noqa: PLR1730  # each call comes here: min() takes longer
+        if deadline < self._due:        # noqa: PLR1730  # hot path: min() is slower
             self._due = deadline
         if now + self._quiet_s < self._timer_at or deadline < self._timer_at:
             self._schedule_check(now)
         return future
 
     def send(self, slot: CallSlot) -> None:
-        """What the exchange has to send, if it may leave now."""
+        """Send the pending output of the slot's exchange, if the link is ready."""
         if not self._is_ready:
             return
         data = slot.exchange.output(session_clock())
@@ -115,13 +115,13 @@ class AsyncLink(LoopOwner, SlotPool):
             self.write(data)
 
     def repeat(self, slot: CallSlot) -> None:
-        """Send what it has sent before once more, unless that has yet to leave."""
+        """Send the slot's request again, unless bytes are still waiting in the write buffer."""
         if self._is_ready and self._connection is not None and not self._connection.unsent_bytes:
             self.forget_sent(slot)
             self.send(slot)
 
     def write(self, data: bytes) -> None:
-        """Send a frame. Those of many tasks that go on at once leave together."""
+        """Send a frame. Frames of tasks that run in the same loop iteration are batched."""
         if self._write_now:
             self._write_now = False
             assert self._connection is not None
@@ -137,7 +137,7 @@ class AsyncLink(LoopOwner, SlotPool):
             self._connection.write(b"".join(outgoing))
 
     def end(self, slot: CallSlot, error: RaftnetError) -> None:
-        """Its call gets no answer any more."""
+        """Fail the slot's call with this error."""
         self.in_flight.pop(slot.number, None)
         if slot.future is None:
             if self._on_abandoned is not None:
@@ -145,7 +145,7 @@ class AsyncLink(LoopOwner, SlotPool):
         elif not slot.future.done():
             slot.future.set_exception(error)
             if slot.streaming:
-                slot.future.exception()     # it looks for that when it goes on
+                slot.future.exception()     # mark as retrieved: the caller checks it later
 
     def _out_of_time(self, slot: CallSlot) -> None:
         trouble = slot.trouble or self.search.trouble
@@ -153,7 +153,7 @@ class AsyncLink(LoopOwner, SlotPool):
             trouble.problem = f"{self._dialled}: no answer in time"
         self.end(slot, trouble.out_of_time(slot.exchange))
 
-    # --- what comes
+    # --- incoming frames
 
     def _on_frames(self, frames: list[Frame]) -> None:
         self._write_now = not self._outgoing
@@ -192,20 +192,20 @@ class AsyncLink(LoopOwner, SlotPool):
         if future is None:
             if self._on_abandoned is not None:
                 self._on_abandoned(slot, None)
-        elif not future.done():             # else it was cancelled, and looks for itself
+        elif not future.done():             # a cancelled call finds the answer in `abandon`
             future.set_result(slot)
 
     def _handle_refusals(self, refused: list[tuple[CallSlot, Refusal]]) -> None:
-        """Some requests were refused: try these again, here or elsewhere."""
+        """Retry refused requests on this node or another, or fail them if the refusal is final."""
         if self._connection is None:
             return
         address, search, redirect = self._connection.address, self.search, None
         for slot, refusal in refused:
             code = refusal.code
             if slot.future is None and slot.request is None:
-                self.discard(slot)          # nobody wants it to happen any more
+                self.discard(slot)          # cancelled, so it is not retried
                 continue
-            if code in RETRY_HERE and not self._half_close:       # the others go on
+            if code in RETRY_HERE and not self._half_close:     # other calls are not affected
                 trouble = slot.trouble = slot.trouble or Trouble()
                 trouble.note(address, refusal)
                 now = clock()
@@ -228,7 +228,7 @@ class AsyncLink(LoopOwner, SlotPool):
             self._start_search()
 
     def _has_time(self, slot: CallSlot, now: float) -> bool:
-        """Whether an answer can come before its end; and if not, whether it matters."""
+        """Return whether to send: an answer can arrive in time, or the outcome is unknown."""
         assert self._connection is not None
         timeouts = self.nodes.timeouts
         rest_s = max(LAST_TRY_S, 2 * timeouts.round_trip_s(self._connection.address))
@@ -241,7 +241,7 @@ class AsyncLink(LoopOwner, SlotPool):
     # --- the connection
 
     def _start_search(self) -> None:
-        """Have everything under way sent to whoever leads."""
+        """Find the leader in a task, then send it all calls in flight."""
         self._is_ready = False
         if self.is_closed:
             self._end_all()
@@ -258,7 +258,7 @@ class AsyncLink(LoopOwner, SlotPool):
                     await self._connect()
                 else:
                     break
-        except Exception as error:          # a fault of ours: nobody may hang for it
+        except Exception as error:          # a bug in the library must not leave callers hanging
             for slot in list(self.in_flight.values()):
                 self.end(slot, RaftnetError(f"{type(error).__name__}: {error}"))
             raise
@@ -315,7 +315,7 @@ class AsyncLink(LoopOwner, SlotPool):
         connection.subscribe(self._on_frames, self._on_lost)
 
     def _on_lost(self, error: Exception) -> None:
-        """The connection ended, brought damage, or was silent for too long."""
+        """Handle a connection that ended, delivered damaged data or was silent for too long."""
         if self._connection is None:
             return
         address = self._connection.address
@@ -327,7 +327,7 @@ class AsyncLink(LoopOwner, SlotPool):
             self.nodes.left(address, clock())
 
     def _drop(self) -> None:
-        """Leave the connection: what was sent on it may or may not have been executed."""
+        """Close the connection. Requests sent on it may or may not have been executed."""
         assert self._connection is not None
         self._connection.close()
         self._connection, self._is_ready, self.has_moved_calls = None, False, False
@@ -336,29 +336,28 @@ class AsyncLink(LoopOwner, SlotPool):
             self.forget_sent(slot)
             self._wake(slot)
             if slot.future is None and slot.request is None:
-                self.discard(slot)                  # nobody wants it to happen any more
+                self.discard(slot)                  # cancelled, so it is not retried
 
     @staticmethod
     def _wake(slot: CallSlot) -> None:
-        """A caller that is told of each answer may have something to do when the connection is
-        lost, or there again."""
+        """Wake a streaming caller, which may have to act when the connection is lost or back."""
         if slot.streaming and slot.future is not None and not slot.future.done():
             slot.future.set_result(slot)
 
     @property
     def address(self) -> str:
-        """Of the node that it is connected to; "" where it is not."""
+        """The address of the connected node, or "" without a connection."""
         return "" if self._connection is None else self._connection.address
 
     def forget_sent(self, slot: CallSlot) -> None:
-        """What it has sent must be sent again."""
+        """Mark the slot's requests to be sent again."""
         if slot.waits:
             slot.session.heard(self._liveness.received_until)
         slot.exchange.connection_lost()
         slot.trouble = None
 
     def close(self) -> None:
-        """End it at once."""
+        """Close the link now and fail all calls in flight."""
         self.is_closed = True
         if self._search_task is not None:
             self._search_task.cancel()
@@ -376,10 +375,10 @@ class AsyncLink(LoopOwner, SlotPool):
             self.end(slot, NoAnswerError("the client was closed", slot.exchange.known,
                                          slot.exchange.resume))
 
-    # --- time
+    # --- the timer
 
     def _schedule_check(self, now: float) -> None:
-        """Somebody has begun to wait, or the connection is there."""
+        """Set the timer after a call began to wait or the link connected."""
         if self._timer is None:
             self._liveness.heard(now)
         self._liveness.hurry()
@@ -406,7 +405,7 @@ class AsyncLink(LoopOwner, SlotPool):
                     self._on_lost(error)
             self._set_timer(now, min(self._due, at, now + QUIET_S_MAX))
         elif self.has_moved_calls and self._connection is not None:
-            self._drop()        # to the node it would seem to have something under way for ever
+            self._drop()        # or the node would count the moved calls as in flight for ever
 
     def _check_node(self, now: float) -> float:
         """Return when to check again. Raises TimeoutError if the node is silent."""
@@ -425,7 +424,7 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def _probe_answered(self, kind: int, body: bytes) -> None:
         now = clock()
-        if now >= self._timer_at:        # other tasks have held up the event loop
+        if now >= self._timer_at:       # other tasks have held up the event loop
             self._liveness.drop_sample()
         self._liveness.replied(kind, body, now)
 

@@ -46,7 +46,7 @@ class AsyncLock(LockState):
                 if not await self._wait_until_free(end):
                     return False
         except BaseException:
-            cancelled.run_in_background(hold.release())       # it may have been ours all the same
+            cancelled.run_in_background(hold.release())     # the lock may be ours already
             raise
         self._taken(hold)
         self._renewing = _Renewer(self, cancelled, hold)
@@ -60,7 +60,7 @@ class AsyncLock(LockState):
             return
         renewing.end()
         try:
-            with contextlib.suppress(RaftnetError):     # who has begun that is told
+            with contextlib.suppress(RaftnetError):     # the stream's own caller gets the error
                 await self._client._settle()
         finally:
             await asyncio.wait([self._cancelled.run_in_background(self._hold.release())])
@@ -77,7 +77,7 @@ class AsyncLock(LockState):
             self._tell_loss()
 
     async def _wait_until_free(self, end: float) -> bool:
-        """False where that takes too long."""
+        """Wait until the lock may be free. Returns False if the time `end` comes first."""
         client, key = self._client, self._key
         if self._is_free(await client._perform(keys.get(key, None))):
             return True
@@ -101,7 +101,7 @@ class _Renewer:
         self._task = asyncio.create_task(self._run(), name="raftnet lock")
 
     def end(self) -> None:
-        """It renews no more."""
+        """Stop renewing."""
         self._task.cancel()
 
     async def _run(self) -> None:
@@ -112,7 +112,7 @@ class _Renewer:
             if left_s > 0:
                 try:
                     await self._cancelled.run_internal(hold.renew(), min(left_s, every_s))
-                except RaftnetError as error:       # the next time, perhaps
+                except RaftnetError as error:       # retried in the next round
                     problem = error
             self._lock._renewed(hold, problem)
 
@@ -127,4 +127,4 @@ class AsyncLeadership(AsyncLock):
     """
 
     def _tell_loss(self) -> None:
-        """The block has seen it, and ended."""
+        """Raise nothing: the block is expected to check `lost` and end."""

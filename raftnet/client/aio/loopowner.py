@@ -1,4 +1,4 @@
-"""The event loop and the process that something was begun in, and goes on in."""
+"""LoopOwner: ties an object to one event loop and one process."""
 
 import asyncio
 import contextlib
@@ -9,7 +9,7 @@ from raftnet.errors import NoAnswerError
 
 
 class LoopOwner:
-    """Where it is made."""
+    """The event loop and process that created this object."""
 
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
@@ -17,12 +17,12 @@ class LoopOwner:
 
     @property
     def belongs_to_other_loop(self) -> bool:
-        """Whether it is another event loop of this process, which may go on."""
+        """Whether the owner is another event loop of this process that is not closed."""
         return (self.loop is not asyncio.get_running_loop() and not self.loop.is_closed()
                 and self.forks == forks.count)
 
     def check_owner(self) -> None:
-        """Raises NoAnswerError where the caller is not there."""
+        """Raise NoAnswerError if called from another event loop or process."""
         if self.forks != forks.count:
             raise NoAnswerError(forks.FORKED, False)
         if self.loop is not asyncio.get_running_loop():

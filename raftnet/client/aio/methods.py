@@ -1,8 +1,8 @@
-"""Methods of the blocking face on the asyncio one.
+"""Adapts the methods of Client and Queue for the asyncio client.
 
-Those of Client and Queue that only have an operation performed (client/calls) are the same
-functions on both faces: what `self._perform` and `self._iterate` give makes the difference. Here
-they get the types that they have then, which help() and checkers of types show.
+A method that only runs an operation of client/calls has the same code in both clients; only
+`self._perform` and `self._iterate` differ. The adapters copy it with the asyncio return type, for
+help() and type checkers.
 """
 
 import asyncio
@@ -30,10 +30,10 @@ Other = TypeVar("Other")
 
 
 class InThread(Protocol):
-    """A client that can make a blocking one."""
+    """A client that can create a blocking client."""
 
     def blocking(self) -> Client:
-        """For the same cluster."""
+        """Return a blocking client of the same cluster."""
 
 
 @overload
@@ -47,7 +47,7 @@ def awaited(method: Callable[Concatenate[Any, Parameters], Any], returns: type[O
 
 
 def awaited(method: Any, returns: Any = None) -> Any:
-    """One whose body is `return self._perform(...)`. `gives`: where that is another type here."""
+    """Adapt a method that returns `self._perform(...)`. `returns` overrides its result type."""
     return _typed(method, Awaitable, returns or method.__annotations__["return"])
 
 
@@ -62,12 +62,12 @@ def iterated(method: Callable[Concatenate[Any, Parameters], Any], returns: type[
 
 
 def iterated(method: Any, returns: Any = None) -> Any:
-    """One whose body is `return self._iterate(...)`."""
+    """Adapt a method that returns `self._iterate(...)`."""
     return _typed(method, AsyncIterator, returns or get_args(method.__annotations__["return"])[0])
 
 
 def _typed(method: Any, kind: Any, result: Any) -> Any:
-    """The same code as a function that says what it returns here."""
+    """Return a copy of the method with the return annotation kind[result]."""
     function = types.FunctionType(method.__code__, method.__globals__, method.__name__,
                                   method.__defaults__, method.__closure__)
     function.__kwdefaults__ = method.__kwdefaults__
@@ -77,7 +77,7 @@ def _typed(method: Any, kind: Any, result: Any) -> Any:
 
 
 def absent(why: str) -> Any:
-    """What only the blocking face has: whoever asks for it is told why, and what to do."""
+    """Return a property that raises AttributeError(why), for a feature of the blocking client."""
     def refuse(_: object) -> Any:
         raise AttributeError(why)
 
@@ -86,9 +86,9 @@ def absent(why: str) -> Any:
 
 def in_thread(method: Callable[Concatenate[Any, Parameters], Result],
               ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
-    """One that is rare, takes long or writes files: it runs in a thread, with a blocking client of
-    its own. `progress` is called in the event loop. A thread whose caller was cancelled ends where
-    it would tell its progress."""
+    """Adapt a method that is rare, slow or writes files to run in a thread, with its own blocking
+    client. `progress` is called in the event loop. If the caller is cancelled, the thread stops at
+    its next progress report."""
     signature = inspect.signature(method)
 
     @functools.wraps(method)

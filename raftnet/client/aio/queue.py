@@ -1,4 +1,4 @@
-"""`AsyncQueue`, one queue of a cluster as an AsyncClient uses it."""
+"""AsyncQueue: one queue of a cluster, for an AsyncClient."""
 
 from collections.abc import AsyncIterable, AsyncIterator, Iterable
 from typing import TYPE_CHECKING
@@ -46,7 +46,7 @@ class AsyncQueue:
     def _caller(self) -> CallerState:
         return self._client._caller
 
-    # --- in
+    # --- enqueueing
 
     enqueue = awaited(Queue.enqueue)
     enqueue_batch = awaited(Queue.enqueue_batch)
@@ -65,7 +65,7 @@ class AsyncQueue:
         encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s)
         return AsyncStream(self._client, encode, refusals).ids(messages)
 
-    # --- out
+    # --- dequeueing
 
     dequeue = awaited(Queue.dequeue)
     dequeue_many = awaited(Queue.dequeue_many)
@@ -73,7 +73,7 @@ class AsyncQueue:
     lease = awaited(Queue.lease, list[AsyncLeasedMessage])
     lease_pieces = iterated(Queue.lease_pieces, list[AsyncLeasedMessage])
 
-    # --- loops of consumers
+    # --- consumer loops
 
     def consume(self, lease_s: Time = 30.0, prefetch: int = 10, wait_s: Time | None = None,
                 consumer: str | None = None, *, auto_ack: bool = True) -> AsyncConsumer:
@@ -106,7 +106,7 @@ class AsyncQueue:
         work = absent("only a blocking client has pools of processes: use work() of a queue of "
                       "client.blocking(), or consume() here")
 
-    # --- looking at it
+    # --- inspecting
 
     peek = awaited(Queue.peek)
     size = awaited(Queue.size)
@@ -114,7 +114,7 @@ class AsyncQueue:
     leases = awaited(Queue.leases)
     inspect = awaited(Queue.inspect)
 
-    # --- as a whole
+    # --- managing the queue
 
     configure = awaited(Queue.configure)
     delete = awaited(Queue.delete)

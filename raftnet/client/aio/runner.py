@@ -36,11 +36,11 @@ from raftnet.wire import commands
 
 
 class _TaskState(CallerState):
-    """What each task has for itself."""
+    """The state that each task has for itself."""
 
     def __init__(self, client_state: ClientState) -> None:
         super().__init__(client_state)
-        # What was begun and comes before the next call: streams, messages that are given back.
+        # Awaited before the task's next call: running streams, and messages being returned.
         self.unsettled: list[Callable[[], Awaitable[object]]] = []
 
 
@@ -73,11 +73,11 @@ class AsyncRunner(ClientBase):
                 cancelled.close()
                 await cancelled.wait_closed()
 
-    # --- where a call is made
+    # --- the current event loop and task
 
     @property
     def _for_this_loop(self) -> CancelledCalls:
-        """With the line of this event loop."""
+        """The CancelledCalls and link of the running event loop, created on first use."""
         cancelled = self._cancelled
         if (cancelled is None or cancelled.link.loop is not asyncio.get_running_loop()
                 or cancelled.link.forks != forks.count):
@@ -108,14 +108,14 @@ class AsyncRunner(ClientBase):
         return self._newest_state
 
     async def _settle(self) -> None:
-        """What this task has begun comes before what it asks for now."""
+        """Wait for this task's unfinished work, which must precede its next call."""
         for settle in list(self._caller.unsettled):
             await settle()
 
-    # --- performing operations (calls/)
+    # --- running operations (calls/)
 
     def _perform(self, operation: Operation) -> Any:
-        """What gives the operation's result, when it is awaited."""
+        """Return an awaitable for the operation's result."""
         kind = type(operation)
         if kind is Command:
             return self._send(operation)        # type: ignore[arg-type]
@@ -137,7 +137,7 @@ class AsyncRunner(ClientBase):
             return end.value
 
     async def _iterate(self, operation: Given) -> AsyncIterator[Any]:
-        """What the operation gives, as it comes."""
+        """Yield the operation's items as they arrive."""
         try:
             request = next(operation)
             while True:
@@ -156,7 +156,7 @@ class AsyncRunner(ClientBase):
             return
 
     async def _send(self, request: Command) -> Any:
-        """What a command gives, under the session of a lane."""
+        """Run a command in the session of a slot and return its result."""
         cancelled, caller, client_state = self._for_this_loop, self._caller, self._client_state
         if caller.unsettled:
             await self._settle()
@@ -182,7 +182,7 @@ class AsyncRunner(ClientBase):
             future = link.begin(slot, session, limit_s, wait_s > 0)
         slot.request = request
         try:
-            slot = await future             # a spare may have brought it
+            slot = await future             # may be the slot of a cancelled call
             found = result_of(request, slot.reply())
         except MalformedError as error:
             # the session is not used again: the next request would acknowledge that reply
@@ -191,11 +191,11 @@ class AsyncRunner(ClientBase):
                 raise
             raise client_state.keep_resumed(resumed, error) from error
         except RaftnetError:
-            if slot.future is not future:   # the client was closed, and takes care of it
+            if slot.future is not future:   # `close` has taken over the slot
                 pass
             elif slot.session.unanswered:
                 link.discard(slot)
-            else:                           # the command was answered so: all is well
+            else:                           # the error was the answer: the session is intact
                 link.give_back(slot)
             raise
         except BaseException:
@@ -206,7 +206,7 @@ class AsyncRunner(ClientBase):
         return found
 
     def _resume(self, link: AsyncLink, slot: CallSlot, marked: bytes) -> Resumed | None:
-        """Give the lane the session of the earlier request, if no other call took that."""
+        """Give the slot the session of the resumed request, unless another call took it."""
         try:
             taken = self._client_state.take_resumed(marked, slot.ids)
         except MalformedError:
@@ -218,7 +218,7 @@ class AsyncRunner(ClientBase):
         return resumed
 
     async def _ask(self, question: Question) -> Any:
-        """What a question gives."""
+        """Ask the leader, or the node that the question names, and return the result."""
         kind, body, reply_kind, read, address, of_leader, wait_s = question
         caller, limit_s = self._caller, wait_s + self._timeout_s
         if address is None:
@@ -231,7 +231,7 @@ class AsyncRunner(ClientBase):
                 await link.begin(slot, exchange, limit_s)
             finally:
                 link.give_back(slot)
-            return read(caller, exchange.answer)         # type: ignore[arg-type]
+            return read(caller, exchange.answer)        # type: ignore[arg-type]
         nodes = self._nodes
         way = nodes.way_to(address)
         try:
@@ -247,7 +247,7 @@ class AsyncRunner(ClientBase):
 
 
 async def _end_sessions(link: AsyncLink, limit_s: float) -> None:
-    """Tell the leader that they are done, where a connection is there."""
+    """Close the used sessions at the leader, if the link is connected."""
     futures = []
     if not link.is_connected:
         return

@@ -1,4 +1,4 @@
-"""What one call has for itself on the connection that all of them share."""
+"""CallSlot: the state of one call on the shared connection. SlotPool reuses the slots."""
 
 import asyncio
 import itertools
@@ -11,14 +11,14 @@ from raftnet.client.core.leadersearch import Trouble
 from raftnet.client.core.session import ClientSession
 from raftnet.wire.requests import Reply
 
-SLOTS_MAX = 1 << 20         # so many calls at once; the ids of a lane are that far apart
-SLOT_MASK = SLOTS_MAX - 1        # the part of a request id that tells its lane
+SLOTS_MAX = 1 << 20         # most calls in flight; also the step between a slot's request ids
+SLOT_MASK = SLOTS_MAX - 1       # the bits of a request id that hold the slot number
 _ID_MAX = 0xFFFFFFFF
 
 
 class CallSlot:
-    """Request ids, by which its answers are known, and a session. A call has it until its answer is
-    there. `caller` is told then; None: nobody waits for it any more."""
+    """A session and a series of request ids, held by one call until it is answered. `future` is
+    resolved then; it is None if nobody waits for the answer any more."""
 
     __slots__ = (
         "_reply",
@@ -39,42 +39,42 @@ class CallSlot:
         self.number = number
         self.ids = itertools.count(number, SLOTS_MAX)
         self.session = ClientSession(request_ids=self.ids)
-        self.used = session_clock()             # the session
+        self.used = session_clock()             # when the session was last used
         self.exchange: Exchange = self.session
-        self.request: Command | None = None     # under way in the session
+        self.request: Command | None = None     # the command in flight
         self.future: asyncio.Future[CallSlot] | None = None
         self.deadline = 0.0
-        self.waits = False                      # the answer may take as long as the caller wants
-        self.streaming = False                   # the caller is told of each answer
-        self.trouble: Trouble | None = None     # of this call alone
+        self.waits = False                      # the request may wait at the node
+        self.streaming = False                  # the future is resolved at each answer
+        self.trouble: Trouble | None = None     # refusals of this call alone
         self._reply: Reply | None = None
 
     def next_id(self) -> int:
-        """For a frame that the session does not number."""
+        """Return a request id for a frame that is not part of the session."""
         return next(self.ids) & _ID_MAX
 
     def new_session(self) -> None:
-        """Leave its session, which expires by itself."""
+        """Start a new session. The old one expires by itself."""
         self.session = ClientSession(request_ids=self.ids)
         self._reply = None
 
     def reply(self) -> Reply:
-        """To the only request that was under way in the session."""
+        """Return the reply to the session's only request."""
         if self._reply is None:
             (self._reply,) = self.session.take_answers()
         return self._reply
 
 
 class SlotPool:
-    """The free ones."""
+    """The slots of one link, both free and in flight."""
 
     def __init__(self) -> None:
-        self.in_flight: dict[int, CallSlot] = {}        # by number
+        self.in_flight: dict[int, CallSlot] = {}        # by slot number
         self._numbers = itertools.count(1)
-        self._free: list[CallSlot] = []             # the one used last is at the end
+        self._free: list[CallSlot] = []             # most recently used last
 
     def take(self) -> CallSlot:
-        """One for a call."""
+        """Return a free slot, or a new one."""
         if not self._free:
             return CallSlot(next(self._numbers))
         slot = self._free.pop()
@@ -83,25 +83,25 @@ class SlotPool:
         return slot
 
     def give_back(self, slot: CallSlot) -> None:
-        """Its call is over, and everything in its session is answered."""
+        """Free the slot of a finished call. Its session must have no unanswered requests."""
         self.in_flight.pop(slot.number, None)
         slot._reply = slot.request = slot.trouble = None
-        slot.exchange = slot.session            # another one may hold an answer of megabytes
+        slot.exchange = slot.session            # a Read may hold an answer of megabytes
         self._free.append(slot)
 
     def discard(self, slot: CallSlot) -> None:
-        """Its call is over, and what is in its session may be answered still."""
+        """Free a slot whose session may still get answers, by replacing the session."""
         slot.new_session()
         self.give_back(slot)
 
     def used_sessions(self) -> list[CallSlot]:
-        """Those whose sessions are known to the cluster; they are taken."""
+        """Empty the pool, and return the free slots whose sessions the cluster still has."""
         old, self._free = self._free, []
         now = session_clock()
         return [slot for slot in old
                 if slot.session.acknowledged and now - slot.used < pool.SESSION_IDLE_S]
 
     def leave_sessions(self) -> None:
-        """Close none of those that were used so far."""
+        """Replace the sessions of the free slots, so that closing the client leaves them open."""
         for slot in self._free:
             slot.new_session()

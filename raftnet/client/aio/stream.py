@@ -1,8 +1,8 @@
-"""A stream of messages into one queue, pipelined, as client/blocking/stream.py has it.
+"""A pipelined stream of messages into one queue, like client/blocking/stream.py.
 
-Rules: a stream has a lane of its own while it lasts. The task that iterates over it may call the
-client between two ids, and so may what gives the messages: what the stream was given before is then
-in the queue first.
+Rules: a stream holds one slot while it lasts. The task that iterates over it may call the client
+between two ids, and so may the iterator of the messages: the messages so far are then enqueued
+first.
 """
 
 import asyncio
@@ -14,11 +14,11 @@ from raftnet.client.values.checks import message_data
 from raftnet.errors import RefusedError
 
 MessagesAndNone = Iterable[str | bytes | None] | AsyncIterable[str | bytes | None]
-_YIELD_EVERY = 1_000        # messages after which other tasks have their turn
+_YIELD_EVERY = 1_000        # messages after which other tasks may run
 
 
 class AsyncStream:
-    """`encode` makes the command of one message; the rest is Queue.enqueue_stream's to explain."""
+    """The work behind AsyncQueue.enqueue_stream. `encode` makes the command for one message."""
 
     def __init__(self, client: AsyncRunner, encode: Callable[[bytes], bytes],
                  refusals: bool) -> None:
@@ -27,7 +27,7 @@ class AsyncStream:
         self._refusals = refusals
 
     async def ids(self, messages: MessagesAndNone) -> AsyncIterator[int | RefusedError]:
-        """The id of each message, in order."""
+        """Yield the id of each message, in order."""
         client, encode = self._client, self._encode
         unsettled = client._caller.unsettled
         link = self._link = client._for_this_loop.link
@@ -52,10 +52,10 @@ class AsyncStream:
                 await self._progress()
                 for found in self._take_ids():
                     yield found
-            for found in self._take_ids():         # that another call has waited for
+            for found in self._take_ids():      # answered while another call waited
                 yield found
         except BaseException:
-            # Nobody will ask for what is on its way: it goes on, and later answers are passed over.
+            # The requests in flight continue, and their answers are ignored.
             slot.new_session()
             raise
         finally:
@@ -67,16 +67,16 @@ class AsyncStream:
             yield from reply_ids(reply, self._refusals)
 
     async def settle(self) -> None:
-        """Have all answered that was given to the stream."""
+        """Wait until all messages so far are answered."""
         while self._slot.session.unanswered:
             await self._progress()
 
     def _push(self) -> None:
-        """Send what may be sent."""
+        """Send the messages that the session allows to be in flight."""
         link, slot = self._link, self._slot
         link.check_owner()
         if slot.future is not None and slot.future.done():
-            slot.future.result()                # an error that came while nobody waited
+            slot.future.result()                # raises an error that came while nobody waited
         limit_s = self._client.timeout_s        # between two answers
         if slot.number in link.in_flight:
             link.expect(slot, limit_s)
@@ -85,7 +85,7 @@ class AsyncStream:
             link.begin(slot, slot.session, limit_s, streaming=True)
 
     async def _progress(self) -> None:
-        """Until something is answered."""
+        """Send, and wait for the next answer."""
         self._push()
         future = self._slot.future
         assert future is not None

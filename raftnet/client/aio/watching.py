@@ -1,9 +1,8 @@
-"""Watching a key, a prefix or a queue from asyncio: client/watching.py explains it, and has the
-exchange.
+"""Watches a key, a prefix or a queue from asyncio. client/watching.py has the rules and exchange.
 
-Rules: a watch has a lane of the line that all calls share, and waits without a timer; one of a
-single node has a line of its own. Where events come faster than they are taken, the watch is ended
-at the node, and goes on later from the index that was told last: so little is held here.
+Rules: a watch holds a slot of the shared link and waits without a timer; a watch of a single node
+has its own link. If events arrive faster than they are taken, the watch is ended at the node and
+later resumed from the last index received, which bounds the memory used here.
 """
 
 import asyncio
@@ -25,11 +24,11 @@ from raftnet.wire import frames, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.watches import encode_unwatch
 
-HELD_BYTES = 1024 * 1024        # of events that nobody has taken
+HELD_BYTES = 1024 * 1024        # limit for events that have not been taken
 
 
 class _Exchange(WatchExchange):
-    """One that knows what it holds, and its line."""
+    """A WatchExchange on a slot of a link, which pauses when it holds over HELD_BYTES."""
 
     def __init__(self, link: AsyncLink, what: int, name: bytes, from_index: int,
                  local: bool) -> None:
@@ -39,7 +38,7 @@ class _Exchange(WatchExchange):
         self.held_bytes = 0
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
-        """Take one frame from the node."""
+        """Handle one frame from the node."""
         refusal = super().receive(kind, request_id, body)
         self.held_bytes += len(body)
         if self.held_bytes > HELD_BYTES and self.begun and not self.gone:
@@ -47,7 +46,7 @@ class _Exchange(WatchExchange):
         return refusal
 
     def end(self) -> None:
-        """Have the node tell no more, until it is asked again."""
+        """Tell the node to stop sending events, until the watch is requested again."""
         link, slot = self._link, self.slot
         if link.in_flight.pop(slot.number, None) is not None and self.begun and link.is_connected:
             link.write(frames.encode_frame(Kind.UNWATCH, slot.next_id(),
@@ -55,7 +54,7 @@ class _Exchange(WatchExchange):
         self.connection_lost()
 
     def close(self) -> None:
-        """Nobody wants more of it."""
+        """End the watch and free its slot."""
         self.end()
         self._link.give_back(self.slot)
 
@@ -69,7 +68,7 @@ class AsyncWatching(Outages):
 
     def __init__(self, client: AsyncRunner, what: int, name: bytes, from_index: int,
                  local: str | None, say: Callable[[str], None] | None = None) -> None:
-        self._client = client           # which would end the connection with itself
+        self._client = client           # a collected client would close the connection
         self._say = say or (lambda _: None)
         self._timeout_s = client.timeout_s
         self._local = local is not None
@@ -77,7 +76,7 @@ class AsyncWatching(Outages):
         self._link = self._own_link or client._for_this_loop.link
         self._exchange = _Exchange(self._link, what, name, from_index, self._local)
         self._until = clock() + self._timeout_s     # for the first answer
-        self._lost_at: float | None = None          # since when nothing is watched; None: told
+        self._lost_at: float | None = None          # start of the outage; None if there is none
         self._is_closed = False
 
     async def __aenter__(self) -> Self:
@@ -118,7 +117,7 @@ class AsyncWatching(Outages):
         return None
 
     async def _progress(self) -> None:
-        """Until something came, or the connection is lost."""
+        """Wait until something arrives or the connection is lost."""
         link, exchange = self._link, self._exchange
         slot = exchange.slot
         link.check_owner()
@@ -127,7 +126,7 @@ class AsyncWatching(Outages):
         limit_s = math.inf if exchange.begun else self._until - clock()
         if slot.number in link.in_flight:
             future = link.expect(slot, limit_s)
-            link.send(slot)                     # after a listing it is asked for again
+            link.send(slot)                     # requests the watch again after a listing
         else:
             future = link.begin(slot, exchange, limit_s, streaming=True)
         try:
@@ -138,7 +137,7 @@ class AsyncWatching(Outages):
                 if future.done():
                     future.result()
         except RaftnetError:
-            exchange.connection_lost()          # whoever goes on asks again
+            exchange.connection_lost()          # the next call requests the watch again
             raise
         if exchange.begun:
             self._until, self._lost_at = math.inf, None
@@ -158,7 +157,7 @@ class AsyncWatching(Outages):
                 self._say(end.value)
 
     async def _read(self, command: bytes) -> tuple[int, int, bytes]:
-        """(index, status, payload) of a reading command, as fresh as the watch is."""
+        """Run a read with the watch's consistency and return (index, status, payload)."""
         link = self._link
         slot = link.take()
         read = Read(Kind.READ, requests.encode_read(self._local, command), Kind.READ_REPLY,
