@@ -1,5 +1,4 @@
-"""The command to give next, whole, so that it can be copied: the one that was typed with other
-options."""
+"""The command to run next, ready to be copied: the typed command with changed options."""
 
 import argparse
 import shlex
@@ -10,8 +9,8 @@ PROGRAM = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND
 
 
 def command_again(arguments: argparse.Namespace, options: dict[str, str | None]) -> str:
-    """`options` take the place of those that were given; None: it is left out. `arguments.typed`
-    are the words of the command line, or of the prompt (`at_prompt`)."""
+    """Return the typed command with `options` replaced; a value of None removes the option.
+    `arguments.typed` holds the words from the command line, or from the prompt (`at_prompt`)."""
     words = list(getattr(arguments, "typed", []))
     end = words.index("--") if "--" in words else len(words)
     kept: list[str] = []
@@ -29,7 +28,7 @@ def command_again(arguments: argparse.Namespace, options: dict[str, str | None])
 
 
 def _is_option(word: str, option: str) -> bool:
-    """Whether it is that one, as argparse takes it: whole, cut short, or with its value."""
+    """Return whether argparse reads the word as this option, even abbreviated or with a value."""
     name = word.partition("=")[0]
     if option.startswith("--"):
         return len(name) > 2 and name.startswith("--") and option.startswith(name)

@@ -1,8 +1,7 @@
-"""`completion bash` and `completion zsh`: scripts that make Tab know the commands.
+"""`completion bash` and `completion zsh`: shell scripts for Tab completion.
 
-Rules: a script knows no command itself. At each Tab it asks the program that is typed there, with
-`--complete`, and that reads its own parsers (completion.py): so a script that lies in a file for
-years is never out of date. Whatever goes wrong offers nothing, and is silent.
+A script contains no command names, so a saved copy never goes out of date. On each Tab it runs the
+typed program with `--complete`, which consults its parsers. Errors silently offer nothing.
 """
 
 import argparse
@@ -36,7 +35,7 @@ _raftnet_ask() {        # COUNT: so many words call the program
 _raftnet() { _raftnet_ask 1; }
 complete -o nospace -F _raftnet NAMES
 """
-# In a checkout the program is called through python3, whose own completion stays for all else.
+# A checkout is run through python3, which keeps its own completion for other scripts.
 _BASH_PYTHON = """
 _raftnet_python() {
     local words
@@ -94,11 +93,11 @@ _SCRIPTS = {"bash": (_BASH, _BASH_PYTHON, ""), "zsh": (_ZSH, _ZSH_PYTHON, _ZSH_E
     "print a script that makes Tab know the commands, their options, and the queues, keys and "
     f"nodes that there are. In ~/.bashrc: source <({PROGRAM} completion bash)",
     argument("shell", metavar="SHELL", choices=tuple(_SCRIPTS), help="bash or zsh"),
-    # what the scripts ask: how many words call the program; characters that end a word to the
-    # shell, beside spaces; the line up to the cursor
+    # The scripts pass the number of words that start the program, the shell's word-break
+    # characters other than spaces, and the line up to the cursor.
     argument("--complete", nargs=3, help=argparse.SUPPRESS), at_prompt=False)
 def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print the script, or answer it."""
+    """Print the script, or answer its --complete request."""
     if arguments.complete is not None:
         count, breaks, line = arguments.complete
         output.lines([*answer(int(count), breaks, line, client.endpoint, arguments.build_parser)])
@@ -115,7 +114,7 @@ def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 def answer(count: int, breaks: str, line: str, endpoint: Endpoint,
            build_parser: Callable[[list[str]], argparse.ArgumentParser]) -> list[str]:
-    """What Tab offers there. A shell that ends words at more than spaces gets the rest of each."""
+    """Return the completions, without the part that the shell keeps before one of `breaks`."""
     typed = typedline.read(line)
     typed = typed._replace(words=typed.words[count:])
     if typed.words[:1] == ["help"]:

@@ -1,8 +1,7 @@
-"""mqclient stats: its arguments, and what it prints: what queues hold, and what happened in them;
-how near each limit is, the other members, counters and gauges.
+"""mqclient stats: queue contents and activity, use of limits, peers, counters and gauges.
 
-Rules: tables for people. With --json one object with all that the node tells, also what is newer
-than this program; node ids are texts, and what is not known is null.
+The default output is tables. --json prints one object with everything the node reports, including
+fields newer than this program; node ids are strings, and unknown values are null.
 """
 
 import argparse
@@ -23,10 +22,10 @@ from raftnet.wire.durations import EDGES_MS
 from raftnet.wire.statistics import DURATIONS, QUEUES, QueueStatistics, Statistics
 
 COMMANDS = Commands()
-_SHOWN = 20             # queues, if nothing is said
+_SHOWN = 20             # queues shown by default
 _NODE_IDS = ("voted_for", "node_id")
-_MOST_PERCENT = 99      # of the durations that are told
-# Columns of queues, and their titles.
+_MOST_PERCENT = 99      # the percentile shown for durations
+# The columns of the two queue tables, with their titles.
 _HOLDS = {"ready": "READY", "ready_bytes": "BYTES", "leased": "LEASED", "delayed": "DELAYED",
           "waiting": "WAITING", "dead_letters": "DEAD LETTERS", "oldest_ready_ms": "OLDEST"}
 _HAPPENED = {"enqueued": "ENQUEUED", "delivered": "DELIVERED", "acknowledged": "ACKNOWLEDGED",
@@ -48,7 +47,7 @@ _HAPPENED = {"enqueued": "ENQUEUED", "delivered": "DELIVERED", "acknowledged": "
     argument("--backlog", action="store_true", help="only queues with ready messages"),
     local_option("what this node tells of itself, whoever leads"))
 def stats(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Ask the leader, or a node."""
+    """Print the statistics of the leader, or of the node named by --local."""
     found, queues = _ask(client, arguments)
     if output.as_json:
         output.document(_object(found, queues))
@@ -62,7 +61,7 @@ def stats(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 def _ask(client: Client, arguments: argparse.Namespace) -> tuple[Statistics, list[QueueStatistics]]:
-    """What a node tells first, and all queues that are wanted: an answer may have fewer."""
+    """Return the node's first reply and all requested queues, which may take several pages."""
     count = arguments.count or COUNT_MAX
     page = {"order": arguments.order, "prefix": arguments.prefix, "part": arguments.find,
             "has_ready": arguments.backlog}
@@ -75,7 +74,7 @@ def _ask(client: Client, arguments: argparse.Namespace) -> tuple[Statistics, lis
     return found, queues
 
 
-# --- for people
+# --- tables
 
 
 def _queue_rows(found: Statistics, queues: list[QueueStatistics],
@@ -127,11 +126,11 @@ def _number(name: str, number: int) -> str:
     return f"{number:016x}" if name in _NODE_IDS and number else str(number)
 
 
-# --- for programs
+# --- JSON
 
 
 def _object(found: Statistics, queues: list[QueueStatistics]) -> dict:
-    """All tables by their names, rows and columns; the queues as a list, in their order."""
+    """Return all tables keyed by name, row and column, and the queues as an ordered list."""
     tables: dict[str, object] = {
         each.name: {describe_name(name) if name else "": _row(row)
                     for name, row in found.rows(each.name).items()}

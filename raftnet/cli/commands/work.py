@@ -1,4 +1,4 @@
-"""mqclient work: a worker pool (raftnet/client/workers/), and what it says."""
+"""mqclient work: runs a worker pool (raftnet/client/workers/) and prints its log."""
 
 import argparse
 import signal
@@ -31,7 +31,7 @@ COMMANDS = Commands()
              "the end may take so long; then it is cut off, and goes back (default: 8s)"),
     at_prompt=False, shows_progress=False)
 def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Until a signal: 0 after SIGTERM."""
+    """Run the pool until a signal arrives. The exit status after SIGTERM is 0."""
     import logging  # slow to load, seldom needed
 
     from raftnet.client.workers.pool import WorkerPool

@@ -1,4 +1,4 @@
-"""mqclient zatt import: the data of a node of zatt, into the cluster."""
+"""mqclient zatt import: copies the data of a zatt node into the cluster."""
 
 import argparse
 
@@ -9,7 +9,7 @@ from raftnet.cli.output import Output
 from raftnet.client.client import Client
 
 COMMANDS = Commands()
-_NAMED_MAX = 5              # keys in a line
+_NAMED_MAX = 5              # keys named in one message
 
 COMMANDS.add("zatt", None, "for those who come from zatt: zatt import", at_prompt=False)
 
@@ -26,7 +26,7 @@ COMMANDS.add("zatt", None, "for those who come from zatt: zatt import", at_promp
              help="where the log is damaged, take what stands before the damage"),
     at_prompt=False)
 def import_directory(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Copy the keys; prints how many."""
+    """Copy the keys and print how many were imported."""
     from raftnet.zatt import importing, persist  # seldom needed
     found = persist.read(arguments.directory)
     if found.damage:

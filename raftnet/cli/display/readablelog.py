@@ -1,8 +1,7 @@
-"""The log for people: `request_log`. What `log` prints for scripts is in report/entries.py.
+"""The output of `request_log`. The output of `log`, for scripts, is in report/entries.py.
 
-Rules: a line for each command, with its result where that is known; of a membership, what it
-changes. What only ends a client's session or lets time pass has no line. Each text is one printable
-line.
+Each command gets one printable line, with its result if that is known. A membership entry shows its
+changes. Commands that only end a client's session or advance the time are hidden.
 """
 
 from collections.abc import Iterator
@@ -29,13 +28,13 @@ def heading(first_index: int) -> str:
 
 
 class ReadableLog:
-    """Makes the lines of entries that are given in their order."""
+    """A formatter for log entries, which must be passed in log order."""
 
     def __init__(self) -> None:
-        self._membership: Membership | None = None      # the newest; None: not known
+        self._membership: Membership | None = None      # the latest, or None if unknown
 
     def lines(self, entry: Entry, done: list[Done]) -> list[str]:
-        """`done`: the commands of the entry, as replayed.py gives them."""
+        """Return the lines of an entry. `done` is the result of `Replay.apply` for it."""
         if entry.kind == EntryKind.EMPTY:
             texts = [f"a leader begins term {entry.term}"]
         elif entry.kind == EntryKind.MEMBERSHIP:
@@ -107,7 +106,7 @@ def _command_text(command: bytes, asked_at: int) -> str:
 
 
 def _result_text(command: bytes, status: int, payload: bytes) -> str:
-    """"" where there is nothing to say but that it was done."""
+    """Describe a result; return an empty string for a plain success."""
     operation = command[0] if command else 0
     if status == Status.EMPTY and operation in _MAY_FIND_NOTHING:
         return "nothing"
@@ -131,7 +130,7 @@ def _result_text(command: bytes, status: int, payload: bytes) -> str:
 
 
 def _results_text(command: bytes, payload: bytes) -> str:
-    """Of a list of commands."""
+    """Describe the results of a transaction."""
     inner = transactions.decode_list(command)[1]
     found = [_result_text(piece, *result) or "done"
              for piece, result in zip(inner, commands.decode_execute_result(payload), strict=True)]

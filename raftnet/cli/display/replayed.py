@@ -1,8 +1,7 @@
-"""What became of the commands in the log. Their results are not in it: they come from applying the
-entries to a state of our own, as every node does (raftnet/machine).
+"""The results of logged commands, found by applying the log to a private `Machine`, as nodes do.
 
-Rules: that is possible from entry 1 on alone, and done only for so much as takes a moment. Without
-it the commands are given without results.
+The log itself holds no results. A replay must start at entry 1, and stops at ENTRIES_MAX or
+BYTES_MAX so that it stays quick. Without a replay, commands are returned without results.
 """
 
 from typing import NamedTuple
@@ -19,17 +18,17 @@ BYTES_MAX = 16 * 1024 * 1024
 
 
 class Done(NamedTuple):
-    """One command, and what became of it."""
+    """A command and its outcome."""
 
-    command: bytes                              # as commands.split_commands gives it
-    result: tuple[int, bytes] | None = None     # status and payload; None: not known, or it waits
+    command: bytes                              # as commands.split_commands returns it
+    result: tuple[int, bytes] | None = None     # status and payload; None if unknown or waiting
     refusal: str = ""                           # why the request was not executed
-    repeated: bool = False                      # it was executed by an earlier entry
+    repeated: bool = False                      # an earlier entry already executed it
     asked_at: int = 0                           # the entry in which it began to wait
 
 
 class Replay:
-    """Applies entries. `over`: why there are no results from some entry on; "" while there are."""
+    """A replay of the log. `over` is the reason why it stopped, or "" while it has results."""
 
     def __init__(self) -> None:
         self.over = ""
@@ -38,7 +37,7 @@ class Replay:
         self._waits: dict[tuple[bytes, int], tuple[int, bytes]] = {}    # (entry, command)
 
     def apply(self, entry: Entry) -> list[Done]:
-        """The commands of the next entry, and those that waited until then."""
+        """Apply the next entry; return its commands and the waiting ones that it completes."""
         requests_ = _requests_of(entry)
         if not self.over:
             self._bytes += len(entry.data)
@@ -51,13 +50,13 @@ class Replay:
         repeated = self._repeated(requests_)
         try:
             applied = self._machine.apply(entry)
-        except RaftnetError as error:           # of a newer version
+        except RaftnetError as error:           # the entry needs a newer version
             self.over = str(error)
             return []
         return self._done(entry.index, requests_, repeated, applied)
 
     def _repeated(self, requests_: list[tuple[bytes, int, list[bytes]]]) -> list[bool]:
-        """For each request, whether it was executed before."""
+        """Return for each request whether it was executed before."""
         last: dict[bytes, int] = {}
         found = []
         for session, first, pieces in requests_:
@@ -80,7 +79,7 @@ class Replay:
                       for piece, result in zip(pieces, results, strict=False)]
         for session, first, reply in applied.completions:
             asked_at, piece = self._waits.pop((session, first), (0, b""))
-            if asked_at == index:       # it is among those above, still without a result
+            if asked_at == index:       # already listed above, without a result
                 found[found.index(Done(piece))] = Done(piece, _results([piece], reply)[1][0])
             elif piece:
                 found.append(Done(piece, _results([piece], reply)[1][0], asked_at=asked_at))
@@ -88,7 +87,7 @@ class Replay:
 
 
 def _requests_of(entry: Entry) -> list[tuple[bytes, int, list[bytes]]]:
-    """(session, first sequence, commands) of each request in the entry."""
+    """Return (session, first sequence number, commands) for each request in the entry."""
     found: list[tuple[bytes, int, list[bytes]]] = []
     if entry.kind != EntryKind.BATCH:
         return found
@@ -97,12 +96,12 @@ def _requests_of(entry: Entry) -> list[tuple[bytes, int, list[bytes]]]:
             session, first, _, _ = requests.decode_request_head(body)
             found.append((session, first, commands.split_commands(body, REQUEST_HEAD_BYTES)))
         except MalformedError:
-            found.append((NO_SESSION, 1, [b""]))    # no client of ours sends that
+            found.append((NO_SESSION, 1, [b""]))    # our clients never send this
     return found
 
 
 def _results(pieces: list[bytes], reply: bytes) -> tuple[str, list[tuple[int, bytes] | None]]:
-    """(refusal, status and payload of each command)."""
+    """Return the refusal text, and the status and payload of each command."""
     decoded = requests.decode_reply(reply)
     if decoded.refusal is not None:
         return requests.describe_error(decoded.refusal[0]), [None] * len(pieces)

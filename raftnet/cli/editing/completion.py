@@ -1,8 +1,8 @@
-"""What Tab offers at a place of a command line: commands, options, and what these take.
+"""Tab completion of commands, options and their values.
 
-Rules: all of it is made out of the parsers, so a new command or option is there by itself; what an
-argument takes follows from its choices, or from its name in the help (`metavar`). Names in the
-cluster are asked for within LIMIT_S, and whatever goes wrong with that gives none.
+Everything is derived from the parsers, so new commands and options need no entry here. An
+argument's values follow from its choices or its `metavar`. Names are fetched from the cluster
+within LIMIT_S; after an error, none are offered.
 """
 
 import argparse
@@ -19,27 +19,27 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import RaftnetError, RefusedError
 
 LIMIT_S = 0.4
-NAMES_MAX = 200             # asked for at once
+NAMES_MAX = 200             # per request
 _QUEUES, _KEYS, _NODES, _FILES = "queue", "key", "node", "file"
-# By the metavar of an argument.
+# The kind of name that an argument takes, by its metavar.
 _TAKES = {"QUEUE": _QUEUES, "KEY": _KEYS, "PREFIX": _KEYS, "FILE": _FILES, "DIRECTORY": _FILES,
           "ADDRESS": _NODES, "ADDRESS,...": _NODES, "A,B,C": _NODES, "ADDRESS|NODE_ID": _NODES}
-_SERVERS = "servers"        # the argument that says whom to ask
+_SERVERS = "servers"        # the `dest` of -s
 _WATCH_QUEUE = "queue"      # watch queue NAME; watch key NAME and watch prefix NAME take keys
 
 
 class Names:
-    """The names that there are in a cluster."""
+    """A source of the names of a cluster's queues, keys and nodes."""
 
     def __init__(self, endpoint: Endpoint):
         self._client = Client(endpoint.at(endpoint.servers), LIMIT_S)
 
     def close(self) -> None:
-        """End its connections."""
+        """Close the connections."""
         self._client.close()
 
     def queues(self, prefix: str) -> list[str]:
-        """Those of queues that begin so: NAMES_MAX of them, if there are more."""
+        """Return up to NAMES_MAX queue names with this prefix."""
         def ask() -> list[str]:
             try:
                 found = self._client.statistics(None, NAMES_MAX, "name", os.fsencode(prefix))
@@ -49,19 +49,18 @@ class Names:
         return self._ask(ask)
 
     def keys(self, prefix: str) -> list[str]:
-        """The same for keys."""
+        """Return up to NAMES_MAX keys with this prefix."""
         return self._ask(lambda: [os.fsdecode(key) for key, _, _ in itertools.islice(
             self._client.kv_list(os.fsencode(prefix)), NAMES_MAX)])
 
     def nodes(self) -> list[str]:
-        """The addresses of all members that the client has heard of, and of its servers."""
+        """Return the addresses of the members, or else of all nodes that the client knows."""
         return self._ask(lambda: [member.address for member in self._client.members()]) \
             or self._client.known_nodes
 
     @staticmethod
     def _ask(question: Callable[[], list[str]]) -> list[str]:
-        """Its answer, where that comes in time: not even the look-up of a host's name is waited for
-        any longer."""
+        """Return the answer, or [] after LIMIT_S. The thread also bounds a slow DNS lookup."""
         found: list[str] = []
 
         def ask() -> None:
@@ -75,17 +74,17 @@ class Names:
 
 
 class Place(NamedTuple):
-    """What a command line has come to."""
+    """The state of parsing after some words of a command line."""
 
-    parser: argparse.ArgumentParser     # of the command, or of the word behind it (kv get)
-    given: list[str]                    # its arguments so far, without options
-    option: argparse.Action | None      # takes the next word
-    only_texts: bool                    # behind --
-    servers: str                        # what -s says, or ""
+    parser: argparse.ArgumentParser     # of the command or subcommand (kv get)
+    given: list[str]                    # the positional arguments so far
+    option: argparse.Action | None      # the option that takes the next word
+    only_texts: bool                    # after --
+    servers: str                        # the value of -s, or ""
 
 
 def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place | None:
-    """Behind these words; None where one of them is no command."""
+    """Return the state after these words, or None if they name an unknown command."""
     given: list[str] = []
     option: argparse.Action | None = None
     only_texts, servers = False, ""
@@ -113,7 +112,7 @@ def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place |
 
 
 def subcommands(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser] | None:
-    """The parsers of its commands by their names; None where it has none."""
+    """Return the parsers of the subcommands by name, or None if there are none."""
     # argparse offers no public way to list them
     return next((action.choices for action in parser._actions
                  if isinstance(action, argparse._SubParsersAction)), None)
@@ -127,24 +126,23 @@ def listed_commands(parser: argparse.ArgumentParser) -> list[str]:
 
 
 def options_of(parser: argparse.ArgumentParser) -> dict[str, argparse.Action]:
-    """Those that are shown in its help."""
+    """Return the options that the parser's help shows."""
     return {name: action for name, action in parser._option_string_actions.items()
             if action.help != argparse.SUPPRESS}
 
 
 def _option_that_waits(parser: argparse.ArgumentParser, word: str) -> argparse.Action | None:
-    """The option that this word is, where its value is the next word."""
+    """Return the option that this word names, if it takes the next word as its value."""
     options = parser._option_string_actions
     found = options.get(word)
-    if found is None and word.startswith("--"):         # to argparse its begin is enough
+    if found is None and word.startswith("--"):         # argparse accepts abbreviations
         like = {id(action): action for name, action in options.items() if name.startswith(word)}
         found = next(iter(like.values())) if len(like) == 1 else None
     return None if found is None or found.nargs == 0 else found
 
 
 def complete(parser: argparse.ArgumentParser, typed: TypedLine, names: Names | None) -> list[str]:
-    """All that the last word may become, as it is written then. One that is whole ends with a
-    space."""
+    """Return the completions of the last word, quoted as typed. Complete words end in a space."""
     place = find_place(parser, typed.words)
     if place is None:
         return []
@@ -169,7 +167,7 @@ def complete(parser: argparse.ArgumentParser, typed: TypedLine, names: Names | N
 
 
 def _argument(place: Place) -> argparse.Action | None:
-    """The one that comes next."""
+    """Return the next positional argument."""
     wanted = [action for action in place.parser._actions if not action.option_strings]
     if len(place.given) < len(wanted):
         return wanted[len(place.given)]
@@ -178,21 +176,21 @@ def _argument(place: Place) -> argparse.Action | None:
 
 def _values(action: argparse.Action, place: Place, word: str,
             names: Names | None) -> list[tuple[str, bool]]:
-    """(what it may be, whether that is whole)."""
+    """Return the possible values, each with whether it is a complete word."""
     if action.choices is not None:
         return [(str(choice), True) for choice in action.choices]
     takes = _TAKES.get(str(action.metavar), "")
-    if action.metavar == "NAME" and place.given:        # of watch
+    if action.metavar == "NAME" and place.given:        # the argument of `watch`
         takes = _QUEUES if place.given[0] == _WATCH_QUEUE else _KEYS
     if takes == _FILES:
         return _files(word)
     if names is None or not takes:
         return []
     if takes == _NODES:
-        before, comma, _ = word.rpartition(",")         # of -s A,B,C
+        before, comma, _ = word.rpartition(",")         # as in -s A,B,C
         return [(before + comma + address, True) for address in names.nodes()]
     found = names.queues(word) if takes == _QUEUES else names.keys(word)
-    # where there are more, the word itself keeps the shell from writing what these have in common
+    # If the list is cut off, adding the word itself stops the shell from inserting a common prefix.
     more = [(word, False)] if len(found) >= NAMES_MAX else []
     return more + [(name, True) for name in found]
 

@@ -1,11 +1,10 @@
-"""Other ways of writing commands, turned into the words that the parsers know.
+"""Alternative notations for commands, translated into the words that the parsers accept.
 
-    queue("1") → queue("2")     calls, one after the other; the arrow may be -> too
-    execute enqueue 1           the command behind execute, unless a file has that name
+    queue("1") → queue("2")     calls, run in order; the arrow may also be ->
+    execute enqueue 1           the command after execute, unless a file has that name
 
-Rules: what was understood before there was an arrow means the same as then. So an arrow joins calls
-only: in `enqueue a → b` it is a message. Whatever cannot be understood is a ValueError with a text
-for people.
+An arrow only joins calls, so ordinary commands keep their meaning: in `enqueue a → b` it is a
+message. Invalid input raises ValueError with a message for the user.
 """
 
 import ast
@@ -16,7 +15,7 @@ from collections.abc import Container
 
 _CALL_NAMES = {"queue": "enqueue"}
 _ARROWS = ("→", "->")
-# a text in quotes, as Python or a text processor writes them; an arrow; any other character
+# A string in Python's or typographic quotes, an arrow, or any other character.
 _PIECE = re.compile(r'"(?:[^"\\]|\\.)*"|' r"'(?:[^'\\]|\\.)*'|“[^”]*”|‘[^’]*’|→|->|.", re.DOTALL)
 _OPTIONS_OF_EXECUTE = ("--resume", "--json", "--no-redirect", "-s", "--timeout", "-h", "--help")
 _CALL = re.compile(r"\s*[^\W\d]\w*\(")
@@ -25,7 +24,7 @@ _FORM = 'that is written queue("text"), dequeue() or request_log(), with -> betw
 
 
 def split_line(line: str) -> list[list[str]]:
-    """The words of each command in a line of the prompt."""
+    """Return the words of each command in a line typed at the prompt."""
     first, _, rest = line.partition(" ")
     if first == "execute" and _CALL.match(rest):
         line = rest.strip()
@@ -34,8 +33,8 @@ def split_line(line: str) -> list[list[str]]:
 
 
 def split_arguments(argv: list[str]) -> tuple[list[str], list[list[str]]]:
-    """(general options, the words of each command) of a command line. Options behind calls are of
-    each. Where there are no calls, the options are left among the words of the only command."""
+    """Split a command line into (general options, the words of each command). Options after calls
+    apply to every call. Without calls, the options stay among the words of the only command."""
     place = _command_place(argv)
     first = place + (argv[place:place + 1] == ["execute"])
     last = first
@@ -50,7 +49,7 @@ def split_arguments(argv: list[str]) -> tuple[list[str], list[list[str]]]:
 
 
 def _command_place(argv: list[str]) -> int:
-    """Where the command stands behind the general options."""
+    """Return the index of the command, after the general options."""
     place = 0
     while place < len(argv) and argv[place].startswith("-") and argv[place] != "--":
         word = argv[place]
@@ -61,8 +60,7 @@ def _command_place(argv: list[str]) -> int:
 
 
 def without_execute(words: list[str], commands: Container[str]) -> list[str]:
-    """The command behind the word execute; the same words where a file has its name, or there is
-    no such command."""
+    """Remove `execute` before a command's name, unless a file has that name."""
     place = _command_place(words)
     at = place + 1
     while words[at:at + 1] in (["--json"], ["--no-redirect"]):
@@ -92,7 +90,7 @@ def _split_calls(line: str) -> list[list[str]]:
 
 
 def _call_words(text: str) -> list[str]:
-    """The words for name(argument, ...) with more (arguments) behind it."""
+    """Return the words for name(argument, ...), which further (arguments) may follow."""
     node = _parse(text)
     groups = []
     while isinstance(node, ast.Call):
@@ -111,7 +109,7 @@ def _call_words(text: str) -> list[str]:
     name = _CALL_NAMES.get(node.id, node.id)
     if name == "dequeue" and values:
         return [name, "-n", *values]
-    # so that a text is never taken for an option
+    # After --, a text is never mistaken for an option.
     return [name, "--", *values] if values else [name]
 
 
@@ -122,5 +120,5 @@ def _parse(text: str) -> ast.expr:
         except UnicodeEncodeError as error:
             raise ValueError("texts in this form are UTF-8; enqueue takes any bytes") from error
         except (SyntaxError, MemoryError, RecursionError):
-            continue            # as it was copied from a document, perhaps
+            continue            # it may have typographic quotes from a document
     raise ValueError(_FORM)

@@ -1,19 +1,18 @@
-"""A line that is being typed, as a shell reads it: its words up to the cursor, and how the last one
-may go on."""
+"""A partly typed line, split into words as a shell does, and the quoting of its completions."""
 
 from typing import NamedTuple
 
-_SPECIAL = set(" \t\"'\\$`&|;<>()[]{}*?!#~")      # to a shell, somewhere in a word
-_SPECIAL_QUOTED = set("\"\\$`")                     # between double quotes
+_SPECIAL = set(" \t\"'\\$`&|;<>()[]{}*?!#~")      # special to a shell in some part of a word
+_SPECIAL_QUOTED = set("\"\\$`")                     # special between double quotes
 
 
 class TypedLine(NamedTuple):
-    """`written` is the last word as it stands there, with quotes and all; `word` what it means."""
+    """A line up to the cursor. `written` is its last word as typed, `word` the same unquoted."""
 
-    words: list[str]        # before it
+    words: list[str]        # before the last word
     word: str
     written: str
-    quote: str              # that is open at its end, or ""
+    quote: str              # the quote that is still open, or ""
     bare: tuple[int, ...]   # offsets in `written` of characters that are not quoted or escaped
     quote_at: int           # offset in `written` of the open quote
 
@@ -29,7 +28,7 @@ class TypedLine(NamedTuple):
                     if self.written[place] in breaks), default=0)
 
     def with_rest(self, name: str, ends: bool) -> str:
-        """The last word where it becomes `name`, which begins with it; `ends`: and a space."""
+        """Return the last word completed to `name`; with `ends`, close it and add a space."""
         rest = name[len(self.word):]
         if self.quote == "'":
             rest = rest.replace("'", "'\\''")
@@ -40,10 +39,10 @@ class TypedLine(NamedTuple):
 
 
 def read(line: str) -> TypedLine:
-    """The line up to the cursor."""
+    """Split the line up to the cursor into words."""
     words: list[str] = []
     word = quote = ""
-    begin: int | None = None        # of the word; None: between two
+    begin: int | None = None        # of the current word; None between words
     bare: list[int] = []
     place = quote_at = 0
     while place < len(line):

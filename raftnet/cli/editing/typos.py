@@ -1,10 +1,9 @@
-"""Slips of people who type commands: the line that helps, before anything is done.
+"""Detection of typing mistakes, before a command runs.
 
-`meant` puts right what can only mean one thing, `check` looks at a parsed command, `hint` adds to
-what argparse says. Rules: a message or value may be anything, so it is never changed; where it is
-surely not what was meant it is refused, where it might be the line is said and the command goes on.
-Behind -- everything means what it says. Names that exist stay within reach: only what would make a
-new one is refused.
+`meant` corrects unambiguous mistakes, `check` inspects a parsed command, and `hint` extends
+argparse's errors. A message or value may be anything, so it is never changed: a certain mistake is
+refused, and a possible one gets a warning. Words after -- are taken literally. An odd name is
+refused only by commands that could create it, so existing queues and keys stay accessible.
 """
 
 import argparse
@@ -21,7 +20,7 @@ from raftnet.input.quantities import TIME_UNITS
 from raftnet.input.words import meant_words, names_of
 
 TAKE_TEXT = {name.split()[-1] for name, command in COMMANDS.items() if command.takes_text}
-_QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})      # cmd.exe knows double ones alone
+_QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})      # cmd.exe has only double quotes
 _PLAIN_QUOTES = 'the shell knows only plain quotes, "like these"'
 _NAMES = {"queue": "queue", "key": "key", "dead_letter": "queue", "to": "queue"}
 _TOKEN = r"[0-9a-f]{32}:\d+:[0-9a-f]{16}"
@@ -30,8 +29,7 @@ _WATCHED = ("key", "prefix", "queue")
 
 
 def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> list[str]:
-    """The words of a command line as they were meant; `parser` is asked in doubt only. Raises
-    ValueError with a line for people."""
+    """Return the corrected words, or raise ValueError. `parser` is called only in doubt."""
     try:
         found = meant_words(words, lambda: names_of(parser()), not TAKE_TEXT.isdisjoint(words))
         if "--resume" in found:
@@ -44,7 +42,7 @@ def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> li
 
 
 def _with_whole_token(words: list[str], place: int) -> list[str]:
-    """A token that was copied over the end of a line has blanks in it."""
+    """Join the pieces of a token that was copied across a line break."""
     for end in range(place + 2, place + 2 + _TOKEN_PIECES_MAX):
         token = "".join(words[place:end])
         if re.fullmatch(_TOKEN, token):
@@ -53,7 +51,7 @@ def _with_whole_token(words: list[str], place: int) -> list[str]:
 
 
 def _refuse_lone_unit(words: list[str]) -> None:
-    """enqueue --delay 10 s hello: the s would be a message."""
+    """Refuse `enqueue --delay 10 s hello`, in which the s would become a message."""
     for option, value, unit, following in zip(words, words[1:], words[2:], words[3:], strict=False):
         if option == "--":
             return
@@ -67,7 +65,7 @@ def _refuse_lone_unit(words: list[str]) -> None:
 
 
 def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
-    """Say what may not be meant; raises MalformedError for what surely is not."""
+    """Warn about possible mistakes; raise MalformedError for certain ones."""
     for attribute, noun in _NAMES.items():
         name = getattr(arguments, attribute, None)
         strange = describe_name(name) if isinstance(name, str) else ""
@@ -103,11 +101,11 @@ def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
             "line ends?")
 
 
-# --- what argparse refuses
+# --- errors of argparse
 
 
 def hint(message: str, words: list[str]) -> str:
-    """What to do, in brackets, behind an error of argparse; or nothing."""
+    """Return advice in parentheses to append to an argparse error, or an empty string."""
     command = next((word for word in words if word.isalpha()), "")
     reason, _, named = message.partition(": ")
     first = named.split(" ")[0].strip("'")

@@ -1,9 +1,8 @@
-"""dequeue --follow: messages as they come, a line each, until Ctrl-C.
+"""dequeue --follow: prints messages as they arrive, one per line, until Ctrl-C.
 
-Rules: no message is lost or comes twice by an interruption. What a request took is written whole
-before the next one tells the cluster that it has arrived; Ctrl-C waits for that. A request that
-Ctrl-C breaks off is asked for again, and where no answer comes the last line is the command that
-has the rest.
+An interruption neither loses nor repeats a message. Each batch is printed in full before the next
+request confirms it, and Ctrl-C waits for that. An interrupted request is sent again; if it gets no
+answer, the last line shows the command that fetches its messages.
 """
 
 import argparse
@@ -22,21 +21,21 @@ from raftnet.config import MachineConfig
 from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.report.jsonforms import message_object
 
-MOMENT_S = 0.001            # a wait that is over before anybody notices
-_SETTLE_S = 2.0             # after Ctrl-C, for the outcome of what it broke off
-_WAIT_S = 3600.0            # then the next request waits, for ever
+MOMENT_S = 0.001            # a wait too short to notice
+_SETTLE_S = 2.0             # time to learn the outcome of an interrupted request
+_WAIT_S = 3600.0            # per request; the next request continues the wait
 _PIECE = MachineConfig().dequeue_count_max
 
 T = TypeVar("T")
 
 
 class Unsaid(int):
-    """A number that nobody typed."""
+    """A default value, as opposed to a number that the user typed."""
 
 
 def ask_again(client: Client, question: Callable[[Client], T]) -> T | None:
-    """The newest request of `client`, which Ctrl-C broke off, perhaps after it was executed:
-    `question` is the same call, of a client that learns the outcome. None where that takes long."""
+    """Return the outcome of the client's last request, which Ctrl-C interrupted, or None if it is
+    not learned in time. `question` repeats the call on a client that resumes the request."""
     if client.resume_token is None:
         return None
     token = kinds.resumed(client.resume_token)
@@ -61,7 +60,7 @@ class Following:
         self._interrupts = Interrupts()
 
     def run(self) -> int:
-        """Until Ctrl-C, or as many came as were wanted, or none for as long as --wait says."""
+        """Run until Ctrl-C, the count of -n, or an empty --wait. Return the exit status."""
         self._output.count("messages taken", lambda: self._taken)
         with self._interrupts:
             while self._left != 0 and not self._interrupts.count:
@@ -86,7 +85,7 @@ class Following:
         return f"{self._taken or 'no'} message{' was' if self._taken < 2 else 's were'} taken"
 
     def _take(self, count: int) -> list[Message] | None:
-        """What comes next; None where Ctrl-C ended that, and nobody answers."""
+        """Return the next messages, or None if the outcome is unknown after Ctrl-C."""
         wait_s = self._arguments.wait or _WAIT_S
         # Ctrl-C must not ask again for the previous request, whose messages are printed.
         self._has_asked |= self._client.resume_token is not None
@@ -98,7 +97,7 @@ class Following:
                     return []
                 return self._client.queue(self._queue).dequeue_many(count, wait_s)
             except KeyboardInterrupt:
-                self._interrupts.count += 1         # where it was not noted: another thread's
+                self._interrupts.count += 1         # in case our handler did not count it
                 if self._client.resume_token is None:
                     return []                       # nothing was sent
                 return ask_again(self._client, lambda own: own.queue(self._queue).dequeue_many(
@@ -126,12 +125,12 @@ class Following:
             self._output.resumed_with = f"-n {self._left} "     # for the next request
 
     def _say_how_to_go_on(self, is_open: bool) -> None:
-        """`is_open`: the newest request may have taken messages, which wait to be asked for."""
+        """Set the closing hint. `is_open`: the last request may have taken unprinted messages."""
         options: dict[str, str | None] = {}
         if self._left is not None:
             options["-n"] = str(self._left)
         if self._has_asked or self._client.resume_token is not None:
-            # an earlier token is of no use any more
+            # An earlier token is now obsolete.
             options["--resume"] = self._client.resume_token if is_open else None
         self._output.last = (f"to go on{' within 5 minutes' if is_open else ''}: "
                              f"{command_again(self._arguments, options)}")

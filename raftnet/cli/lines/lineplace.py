@@ -1,14 +1,13 @@
-"""Where `enqueue -` goes on after an interruption, as a text for --resume.
+"""The position at which `enqueue -` continues after an interruption, as text for --resume.
 
-    5001                    the lines before are dealt with, and those behind surely not enqueued
-    5001:CHECK              the same; CHECK is of the options and of the lines before
+    5001                    earlier lines are finished; the others are certainly not enqueued
+    5001:CHECK              the same, with a checksum of the options and the earlier lines
     5001:CHECK:SESSION:SEQUENCE:COUNT:MINUTE
-                            so many lines from there on may have been enqueued: they were sent in
-                            that session, each as a command of its own, the first with SEQUENCE
+                            COUNT lines from there on may have been enqueued: they were sent in
+                            SESSION, one command each, numbered from SEQUENCE
 
-MINUTE is one of the wall clock. A session that was not used for longer than LATE_S may have ended;
-then the request only asks, and nothing is enqueued twice (protocol.md, To ask for an outcome
-later).
+MINUTE is wall-clock time. A session idle for longer than LATE_S may have expired. The request then
+only asks for the outcome, so nothing is enqueued twice (protocol.md, To ask for an outcome later).
 """
 
 import argparse
@@ -27,22 +26,22 @@ _NUMBER_MAX = 10 ** 18
 
 @dataclass(frozen=True, slots=True)
 class LinePlace:
-    """`line`: the first one that is not dealt with, from 1 on."""
+    """A position in the input. `line` is the first unfinished line, counted from 1."""
 
     line: int = 1
     check: int | None = None
-    session: bytes = b""        # empty: the outcome of no line is open
+    session: bytes = b""        # empty if no line has an unknown outcome
     sequence: int = 0
     count: int = 0
     minute: int = 0
 
     @property
     def late(self) -> bool:
-        """Whether the session may have ended."""
+        """Whether the session may have expired."""
         return time.time() - self.minute * _MINUTE_S > LATE_S
 
     def sent_now(self) -> Self:
-        """The same, of a session that was used just now."""
+        """Return a copy whose session was last used now."""
         return replace(self, minute=int(time.time() // _MINUTE_S))
 
     def __str__(self) -> str:
@@ -55,8 +54,8 @@ class LinePlace:
 
 
 def resumed(text: str) -> LinePlace | tuple[bytes, int, int | None]:
-    """The --resume of enqueue, for argparse: a place, or the token of a single request, which
-    begins with more digits than a line can have."""
+    """Parse the --resume of enqueue for argparse: a position, or the token of a single request,
+    which starts with more digits than a line number can have."""
     first = text.partition(":")[0]
     if not first.isdecimal() or len(first) > SESSION_BYTES:
         return arguments.resumed(text)
@@ -64,7 +63,7 @@ def resumed(text: str) -> LinePlace | tuple[bytes, int, int | None]:
 
 
 def parse_line_place(text: str) -> LinePlace:
-    """The reverse of str(); raises ArgumentTypeError."""
+    """Parse the output of str(LinePlace); raise ArgumentTypeError if it is invalid."""
     parts = text.split(":")
     try:
         if len(parts) not in (1, 2, 6):

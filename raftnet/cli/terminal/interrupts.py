@@ -1,9 +1,7 @@
-"""Ctrl-C where a command must end in order: what is on its way is answered first, and the last line
-says how to go on.
+"""Ctrl-C for commands that must first await requests in flight and say how to continue.
 
-Rules: the first Ctrl-C is only noted in `count`, but raises KeyboardInterrupt where `allowed` is
-set: there something is waited for that may be broken off at any moment. The third one raises it
-anywhere.
+Ctrl-C normally only increments `count`. It raises KeyboardInterrupt while `allowed` is set, which
+marks a wait that is safe to interrupt. The third Ctrl-C raises it anywhere.
 """
 
 import signal
@@ -17,13 +15,13 @@ _PATIENCE = 3
 
 
 class Interrupts:
-    """A context manager. In other threads than the first, and where SIGINT is ignored or somebody
-    else's, nothing changes."""
+    """A context manager that counts SIGINT. It has no effect outside the main thread, or if SIGINT
+    is ignored or has another handler."""
 
     def __init__(self) -> None:
         self.count = 0
         self.allowed = False
-        self.since = 0.0            # clock() of the first one
+        self.since = 0.0            # clock() at the first Ctrl-C
         self._before: Any = None
 
     def __enter__(self) -> Self:

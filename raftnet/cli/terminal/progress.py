@@ -1,9 +1,8 @@
-"""A line on a terminal that says how far a command is, or what it waits for, while it works.
+"""A status line on the terminal that shows a command's progress, or what it is waiting for.
 
-Rules: what is waited for comes when nothing else was written for a while, and changes rarely; how
-many and how fast (`count`) is there all the time. The line is gone before anything else is written
-(Output calls `hide` before, and `show` after) and when the command ends. A thread of its own writes
-it.
+A waiting notice appears after a pause in the output, and changes rarely. A count with its rate is
+shown all the time. A separate thread writes the line. It is erased before any other output (Output
+calls `hide` before writing and `show` after), and when the command ends.
 """
 
 import os
@@ -16,27 +15,27 @@ from typing import Self, TextIO
 from raftnet import CLIENT_NAME
 from raftnet.cli.terminal.text import one_line
 
-FIRST_S = 2.0               # without a word until then; and a text stays so long at least
-SAME_S = 5.0                # a text stays so long where only the time has changed
+FIRST_S = 2.0               # delay before the first notice, and minimum time between two
+SAME_S = 5.0                # time between notices that differ only in the elapsed time
 _LOOK_S = 0.25
-_LOOKS = 12                 # how fast it goes is told of the time of so many
-_COLUMNS = 80               # where the terminal does not say
+_LOOKS = 12                 # the rate is averaged over this many samples
+_COLUMNS = 80               # if the terminal's width is unknown
 
 
 class WaitingLine:
-    """`awaited` gives what is waited for now, "" for nothing. A context manager."""
+    """The status line, as a context manager. `awaited` returns what is awaited now, or ""."""
 
     def __init__(self, stderr: TextIO, awaited: Callable[[], str]):
         self._stderr = stderr
         self._awaited = awaited
         self._lock = threading.Lock()
         self._began = self._quiet_since = time.monotonic()
-        self._shown = ""            # what is waited for, as the terminal shows it
+        self._shown = ""            # the subject of the current waiting notice
         self._shown_at = 0.0
         self._number: Callable[[], int] | None = None
-        self._of = ""               # what that counts
+        self._of = ""               # the label of the count
         self._numbers: deque[tuple[float, int]] = deque(maxlen=_LOOKS)
-        self._text = ""             # how many and how fast
+        self._text = ""             # the line with count and rate
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._run, name="waiting line", daemon=True)
 
@@ -50,12 +49,12 @@ class WaitingLine:
         self._text = ""
 
     def count(self, what: str, number: Callable[[], int]) -> None:
-        """From now on it says how many there are, as "lines enqueued", and how fast."""
+        """Show a count and its rate from now on. `what` is a label such as "lines enqueued"."""
         with self._lock:
             self._of, self._number = what, number
 
     def hide(self) -> None:
-        """Something else is written now."""
+        """Erase the line before other output."""
         with self._lock:
             self._quiet_since = time.monotonic()
             if self._shown or self._text:
@@ -63,7 +62,7 @@ class WaitingLine:
                 self._write("")
 
     def show(self) -> None:
-        """It was written."""
+        """Restore the count after other output."""
         if self._text:
             with self._lock:
                 if not self._over.is_set():
@@ -89,7 +88,7 @@ class WaitingLine:
 
     def _look_at_number(self, now: float, number: int) -> None:
         if not self._numbers or self._numbers[-1][1] != number:
-            self._shown_at = now                # when it moved last
+            self._shown_at = now                # when the count last changed
         self._numbers.append((now, number))
         before, earlier = self._numbers[0]
         text = f"{CLIENT_NAME}: {number:,} {self._of}"
@@ -102,16 +101,16 @@ class WaitingLine:
             self._write(text)
 
     def _write(self, text: str) -> None:
-        """In the place of what the line shows."""
+        """Replace the line's text."""
         try:
             columns = os.get_terminal_size(self._stderr.fileno()).columns or _COLUMNS
         except OSError:
             columns = _COLUMNS
-        width = max(columns - 1, 1)         # the last column would begin the next line
+        width = max(columns - 1, 1)         # writing to the last column would wrap
         encoding = self._stderr.encoding or "utf-8"
         shown = one_line(text)[:width].encode(encoding, "backslashreplace").decode(encoding)
         try:
             self._stderr.write(f"\r{' ' * width}\r{shown[:width]}")
             self._stderr.flush()
         except OSError:
-            self._over.set()                # the terminal is gone, and nobody left to tell
+            self._over.set()                # the terminal is gone

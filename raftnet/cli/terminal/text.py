@@ -1,22 +1,22 @@
-"""Texts of users and nodes, as a terminal may see them."""
+"""Escaping, measuring and aligning text from users and nodes for a terminal."""
 
 import unicodedata
 
-_JOINER = "\u200d"              # the next character becomes a part of the one before
-_AS_EMOJI = "\ufe0f"            # the character before is as wide as an emoji
-_INVISIBLE = ("Mn", "Me", "Cf")     # accents, and what only steers: they take no column
-_SOFT_HYPHEN = "\u00ad"         # terminals show it all the same
+_JOINER = "\u200d"              # joins the next character to the previous one
+_AS_EMOJI = "\ufe0f"            # makes the previous character as wide as an emoji
+_INVISIBLE = ("Mn", "Me", "Cf")     # accents and format characters have no width
+_SOFT_HYPHEN = "\u00ad"         # a format character that terminals do show
 
 
 def one_line(text: str) -> str:
-    """With escapes for whatever would break the line, or be a command to a terminal."""
+    """Escape characters that would break the line or control the terminal."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 
 def width(text: str) -> int:
-    """How many columns of a terminal it takes."""
+    """Return the number of terminal columns that the text occupies."""
     if text.isascii():
         return len(text)
     columns = last = 0
@@ -34,13 +34,13 @@ def width(text: str) -> int:
 
 
 def _is_added(character: str) -> bool:
-    """Whether it is shown within the place of the one before."""
+    """Return whether the character is drawn in the cell of the previous one."""
     return (unicodedata.category(character) in _INVISIBLE and character != _SOFT_HYPHEN
-            or "\u1160" <= character <= "\u11ff")       # vowels and ends of a Korean syllable
+            or "\u1160" <= character <= "\u11ff")       # Hangul vowels and final consonants
 
 
 def columns(rows: list[tuple[str, ...]]) -> list[str]:
-    """Rows of cells as lines: columns as wide as their widest cell, two spaces apart."""
+    """Align rows of cells in columns as wide as their widest cell, two spaces apart."""
     widths = [max(map(width, column)) for column in zip(*rows, strict=True)][:-1]
     lines = []
     for *cells, last in rows:
