@@ -6,6 +6,7 @@ Imports point down only (raftnet/README.md). A new file must be given its place 
 
 import ast
 import functools
+import graphlib
 import os
 import re
 import subprocess
@@ -20,6 +21,13 @@ COLUMNS_MAX = 100
 
 TOP_LEVEL = {"README.md", "protocol.md", "pyproject.toml", "node.py", "mqclient.py", "raftnet",
              "tests", "tools"}
+
+# The most Python files that may lie directly in a folder; parts belong in the folders below it.
+LOOSE_FILES_MAX = {"raftnet/client": 10, "raftnet/cli": 9, "tools": 16, "tests": 3}
+# The one import that closes a cycle: Queue.work starts processes, and each of them has a Client.
+CYCLE_ALLOWED = ("raftnet.client.queue", "raftnet.client.workers.pool")
+# These use the client through its public attributes only.
+CLIENT_USERS = ("raftnet.cli.", "raftnet.web.", "raftnet.report.", "raftnet.zatt.")
 
 # What each part may import of the project, itself included. A part is the longest prefix here.
 _GROUND = {"raftnet", "raftnet.errors", "raftnet.config"}
@@ -38,8 +46,12 @@ _NODE = ({f"raftnet.node.{name}" for name in (
     "raftevents", "progresslog", "memory", "memorygrowth")} | _SHARED | _MACHINE | _STORAGE)
 _INPUT = {"raftnet.input", "raftnet.wire.address"} | _GROUND
 _SERVER = {"raftnet.server", "raftnet.input", "raftnet.node.replica"} | _NODE
-_CLIENT = {"raftnet.client", "raftnet.input", "raftnet.raft.entry", "raftnet.raft.membership",
-           "raftnet.storage.syncing"} | _WIRE
+# The client's own layers, from the bottom up. Its public classes may import all of them.
+_BELOW_CLIENT = {"raftnet.input", "raftnet.raft.entry", "raftnet.raft.membership"} | _WIRE
+_RULES = {"raftnet.client.core", "raftnet.client.values"} | _BELOW_CLIENT
+_CALLS = {"raftnet.client.calls"} | _RULES
+_BLOCKING = {"raftnet.client.blocking", "raftnet.client.base"} | _CALLS
+_CLIENT = {"raftnet.client", "raftnet.storage.syncing"} | _BELOW_CLIENT
 _REPORT = {"raftnet.report"} | _CLIENT
 FLOORS = {
     "raftnet": set(),
@@ -69,6 +81,12 @@ FLOORS = {
                          "raftnet.cli"},
     "raftnet.makesnapshot": {"raftnet.server.snapshotchild"},
     "raftnet.client": _CLIENT,
+    "raftnet.client.core": _RULES,
+    "raftnet.client.values": _RULES,
+    "raftnet.client.calls": _CALLS,
+    "raftnet.client.base": _CALLS,
+    "raftnet.client.blocking": _BLOCKING,
+    "raftnet.client.admin": {"raftnet.client.admin", "raftnet.storage.syncing"} | _BLOCKING,
     "raftnet.report": _REPORT,
     "raftnet.cli": {"raftnet.cli"} | _REPORT,
     "raftnet.cli.display.replayed": {"raftnet.machine"} | _REPORT,
@@ -95,7 +113,8 @@ PURE = {
     "raftnet.wire": {"socket", "select", "selectors", "time", "random", "os", "threading",
                      "asyncio", "logging", "datetime", "secrets", "uuid"},
 }
-PURE["raftnet.client.calls"] = PURE["raftnet.wire"]
+PURE["raftnet.client.calls"] = PURE["raftnet.client.core.liveness"] = PURE["raftnet.wire"]
+PURE["raftnet.client.core"] = {"socket", "select", "selectors", "threading", "asyncio"}
 PURE["raftnet.node.actionlog"] = set()      # writes, in a thread of its own
 PURE["raftnet.node"] = {"socket", "select", "selectors", "time", "random", "threading", "asyncio",
                         "datetime", "secrets", "uuid"}
@@ -183,6 +202,45 @@ def import_faults(module: str, nodes: list[ast.AST]) -> list[str]:
     return faults
 
 
+def cycle_in(graph: dict[str, set[str]]) -> list[str]:
+    """Return the modules of one import cycle, or [] if there is none."""
+    try:
+        graphlib.TopologicalSorter(graph).prepare()
+    except graphlib.CycleError as error:
+        return error.args[1]
+    return []
+
+
+def private_names(tree: ast.Module) -> set[str]:
+    """Return the private names that a module defines, and the private attributes that it uses on
+    `self`."""
+    names = set()
+    for node in ast.walk(tree):
+        if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)):
+            names.add(node.name)
+        elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
+            names.add(node.id)
+        elif isinstance(node, ast.Attribute) and getattr(node.value, "id", "") == "self":
+            names.add(node.attr)
+    return {name for name in names if re.fullmatch(r"_[^_].*", name)}
+
+
+def private_faults(module: str, tree: ast.Module, private: set[str]) -> list[str]:
+    """Return where a module imports one of the `private` names, or uses it on another object."""
+    faults = []
+    for node in ast.walk(tree):
+        used = []
+        if isinstance(node, ast.Attribute) and getattr(node.value, "id", "") != "self":
+            used = [node.attr]
+        elif isinstance(node, ast.ImportFrom) and node.module.startswith("raftnet.client"):
+            used = [alias.name for alias in node.names]
+        elif isinstance(node, ast.Call) and getattr(node.func, "id", "") in ("getattr", "setattr"):
+            used = [getattr(node.args[1], "value", "")]
+        faults += [f"{module}, line {node.lineno}: {name} is private to the client"
+                   for name in used if name in private]
+    return faults
+
+
 def text_faults(module: str, text: str) -> list[str]:
     """Lengths, and words that are not left behind."""
     faults = []
@@ -227,12 +285,16 @@ class TestLayers(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.imported: dict[str, set[str]] = {}      # by each module, when it is imported itself
+        cls.trees: dict[str, ast.Module] = {}
+        cls.greeting: list[str] = []                # the modules that make a client's HELLO
         cls.import_faults, cls.text_faults, cls.node_faults = [], [], []
         for path in _files():
             module = _module(path)
             with open(os.path.join(ROOT, path), encoding="utf-8") as file:
                 text = file.read()
-            tree = ast.parse(text, path)
+            tree = cls.trees[module] = ast.parse(text, path)
+            if re.search(r"Hello\([^)]*ROLE_CLIENT", text) and not module.startswith("tests"):
+                cls.greeting.append(module)
             nodes = list(_nodes(tree))
             cls.imported[module] = {name for _, name in _imports(_nodes(tree, functions=False))}
             cls.import_faults += import_faults(module, nodes)
@@ -247,18 +309,33 @@ class TestLayers(unittest.TestCase):
         self.assert_none(self.import_faults)
 
     def test_no_import_goes_round(self):
-        # One within a function is put off on purpose, and goes round no more when it happens.
-        graph = {module: names & self.imported.keys() for module, names in self.imported.items()}
-        done: set[str] = set()
+        self.assertEqual(cycle_in(self.imported), [])
 
-        def visit(module: str, path: list[str]):
-            self.assertNotIn(module, path, "imports go round: " + " ".join([*path, module]))
-            if module not in done:
-                for each in sorted(graph[module]):
-                    visit(each, [*path, module])
-                done.add(module)
-        for module in graph:
-            visit(module, [])
+    def test_one_cycle_is_left_with_deferred_and_typing_imports(self):
+        graph = {module: {name for _, name in _imports(_nodes(tree))}
+                 for module, tree in self.trees.items()}
+        self.assertTrue(cycle_in(graph), "CYCLE_ALLOWED is not needed any more")
+        graph[CYCLE_ALLOWED[0]].remove(CYCLE_ALLOWED[1])
+        self.assertEqual(cycle_in(graph), [])
+
+    def test_the_private_attributes_of_the_client_are_used_nowhere_else(self):
+        private = set().union(*(private_names(tree) for module, tree in self.trees.items()
+                                if module.startswith("raftnet.client.")))
+        self.assert_none([fault for module, tree in self.trees.items()
+                          if module.startswith(CLIENT_USERS)
+                          for fault in private_faults(module, tree, private)])
+        for text in ("client._perform(x)", "self._client._nodes.awaited = None", "f(queue._name)",
+                     "getattr(client, '_pool')", "from raftnet.client.client import _perform"):
+            with self.subTest(text):
+                self.assertEqual(len(private_faults("m", ast.parse(text), private)), 1)
+
+    def test_there_is_one_greeting_of_a_client(self):
+        self.assertEqual(self.greeting, ["raftnet.wire.greeting"])
+
+    def test_few_files_lie_loose(self):
+        for folder, most in LOOSE_FILES_MAX.items():
+            files = [path for path in _files() if os.path.dirname(path) == os.path.normpath(folder)]
+            self.assertTrue(0 < len(files) <= most, files)
 
     def test_the_command_line_starts_without_asyncio(self):
         # importing it takes as long as all the rest
@@ -302,6 +379,10 @@ class TestLayers(unittest.TestCase):
                 ("raftnet.client.client", "from raftnet.raft.core import Raft"),
                 ("raftnet.client.client", "from raftnet.machine import machine"),
                 ("raftnet.client.calls.keys", "import asyncio"),
+                ("raftnet.client.calls.keys", "from raftnet.client import transactions"),
+                ("raftnet.client.core.resume", "from raftnet.client.blocking import connection"),
+                ("raftnet.client.core.liveness", "import time"),
+                ("raftnet.client.admin.changes", "from raftnet.report import statusview"),
                 ("raftnet.storage.store", "from raftnet.node.replica import Replica"),
                 ("raftnet.storage.store", "from tests.support.replicas import Nodes"),
                 ("raftnet.wire.frames", "import numpy"),
