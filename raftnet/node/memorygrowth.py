@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
 from raftnet.wire import commands, kvcommands, queuecommands, transactions
-from raftnet.wire.operations import ROWS, Memory
+from raftnet.wire.operations import LISTS, ROWS, Memory
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
 
 _ITEM_BYTES = 16        # of a command, for a message or a key, beside their own bytes
@@ -63,7 +63,9 @@ def _deleted(command: bytes, machine: Machine) -> tuple[int, int]:
 
 
 def _listed(command: bytes, machine: Machine) -> tuple[int, int]:
-    return _sum(transactions.decode_list(command)[1], machine)
+    # A list inside a list is never executed, and following it could exhaust the stack.
+    pieces = transactions.decode_list(command)[1]
+    return _sum([piece for piece in pieces if piece and piece[0] not in LISTS], machine)
 
 
 # An effect that is missing here fails the import.

@@ -93,6 +93,13 @@ class RefusalTest(MemoryCase):
                 ((status, _),) = self.execute(piece)
                 self.assertEqual(status, Status.OK)
 
+    def test_deeply_nested_lists_do_not_stop_the_leader(self):
+        nested = enqueue = commands.encode_enqueue(b"b", [b"x"])
+        for _ in range(2_000):
+            nested = commands.encode_execute([nested])
+        self.assertEqual(self.execute(nested), [(Status.UNKNOWN, b"")])
+        self.assert_full(nested, enqueue)
+
     def test_a_worker_moves_messages_on(self):
         ack = queuecommands.encode_ack([self.receipt])
         larger = commands.encode_enqueue(b"b", [2 * MESSAGE])
