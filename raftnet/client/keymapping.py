@@ -28,8 +28,7 @@ class KeyMapping(MutableMapping[str, str]):
         found = self._client.kv_get(key)
         if found is None:
             raise KeyError(key)
-        text: str = found.text
-        return text
+        return found.text
 
     def __setitem__(self, key: str, value: str | bytes) -> None:
         self._client.kv_put(key, value)

@@ -32,6 +32,7 @@ class LockState:
         self._client = client
         self._key = key
         self._ttl_s = to_seconds(ttl_s, "ttl_s")
+        self._renew_every_s = self._ttl_s / RENEWALS
         self._wait_s = None if wait_s is None else milliseconds(wait_s, "wait_s") / 1000
         self._hold = self._new_hold()       # wrong arguments are told here and now
         self._renewing: Any = None          # has `end`
@@ -84,10 +85,6 @@ class LockState:
                          f"{self._holder} has it")
 
     # --- while it is ours
-
-    @property
-    def _renew_every_s(self) -> float:
-        return self._ttl_s / RENEWALS
 
     def _renewed(self, hold: Hold, error: RaftnetError | None) -> None:
         """A renewal is over, with that error, or there was no time for one."""

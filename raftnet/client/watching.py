@@ -377,5 +377,5 @@ def watch(client, what: int, name: bytes, from_index: int = 0, local: str | None
           say: Callable[[str], None] = lambda text: None) -> Watching:
     """Watch a key, a prefix (0 to 255 bytes) or a queue, from now on, or the changes after an
     index. `local`: that node's own state, leader or not. Of a queue, its size is told."""
-    return Watching(client._link.sibling(local), what, name, from_index, local is not None,
+    return Watching(client._template.sibling(local), what, name, from_index, local is not None,
                     client.timeout_s, say)

@@ -43,10 +43,6 @@ class ConnectionLimit:
 
     # --- guests
 
-    def is_guest(self, connection: Connection) -> bool:
-        """Whether it has no other place."""
-        return connection in self._guests
-
     def heard(self, connection: Connection, now_ms: int) -> None:
         """A guest has come, or has said something."""
         self._guests.pop(connection, None)

@@ -404,3 +404,10 @@ class _Connection:
             cluster.cluster_id, 7, 1, "leader" if leads else "follower", TERM, last, last, last, 0,
             last, cluster.machine.digest, True, 0, cluster.name(self.node.address),
             cluster.name(cluster.leader), "test", members)
+
+
+def next_link(client):
+    """Return the link that the client's next call will use."""
+    channel = client._pool.take()
+    client._pool._free.append(channel)
+    return channel.link

@@ -19,7 +19,7 @@ from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tests.client import fakenode, steadytime
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.client.fakenode import FakeCluster, Refuse, next_link
 from tests.support import timelimits
 from tests.thorough import only_thorough
 
@@ -168,8 +168,8 @@ class TestSilence(LinkTest):
             self.patch(liveness, "REFRESH_S_FIRST", 5.0 if behind else 0.0)
             client = self.client(self.leader)
             client.queue("none").dequeue(wait_s=0.2)
-            self.assertGreater(client._link.alive_at, 0.0)
-            self.assertEqual(client._link.liveness.received_until > 0.0, behind)
+            self.assertGreater(next_link(client).alive_at, 0.0)
+            self.assertEqual(next_link(client).liveness.received_until > 0.0, behind)
 
     def test_half_a_reply_and_no_more_is_unknown_in_the_end(self):
         self.leader.script += [fakenode.HALF] * 100
@@ -203,7 +203,8 @@ class TestSilence(LinkTest):
         client = self.client(self.leader, timeout_s=20.0)
         client.queue().enqueue("a")
         self.leader.script.append(fakenode.SILENT_BEFORE)
-        link, waits, began, real_is_ready = client._link, [], clock() + 1, Connection._is_ready
+        link, waits, began = next_link(client), [], clock() + 1
+        real_is_ready = Connection._is_ready
 
         def is_ready(connection, seconds, to_write=False):
             """Wait for the replies to probes. Step the clock over every other wait."""
@@ -432,13 +433,13 @@ class TestLeaving(LinkTest):
         connection = self.leader.connections[0]
         connection.answer(Kind.STATUS_REPLY, 0, requests.encode_status(connection._status()))
         deadline = time.monotonic() + 10
-        while not client._link.connection.readable:
+        while not next_link(client).connection.readable:
             self.assertLess(time.monotonic(), deadline)
-        before = client._link.timeouts.round_trip_s(self.leader.address)
+        before = next_link(client).timeouts.round_trip_s(self.leader.address)
         with mock.patch.object(links, "clock", lambda: clock() + 5.0):
             client.queue().enqueue("b")
         self.assertEqual(client._nodes.learned, [self.follower.address])
-        self.assertEqual(client._link.timeouts.round_trip_s(self.leader.address), before)
+        self.assertEqual(next_link(client).timeouts.round_trip_s(self.leader.address), before)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ from raftnet.client.blocking import link
 from raftnet.client.core import leadersearch
 from raftnet.errors import ErrorCode
 from tests.client import steadytime
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.client.fakenode import FakeCluster, Refuse, next_link
 from tests.client.test_client import unused_address
 
 
@@ -41,8 +41,8 @@ class MappedPortsTest(unittest.TestCase):
         client = self.client()
         client.members()
         before = [len(node.connections) for node in self.nodes]
-        client._link.connection.close()
-        client._link.search.target = self.nodes[0].address
+        next_link(client).connection.close()
+        next_link(client).search.target = self.nodes[0].address
         client.members()
         self.assertEqual([len(node.connections) for node in self.nodes],
                          [before[0] + 1, before[1], before[2] + 1])

@@ -16,7 +16,7 @@ from raftnet import errors
 from raftnet.client import Client, NoAnswerError
 from raftnet.client.core import leadersearch
 from raftnet.client.watching import PREFIX, watch
-from tests.client.fakenode import FakeCluster
+from tests.client.fakenode import FakeCluster, next_link
 from tests.thorough import only_thorough, runs
 
 _WAIT_S = 20.0
@@ -180,7 +180,7 @@ class InterruptTest(SharingTest):
             if not left:
                 raise kind("struck")
             return strike
-        self.client._link.close()
+        next_link(self.client).close()
         try:
             sys.settrace(strike)
             self.queue.enqueue("x")

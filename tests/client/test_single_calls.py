@@ -10,7 +10,7 @@ from raftnet.client.blocking.link import Link
 from raftnet.client.core import liveness, timeouts
 from raftnet.errors import ErrorCode, NoAnswerError, StateRefusedError
 from tests.client import fakenode
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.client.fakenode import FakeCluster, Refuse, next_link
 
 
 class SingleCallTest(unittest.TestCase):
@@ -55,7 +55,7 @@ class SingleCallTest(unittest.TestCase):
 
     def test_a_silent_node_is_asked_for_a_sign_of_life_as_soon_as_ever(self):
         self.shorten_waits()
-        waits, real, used = [], Connection._is_ready, self.client._link
+        waits, real, used = [], Connection._is_ready, next_link(self.client)
         first = used.connection
 
         def is_ready(connection: Connection, seconds: float, to_write: bool = False) -> bool:

@@ -102,22 +102,12 @@ class Pool:
                 channel.session = self.new_session()
                 self._free.append(channel)
 
-    def newest(self) -> Channel:
-        """The channel that the next call will take."""
-        channel = self.take()
-        self._free.append(channel)
-        return channel
-
     def close(self, deadline: float) -> None:
         """End the channels that are free now, and each that comes back later."""
         self._closed = True
         while self._free:
             with contextlib.suppress(IndexError):       # another thread ends it
                 self._free.pop().end(deadline)
-
-    def forget(self) -> None:
-        """This is the child of a fork: leave the parent's channels alone."""
-        self._free.clear()
 
     def _end_idle(self) -> None:
         """End the channel that was not used for the longest time, if that is long."""
@@ -134,7 +124,7 @@ _pools: "weakref.WeakSet[Pool]" = weakref.WeakSet()
 
 def _forget_in_child() -> None:
     for pool in list(_pools):
-        pool.forget()
+        pool._free.clear()
 
 
 if hasattr(os, "register_at_fork"):

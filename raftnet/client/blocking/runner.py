@@ -58,11 +58,6 @@ class Runner(ClientBase):
         pool, self._pool = self._pool, Pool(self._template, self._request_ids)
         pool.close(clock() + limit_s)
 
-    @property
-    def _link(self) -> Link:
-        """That of the next call."""
-        return self._pool.newest().link
-
     def _perform(self, operation: Any) -> Any:
         """What an Operation gives, when all its requests are answered."""
         kind = type(operation)

@@ -155,8 +155,7 @@ def reply_ids(reply: Reply, refusals: bool) -> Iterable[int | RefusedError]:
     return _result_ids(reply.results or [], refusals)
 
 
-def _result_ids(results: list[tuple[int, bytes]],
-                refusals: bool) -> Iterator[int | RefusedError]:
+def _result_ids(results: list[tuple[int, bytes]], refusals: bool) -> Iterator[int | RefusedError]:
     for status, payload in results:
         try:
             check_status(status, payload)

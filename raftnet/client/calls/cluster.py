@@ -2,8 +2,8 @@
 
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Given, Items, Question, Steps
-from raftnet.client.values.statistics import encode_question, in_words
-from raftnet.errors import RefusedError
+from raftnet.client.values.statistics import encode_question
+from raftnet.errors import ErrorCode, RefusedError
 from raftnet.raft.entry import Entry, decode_entries
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind
@@ -27,13 +27,13 @@ def status(address: str) -> Question[NodeStatus]:
 
 def leader_status() -> Question[NodeStatus]:
     """Of the node that leads."""
-    return Question(Kind.STATUS, b"", Kind.STATUS_REPLY, _read_leader_status, of_leader=True)
+    def read(caller: CallerState, body: bytes) -> NodeStatus:
+        found = requests.decode_status(body)
+        caller.known_members = [member.address for member in found.members]
+        caller.client_state.nodes.learn_from(found)
+        return found
 
-
-def _read_leader_status(caller: CallerState, body: bytes) -> NodeStatus:
-    found = requests.decode_status(body)
-    caller.learn_members(found)
-    return found
+    return Question(Kind.STATUS, b"", Kind.STATUS_REPLY, read, of_leader=True)
 
 
 def statistics(address: str | None, queues: int, order: str, prefix: str | bytes,
@@ -47,7 +47,10 @@ def statistics(address: str | None, queues: int, order: str, prefix: str | bytes
         return (yield Question(Kind.STATISTICS, question, Kind.STATISTICS_REPLY,
                                lambda _, body: decode_statistics_reply(body), address))
     except RefusedError as error:
-        raise in_words(error, address) from error
+        if error.code != ErrorCode.UNKNOWN_KIND:
+            raise
+        raise RefusedError(error.code, f"{address}: its program is too old to tell statistics: "
+                           "upgrade that node", error.leader) from error
 
 
 def log(from_index: int, limit: int | None, local: str | None) -> Given:

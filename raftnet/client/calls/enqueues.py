@@ -36,8 +36,7 @@ def enqueue_batch(queue: bytes, messages: list[str | bytes], priority: int, dela
     command = encode_enqueue(queue, messages, priority, delay_s, ttl_s, dedup)
     count = len(messages)
     if command[OPERATION_AT] == Operation.ENQUEUE:
-        return (yield Command(command,
-                              lambda _, payload: list(read_ids(payload, count))))
+        return (yield Command(command, lambda _, payload: list(read_ids(payload, count))))
     return (yield Command(command, lambda _, payload: _read_enqueued(payload, count)))
 
 

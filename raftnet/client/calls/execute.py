@@ -13,9 +13,9 @@ from raftnet.client.values.times import to_seconds
 def execute(caller: CallerState, operations: list[dict], when: list[dict] | None) -> Steps[list]:
     """All of the operations where all conditions of `when` hold; gives a value for each."""
     command, readers = encode_list(operations, when)
-    has_lease = any("lease" in operation for operation in operations)
-    newest = encode_list(operations, when, newest=True)[0] if has_lease else command
-    if has_lease:
+    newest = command
+    if any("lease" in operation for operation in operations):
+        newest, _ = encode_list(operations, when, newest=True)
         readers = [_reader_of_lease(caller, operation) if "lease" in operation else reader
                    for operation, reader in zip(operations, readers, strict=True)]
 

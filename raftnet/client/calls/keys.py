@@ -34,8 +34,7 @@ def put(key: str | bytes, value: str | bytes, ttl_s: Time,
     if condition.__class__ is not Condition:
         condition = key_condition(condition, name)
     command = kvcommands.encode_kv_put(
-        name, message_data(value, "value"), milliseconds(ttl_s, "ttl"),
-        condition)
+        name, message_data(value, "value"), milliseconds(ttl_s, "ttl"), condition)
     return Command(command, _read_version)
 
 
@@ -57,10 +56,10 @@ def pages(prefix: str | bytes, local: str | None) -> Given:
     after, more = b"", True
     while more:
         more, items = yield page(prefix, after, KEYS_PAGE, local)
-        if items:
-            yield Items(items)
-            after = items[-1][0]
-        more = more and bool(items)
+        if not items:
+            return
+        yield Items(items)
+        after = items[-1][0]
 
 
 def page(prefix: str | bytes, after: str | bytes, limit: int,

@@ -105,13 +105,11 @@ def ack(receipts: Receipts) -> Command[list[Outcome]]:
     return _settle(queuecommands.encode_ack(parse_receipts(receipts)), receipts)
 
 
-def nack(receipts: Receipts, delay_s: Time | None,
-         reason: str) -> Command[list[Outcome]]:
+def nack(receipts: Receipts, delay_s: Time | None, reason: str) -> Command[list[Outcome]]:
     """The messages are to come back."""
     delay_ms = None if delay_s is None else milliseconds(delay_s, "delay")
     pairs = parse_receipts(receipts)
-    return _settle(queuecommands.encode_nack(pairs, delay_ms, reason_text(reason)),
-                   receipts)
+    return _settle(queuecommands.encode_nack(pairs, delay_ms, reason_text(reason)), receipts)
 
 
 def extend(receipts: Receipts, lease_s: Time) -> Command[list[Outcome]]:
@@ -121,14 +119,12 @@ def extend(receipts: Receipts, lease_s: Time) -> Command[list[Outcome]]:
                    ends=False)
 
 
-def _settle(command: bytes, receipts: Receipts,
-            ends: bool = True) -> Command[list[Outcome]]:
+def _settle(command: bytes, receipts: Receipts, ends: bool = True) -> Command[list[Outcome]]:
     check_request_bytes(len(command))
     return Command(command, functools.partial(_read_outcomes, receipts, ends))
 
 
-def _read_outcomes(receipts: Receipts, ends: bool, _: int,
-                   payload: bytes) -> list[Outcome]:
+def _read_outcomes(receipts: Receipts, ends: bool, _: int, payload: bytes) -> list[Outcome]:
     found = queueresults.decode_outcomes_result(payload)
     count = len(receipts) if isinstance(receipts, list) else 1
     if len(found) != count or max(found) > max(Outcome):

@@ -86,8 +86,7 @@ def _is_listed(queue: bytes, local: str | None) -> Question[bool]:
 
 def peek(queue: bytes, count: int, local: str | None) -> Question[list[Message]]:
     """The first messages."""
-    return read(commands.encode_peek(queue, check_count(count)),
-                read_messages, local)
+    return read(commands.encode_peek(queue, check_count(count)), read_messages, local)
 
 
 def size(queue: bytes, local: str | None = None) -> Question[QueueSize]:

@@ -14,7 +14,6 @@ from raftnet.client.core.resume import Resumed
 from raftnet.client.core.session import ClientSession
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.errors import MalformedError
-from raftnet.wire.requests import NodeStatus
 
 NEWEST_AGAIN_S = 30.0       # after a node that did not know the newest form of a command
 
@@ -77,8 +76,3 @@ class CallerState:
         self.known_members: list[str] = []      # addresses, as the leader named them last
         # The newest request that can be resumed: what a Token is made of, when somebody asks.
         self.newest: tuple[bytes, int, bytes, float] | None = None
-
-    def learn_members(self, status: NodeStatus) -> None:
-        """Take over the members that the leader names."""
-        self.known_members = [member.address for member in status.members]
-        self.client_state.nodes.learn_from(status)

@@ -1,7 +1,7 @@
-"""What Client.statistics asks, and what it says of a node that is too old to answer."""
+"""What Client.statistics asks."""
 
 from raftnet.client.values.checks import COUNT_MAX, short_text
-from raftnet.errors import ErrorCode, MalformedError, RefusedError
+from raftnet.errors import MalformedError
 from raftnet.wire.statistics import (
     QUEUE_COLUMNS,
     Page,
@@ -27,11 +27,3 @@ def encode_question(queues: int, order: str, prefix: str | bytes, part: str | by
     return encode_statistics(Page(
         queues, has_ready, "" if order == BY_NAME else order, short_text(prefix, "prefix"),
         short_text(part, "part"), behind, number))
-
-
-def in_words(error: RefusedError, address: str) -> RefusedError:
-    """The same; where the node does not know the question, with what to do."""
-    if error.code != ErrorCode.UNKNOWN_KIND:
-        return error
-    return RefusedError(error.code, f"{address}: its program is too old to tell statistics: "
-                        "upgrade that node", error.leader)

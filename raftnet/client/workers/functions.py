@@ -44,12 +44,11 @@ def unpack(packed: str | bytes) -> Function:
     if isinstance(packed, str):
         return _find(packed)
     try:
-        function: Function = pickle.loads(packed)   # the pool's own
+        return pickle.loads(packed)   # the pool's own
     except Exception as error:
         raise MalformedError("a worker process does not find the function: it must stand in a file "
                              f"(what is typed at Python's prompt does not): {reason_of(error)}"
                              ) from error
-    return function
 
 
 def _find(text: str) -> Function:

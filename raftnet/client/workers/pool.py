@@ -79,8 +79,11 @@ class WorkerPool:
                 self.stop()
                 self._supervise()
                 raise
+        if isinstance(self._error, WorkerDiedError):
+            raise RaftnetError(f"{self._error} before it could begin, and may have said why on "
+                               f"stderr; {_GUARD}")
         if self._error is not None:
-            raise _explained(self._error)
+            raise self._error
         tell(f"messages done: {sum(minder.done for minder in self._minders)}")
 
     def _heard(self, number: int) -> None:
@@ -135,12 +138,6 @@ class WorkerPool:
             minder.cut_off = "its workers were stopped before it was done"
             if minder.process is not None and minder.thread.is_alive():
                 minder.process.kill()
-
-
-def _explained(error: BaseException) -> BaseException:
-    if not isinstance(error, WorkerDiedError):
-        return error
-    return RaftnetError(f"{error} before it could begin, and may have said why on stderr; {_GUARD}")
 
 
 def _start_tracker() -> None:

@@ -9,7 +9,6 @@ import os
 import signal
 import threading
 from multiprocessing import connection
-from typing import Any
 
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.receipts import LeasedMessage
@@ -71,10 +70,9 @@ class WorkerProcess:
             while not self._pipe.poll(_LOOK_S):
                 if not self.lives and not self._pipe.poll():
                     raise self._died()
-            found: Any = self._pipe.recv()
+            return self._pipe.recv()
         except (EOFError, OSError):
             raise self._died() from None
-        return found
 
     def _died(self) -> WorkerDiedError:
         if not self._has_begun:
