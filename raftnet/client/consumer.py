@@ -10,10 +10,10 @@ import contextlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from raftnet.client.blocking.repeating import Repeating, Wakeup
+from raftnet.client.blocking.repeating import RepeatingThread, Wakeup
 from raftnet.client.blocking.stopping import END_S, Stop
 from raftnet.client.calls import leases
-from raftnet.client.calls.consuming import FULL_WAIT_S, Consuming
+from raftnet.client.calls.consuming import FULL_WAIT_S, ConsumeLoop
 from raftnet.client.calls.steps import Operation
 from raftnet.client.core import forks
 from raftnet.client.core.logs import warn
@@ -32,10 +32,10 @@ class Consumer:
                  auto_ack: bool = True) -> None:
         self._client = client
         self._stop = Stop() if stop is None else stop
-        self._begin = lambda: Consuming(
+        self._new_loop = lambda: ConsumeLoop(
             client._caller, queue, lease_s, prefetch, wait_s, consumer, lambda: self._stop.asked,
             warn, ending, auto_ack)
-        self._begin()                   # wrong arguments are told here and now
+        self._new_loop()                   # wrong arguments are told here and now
 
     def stop(self) -> None:
         """End the loop, when the message of now is done with. Another thread or a signal handler
@@ -43,11 +43,11 @@ class Consumer:
         self._stop.ask()
 
     def __iter__(self) -> Iterator[LeasedMessage]:
-        consuming, changed = self._begin(), Wakeup()
-        consuming.held.on_change = changed.set
-        keeper = _LeaseKeeper(self._client, consuming)
+        loop, changed = self._new_loop(), Wakeup()
+        loop.held.on_change = changed.set
+        keeper = _LeaseKeeper(self._client, loop)
         try:
-            for message in self._client._iterate(consuming.steps(), self._stop):
+            for message in self._client._iterate(loop.steps(), self._stop):
                 if message is None:
                     changed.wait(FULL_WAIT_S)
                 else:
@@ -59,13 +59,13 @@ class Consumer:
 class _LeaseKeeper:
     """The thread that extends the leases of one loop."""
 
-    def __init__(self, client: Any, consuming: Consuming) -> None:
+    def __init__(self, client: Any, loop: ConsumeLoop) -> None:
         self._client = client
-        self._held = consuming.held
+        self._held = loop.held
         self._pool = client._pool           # closing the client replaces it
         self._forks = forks.count
         self._has_left = False
-        self._thread = Repeating(self._extend, consuming.extend_every_s, "raftnet leases")
+        self._thread = RepeatingThread(self._extend, loop.extend_every_s, "raftnet leases")
 
     def leave(self) -> None:
         """Give back what the loop still holds, and end once the program has settled the rest."""

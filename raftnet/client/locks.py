@@ -5,12 +5,12 @@ import contextlib
 import threading
 from typing import Any, Self
 
-from raftnet.client.blocking.repeating import Repeating
+from raftnet.client.blocking.repeating import RepeatingThread
 from raftnet.client.blocking.stopping import END_S
-from raftnet.client.calls.locks import Hold
+from raftnet.client.calls.locks import LockClaim
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
-from raftnet.client.lockstate import FREES, LockState
+from raftnet.client.lockstate import FREEING_EVENTS, LockState
 from raftnet.client.values.times import Time
 from raftnet.errors import RaftnetError
 
@@ -33,12 +33,13 @@ class Lock(LockState):
 
     def acquire(self) -> bool:
         """Wait for it; False where `wait_s` is over before."""
-        hold, end = self._wanted()
-        while not self._client._perform(hold.take()):
+        claim, end = self._begin_acquire()
+        while not self._client._perform(claim.take()):
             if not self._wait_until_free(end):
                 return False
-        self._taken(hold)
-        self._renewing = Repeating(lambda: self._renew(hold), self._renew_every_s, "raftnet lock")
+        self._note_acquired(claim)
+        self._renewing = RepeatingThread(lambda: self._renew(claim), self._renew_every_s,
+                                         "raftnet lock")
         return True
 
     def release(self) -> None:
@@ -47,18 +48,18 @@ class Lock(LockState):
         if renewing is not None and self._forks == forks.count:
             renewing.end()
             with contextlib.suppress(RaftnetError):
-                self._client._perform_within(self._hold.release(), END_S)
+                self._client._perform_within(self._claim.release(), END_S)
 
     def __enter__(self) -> Self:
         if not self.acquire():
-            raise self._not_free()
+            raise self._timeout_error()
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         held = self.held or self._forks != forks.count
         self.release()
         if not held and error is None:
-            self._tell_loss()
+            self._report_loss()
 
     def _wait_until_free(self, end: float) -> bool:
         """False where that takes too long."""
@@ -68,18 +69,18 @@ class Lock(LockState):
             return False
         with self._client.watch(self._key, from_index=self._client.read_index) as events:
             while (event := events.take(max(end - clock(), 0.0))) is not None:
-                if event.type in FREES:
+                if event.type in FREEING_EVENTS:
                     return True
         return False
 
-    def _renew(self, hold: Hold) -> None:
-        left_s, problem = hold.sure_until - clock(), None
+    def _renew(self, claim: LockClaim) -> None:
+        left_s, problem = claim.sure_until - clock(), None
         if left_s > 0:
             try:
-                self._client._perform_within(hold.renew(), min(left_s, self._renew_every_s))
+                self._client._perform_within(claim.renew(), min(left_s, self._renew_every_s))
             except RaftnetError as error:       # the next time, perhaps
                 problem = error
-        self._renewed(hold, problem)
+        self._note_renewal(claim, problem)
 
 
 class Leadership(Lock):
@@ -90,5 +91,5 @@ class Leadership(Lock):
                 ...
     """
 
-    def _tell_loss(self) -> None:
+    def _report_loss(self) -> None:
         """The block has seen it, and ended."""

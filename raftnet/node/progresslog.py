@@ -29,10 +29,10 @@ def _raft(state: NodeState) -> Raft:
 
 def executed_text(state: NodeState, entry: Entry) -> str:
     """An entry that took effect, and on the leader who acknowledged it; "": nobody asked for it."""
-    doing = _doing(entry)
-    if not doing:
+    summary = _summary(entry)
+    if not summary:
         return ""
-    text = f"entry {entry.index}: {doing}"
+    text = f"entry {entry.index}: {summary}"
     if not state.leads:
         return f"{text}: executed" if entry.kind == EntryKind.BATCH else ""
     raft = _raft(state)
@@ -45,7 +45,7 @@ def executed_text(state: NodeState, entry: Entry) -> str:
             f"({', '.join(_short(holders))}), {raft.membership.quorum} needed: executed")
 
 
-def _doing(entry: Entry) -> str:
+def _summary(entry: Entry) -> str:
     if entry.kind != EntryKind.BATCH:
         return "the members" if entry.kind == EntryKind.MEMBERSHIP else "a new term"
     if len(entry.payload) > _DESCRIBED_BYTES_MAX:

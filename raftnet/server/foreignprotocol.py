@@ -18,7 +18,7 @@ from raftnet.server.childprocess import module_command
 from raftnet.server.connection import Connection
 from raftnet.server.loop import READ, Loop
 
-_AGAIN_MS = 200             # a process that ended is not started again sooner after its start
+_RESTART_MS = 200             # a process that ended is not started again sooner after its start
 _CLOSE_WAIT_S = 1.0
 
 
@@ -53,9 +53,9 @@ class ForeignProtocol:
     def watch(self, connection: Connection) -> None:
         """A new one, of which nothing was read: wait for its first byte."""
         self._loop.forget(connection.sock)
-        self._loop.watch(connection.sock, READ, lambda events: self._look(connection))
+        self._loop.watch(connection.sock, READ, lambda events: self._peek(connection))
 
-    def _look(self, connection: Connection) -> None:
+    def _peek(self, connection: Connection) -> None:
         try:
             first = connection.sock.recv(1, socket.MSG_PEEK)
         except BlockingIOError:
@@ -63,11 +63,11 @@ class ForeignProtocol:
         except OSError:
             first = b""         # the connection finds out by itself
         if first and first[0] in self._foreign.first_bytes:
-            connection.close(self._give(connection.sock))
+            connection.close(self._hand_over(connection.sock))
         else:
             connection.watch_itself()
 
-    def _give(self, sock: socket.socket) -> str:
+    def _hand_over(self, sock: socket.socket) -> str:
         """What became of it, for the log. Its copy in the other process stays open."""
         name = self._foreign.name
         try:
@@ -83,7 +83,7 @@ class ForeignProtocol:
         return f"it speaks {name}, and goes on in another process"
 
     def _start(self) -> _Process:
-        self._not_before_ms = self._now_ms() + _AGAIN_MS
+        self._not_before_ms = self._now_ms() + _RESTART_MS
         command, environment = module_command(self._foreign.module, *self._addresses())
         ours, theirs = socket.socketpair()
         with theirs:
@@ -101,13 +101,13 @@ class ForeignProtocol:
 
     def _ended(self) -> None:
         """The process has closed its end, and never writes."""
-        child = self._leave()
+        child = self._detach()
         if child is not None:
             self._actions.say("handover", "the process for %s has ended; the next connection "
                               "starts another one", self._foreign.name, level=WARNING)
             threading.Thread(target=child.wait, name="handover end", daemon=True).start()
 
-    def _leave(self) -> subprocess.Popen[bytes] | None:
+    def _detach(self) -> subprocess.Popen[bytes] | None:
         process, self._process = self._process, None
         if process is None:
             return None
@@ -117,7 +117,7 @@ class ForeignProtocol:
 
     def close(self) -> None:
         """The node stops: so does the process."""
-        child = self._leave()
+        child = self._detach()
         if child is not None:
             child.terminate()
             with contextlib.suppress(subprocess.TimeoutExpired):

@@ -16,10 +16,10 @@ from raftnet.server.buffers import Buffers
 from raftnet.server.connection import Connection
 from raftnet.server.sockets import bytes_under_way, unacknowledged_ms, unanswered_ms
 
-_LOOK_MS = 1_000            # from one look at all to the next; a node's turns are no further apart
-_LOOKS_A_TURN = 1_000
+_SCAN_MS = 1_000            # from one look at all to the next; a node's turns are no further apart
+_CHECKS_A_TURN = 1_000
 ENDS_A_TURN = 50            # each has to be taken out of all that the node knows of it
-_STILL_MS = 2_000           # who holds memory, and moves nothing for so long, makes room for others
+_STALLED_MS = 2_000         # a connection that holds memory and stalls this long may be closed
 _RANKED = 500               # of those that hold the most
 
 
@@ -35,52 +35,52 @@ class IdleCheck:
         self._buffers = buffers
         self._refuse = refuse
         self.election_timeout_ms = 0            # nodes bear silence as long as elections are long
-        self._look_ms = 0                       # when the next look begins
-        self._to_look_at: list[Connection] = []     # in this one
+        self._scan_ms = 0                       # when the next look begins
+        self._unchecked: list[Connection] = []     # in this one
         self._idle: list[Connection] = []       # as the looks found them, perhaps not any more
 
     @property
     def is_busy(self) -> bool:
         """Whether the next turn has something to do."""
-        return bool(self._to_look_at) or self._buffers.is_over
+        return bool(self._unchecked) or self._buffers.is_over
 
     def tick(self, now_ms: int) -> None:
         """Look at some connections, if it is time; make room, if that is needed."""
         if self._buffers.is_over or self._buffers.wanted:
             self._make_room(now_ms)
-        if not self._to_look_at:
-            if now_ms < self._look_ms:
+        if not self._unchecked:
+            if now_ms < self._scan_ms:
                 return
-            self._look_ms = now_ms + _LOOK_MS
-            self._to_look_at = list(self._connections)
+            self._scan_ms = now_ms + _SCAN_MS
+            self._unchecked = list(self._connections)
             self._idle = []
         ended = 0
-        for _ in range(min(_LOOKS_A_TURN, len(self._to_look_at))):
-            connection = self._to_look_at.pop()
+        for _ in range(min(_CHECKS_A_TURN, len(self._unchecked))):
+            connection = self._unchecked.pop()
             if not connection.closed:
-                self._look(connection, now_ms)
+                self._check(connection, now_ms)
                 ended += connection.closed
             if ended == ENDS_A_TURN:
                 break
 
-    def _look(self, connection: Connection, now_ms: int) -> None:
+    def _check(self, connection: Connection, now_ms: int) -> None:
         if self._has_vanished(connection):
             # What waits for it must go to others.
             connection.close("its machine is silent: switched off, or cut off")
         elif not connection.identity:           # peers find out by themselves
-            config, still_ms = self._config, self._still_ms(connection, now_ms)
+            config, stalled_ms = self._config, self._stalled_ms(connection, now_ms)
             if connection.reader.held and not connection.is_paused:
-                if still_ms >= config.unfinished_frame_ms:
+                if stalled_ms >= config.unfinished_frame_ms:
                     self._refuse(connection, ErrorCode.BAD_FRAME, "the rest of a frame did not "
                                  f"come within {config.unfinished_frame_ms / 1000:g} s")
             elif connection.out_bytes:
-                if still_ms >= config.untaken_ms:
+                if stalled_ms >= config.untaken_ms:
                     connection.close(f"it took nothing for {config.untaken_ms / 1000:g} s, and "
                                      f"{connection.out_bytes} bytes waited for it")
-            elif still_ms >= config.idle_ms and connection.is_free:
+            elif stalled_ms >= config.idle_ms and connection.is_free:
                 self._idle.append(connection)
 
-    def _still_ms(self, connection: Connection, now_ms: int) -> int:
+    def _stalled_ms(self, connection: Connection, now_ms: int) -> int:
         """For how long nothing has moved, as far as the looks have seen: of a frame that has begun,
         no byte came; of answers that wait, the other side took none; else neither."""
         reader = connection.reader
@@ -114,11 +114,11 @@ class IdleCheck:
         buffers = self._buffers
         for pool in (buffers.frames, buffers.answers):
             sizes = pool.sizes
-            still_ms = {connection: self._still_ms(connection, now_ms)
-                        for connection in heapq.nlargest(_RANKED, sizes, key=sizes.__getitem__)}
-            worst = sorted(still_ms, key=lambda each: -sizes[each] * (_LOOK_MS + still_ms[each]))
+            stalled_ms = {connection: self._stalled_ms(connection, now_ms)
+                          for connection in heapq.nlargest(_RANKED, sizes, key=sizes.__getitem__)}
+            worst = sorted(stalled_ms, key=lambda one: -sizes[one] * (_SCAN_MS + stalled_ms[one]))
             for connection in worst[:ENDS_A_TURN]:
-                if pool.is_over or (pool is buffers.frames and still_ms[connection] >= _STILL_MS
+                if pool.is_over or (pool is buffers.frames and stalled_ms[connection] >= _STALLED_MS
                                     and not buffers.has_room(buffers.wanted)):
                     self._refuse(connection, ErrorCode.BUSY, f"{sizes[connection] / MIB:.1f} MiB "
                                  "are held for it, and others need the room (buffer_bytes_max): "
@@ -131,7 +131,7 @@ class IdleCheck:
         while self._idle:
             connection = self._idle.pop()
             if (not connection.closed and connection.is_free
-                    and self._still_ms(connection, now_ms) >= self._config.idle_ms):
+                    and self._stalled_ms(connection, now_ms) >= self._config.idle_ms):
                 connection.close("it was idle, and another client needs its place")
                 return True
         return False

@@ -35,8 +35,8 @@ from raftnet.storage.store import Store
 # is older than that, and some file systems note none: now and then all the same.
 _SETTLED_S = 2.0
 _TRUSTED_S = 10.0
-_AGAIN_S = 0.1              # whoever deletes a directory has deleted the rest of it by then
-_NO_ROOM = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)       # says nothing about a file
+_RECHECK_S = 0.1              # whoever deletes a directory has deleted the rest of it by then
+_NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)       # says nothing about a file
 _DIRECTORY_ADVICE = (
     "nothing more can be kept, so this node ends. Put the directory back, or mount it again, and "
     "start the node; if it is lost, start a member of a cluster with an empty one, and a node that "
@@ -55,22 +55,22 @@ class FileCheck:
         self._directory: str = store.disk.directory
         self._stamp: tuple[int, int, int] | None = None     # of the directory, at the last look
         self._changed_s = 0.0       # when that stamp was first seen
-        self._named_s = 0.0         # when all names were found right last
+        self._verified_s = 0.0         # when all names were found right last
 
     def check(self) -> None:
         """Whether all files still have their names."""
-        stamp, now_s = self._look(), time.monotonic()
+        stamp, now_s = self._stat_directory(), time.monotonic()
         if stamp != self._stamp:
             self._stamp, self._changed_s = stamp, now_s
-        elif (self._named_s - self._changed_s > _SETTLED_S
-              and now_s - self._named_s < _TRUSTED_S):
+        elif (self._verified_s - self._changed_s > _SETTLED_S
+              and now_s - self._verified_s < _TRUSTED_S):
             return
         with self._store.exchanging:
             if self._missing():
-                time.sleep(_AGAIN_S)
-                self._look()
-                self._refuse(self._missing())
-        self._named_s = now_s
+                time.sleep(_RECHECK_S)
+                self._stat_directory()
+                self._raise_lost(self._missing())
+        self._verified_s = now_s
 
     def check_contents(self) -> None:
         """The same, and whether somebody else wrote into them."""
@@ -79,9 +79,9 @@ class FileCheck:
             meta, log, snapshot = self._store.files
             for name, file in ((META_NAME, meta), (LOG_NAME, log), (SNAPSHOT_NAME, snapshot)):
                 if file is not None and not file.is_unchanged():
-                    self._refuse([name])
+                    self._raise_lost([name])
             if not self._has_identity():
-                self._refuse([IDENTITY_NAME])
+                self._raise_lost([IDENTITY_NAME])
 
     def free_bytes(self) -> int | None:
         """How much room the disk has for this node; None: it does not say."""
@@ -95,27 +95,27 @@ class FileCheck:
         """Why the files could not be used: `error`, unless the whole directory is gone. Any thread
         may ask."""
         try:
-            self._look()
-            if self._is_another():
-                self._refuse([LOCK_NAME, META_NAME])
+            self._stat_directory()
+            if self._is_replaced():
+                self._raise_lost([LOCK_NAME, META_NAME])
         except FilesLostError as lost:
             return lost
         except StorageError:
             return error
         return error
 
-    def _look(self) -> tuple[int, int, int] | None:
+    def _stat_directory(self) -> tuple[int, int, int] | None:
         """What changes with the directory, and with every name in it."""
         try:
             found = os.stat(self._directory)
         except OSError as error:
-            if error.errno in _NO_ROOM:
+            if error.errno in _NO_RESOURCES:
                 return self._stamp
             raise FilesLostError(f"{self._directory}: the data directory is gone "
                                  f"({error.strerror}): {_DIRECTORY_ADVICE}") from error
         return found.st_dev, found.st_ino, found.st_mtime_ns
 
-    def _is_another(self) -> bool:
+    def _is_replaced(self) -> bool:
         """Whether it has neither of the two files that are made with it and never exchanged."""
         disk, (meta, _, _) = self._store.disk, self._store.files
         return not (disk.is_named(disk.lock_handle, LOCK_NAME)
@@ -142,10 +142,10 @@ class FileCheck:
             finally:
                 os.close(handle)
         except OSError as error:
-            return error.errno in _NO_ROOM
+            return error.errno in _NO_RESOURCES
         return data == encode_identity(Identity(store.cluster_id, store.node_id))
 
-    def _refuse(self, names: list[str]) -> None:
+    def _raise_lost(self, names: list[str]) -> None:
         """These are missing, or are not what they were."""
         if LOCK_NAME in names and META_NAME in names:
             raise FilesLostError(f"{self._directory}: the data directory was emptied, or another "

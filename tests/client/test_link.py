@@ -389,8 +389,8 @@ class TestLeaving(LinkTest):
                 self.cluster.leader = self.follower.address
                 self.follower.script.clear()
             return elsewhere(search, *told)
-        elsewhere = leadersearch.LeaderSearch.elsewhere
-        with mock.patch.object(leadersearch.LeaderSearch, "elsewhere", elected):
+        elsewhere = leadersearch.LeaderSearch.not_leader
+        with mock.patch.object(leadersearch.LeaderSearch, "not_leader", elected):
             client.queue().enqueue("b")
         self.assertEqual(self.cluster.messages(), [b"a", b"b"])
         self.assertEqual(len(self.leader.connections), 1)

@@ -93,7 +93,7 @@ class KeysTest(unittest.TestCase):
 
     def test_an_answer_that_was_lost(self) -> None:
         lock = self.client.lock("twice")
-        hold = lock._new_hold()
+        hold = lock._new_claim()
         self.assertTrue(self.client._perform(hold.take()))
         number = hold.number
         self.assertTrue(self.client._perform(hold.take()), "the same owner asks again")
@@ -130,7 +130,7 @@ class KeysTest(unittest.TestCase):
                 client = self.slow_answers(delay_s)
                 with self.subTest(take=take, delay_s=delay_s), \
                         getattr(client, take)("slow", ttl_s=100) as lock:
-                    self.assertEqual(lock._hold.sure_until - locks.clock(), 100)
+                    self.assertEqual(lock._claim.sure_until - locks.clock(), 100)
                     self.assertTrue(lock.held)
                     self.assertEqual(client.kv_get("slow").version, lock.number + 1)
                 self.doCleanups()

@@ -36,8 +36,8 @@ class LoneLeaderCase(AcceptingCase):
         upkeep = self.accepting._upkeep
         for passed in (0, seconds):
             self.server._began -= passed
-            upkeep._look_ms = 0
-            self.turn_until(lambda: upkeep._look_ms)
+            upkeep._scan_ms = 0
+            self.turn_until(lambda: upkeep._scan_ms)
 
     def greet(self, sock, node_id=7, cluster_id=None, process=1):
         """Greeted, and answered; `process`: how often its directory was started."""

@@ -89,7 +89,7 @@ class CancelledCalls:
         for slot, _ in self.parked.values():
             earlier = slot.request
             assert earlier is not None
-            if not returns.suits(request, earlier):
+            if not returns.can_adopt(request, earlier):
                 continue
             if not slot.session.unanswered:
                 future = slot.future = self.link.loop.create_future()
@@ -122,7 +122,7 @@ class CancelledCalls:
         for other in self.link.in_flight.values():
             future, request = other.future, other.request
             if (future is None or future.done() or request is None
-                    or not returns.suits(request, slot.request)):
+                    or not returns.can_adopt(request, slot.request)):
                 continue
             self.parked.pop(slot.number, None)
             future.set_result(slot)

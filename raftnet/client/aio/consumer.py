@@ -14,7 +14,7 @@ from typing import Any, Self, cast
 
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.calls import leases
-from raftnet.client.calls.consuming import FULL_WAIT_S, Consuming
+from raftnet.client.calls.consuming import FULL_WAIT_S, ConsumeLoop
 from raftnet.client.calls.steps import Command, Items
 from raftnet.client.core import forks
 from raftnet.client.core.logs import warn
@@ -32,7 +32,7 @@ class AsyncConsumer:
         self._is_stopped = False
         self._loop: asyncio.AbstractEventLoop | None = None     # of the latest `async for`
         self._waits: set[asyncio.Timeout] = set()
-        self._begin = lambda: Consuming(
+        self._begin = lambda: ConsumeLoop(
             client._caller, queue, lease_s, prefetch, wait_s, consumer, lambda: self._is_stopped,
             warn, auto_ack=auto_ack)
         self._begin()                   # raises now for invalid arguments
@@ -156,7 +156,7 @@ class _MessageIterator:
 class _LeaseKeeper:
     """The task that extends the leases of one loop. It does not keep the loop's iterator alive."""
 
-    def __init__(self, client: AsyncRunner, consuming: Consuming) -> None:
+    def __init__(self, client: AsyncRunner, consuming: ConsumeLoop) -> None:
         self.cancelled = client._for_this_loop
         self.link = self.cancelled.link
         self._client = client

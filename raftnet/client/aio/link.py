@@ -16,7 +16,7 @@ from raftnet.client.aio.loopowner import LoopOwner
 from raftnet.client.aio.slots import SLOT_MASK, CallSlot, SlotPool
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import Exchange
-from raftnet.client.core.leadersearch import LeaderSearch, Trouble, refused_for_good
+from raftnet.client.core.leadersearch import FailureState, LeaderSearch, permanent_error
 from raftnet.client.core.liveness import PROBE, PROBE_ID, Liveness
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, Refusal
@@ -176,7 +176,7 @@ class AsyncLink(LoopOwner, SlotPool):
                 refused = refused or []
                 refused.append((slot, refusal))
                 continue
-            if not search.is_well and kind != _ERROR:
+            if not search.is_healthy and kind != _ERROR:
                 search.answered()
             if slot.streaming or not slot.exchange.unanswered:
                 self._answered(slot)
@@ -206,7 +206,7 @@ class AsyncLink(LoopOwner, SlotPool):
                 self.discard(slot)          # cancelled, so it is not retried
                 continue
             if code in RETRY_HERE and not self._half_close:     # other calls are not affected
-                trouble = slot.trouble = slot.trouble or Trouble()
+                trouble = slot.trouble = slot.trouble or FailureState()
                 trouble.note(address, refusal)
                 now = clock()
                 pause_s = trouble.pause_s(now)
@@ -217,12 +217,12 @@ class AsyncLink(LoopOwner, SlotPool):
             if code not in RETRY_ELSEWHERE and code not in RETRY_HERE:
                 self.end(slot, search.trouble.final(slot.exchange, refusal))
             elif code == ErrorCode.NOT_LEADER and not search.redirect:
-                self.end(slot, refused_for_good(slot.exchange, code, search.trouble.problem,
-                                                refusal.leader or None))
+                self.end(slot, permanent_error(slot.exchange, code, search.trouble.problem,
+                                               refusal.leader or None))
             else:
                 redirect = refusal
         if redirect is not None:
-            leaves, self._pause_s = search.elsewhere(address, redirect.leader, clock())
+            leaves, self._pause_s = search.not_leader(address, redirect.leader, clock())
             if leaves or self._half_close:
                 self._drop()
             self._start_search()
@@ -299,8 +299,8 @@ class AsyncLink(LoopOwner, SlotPool):
             if connection is not None:
                 connection.close()
             for slot in list(self.in_flight.values()):
-                self.end(slot, refused_for_good(slot.exchange, error.code, str(error),
-                                                error.leader))
+                self.end(slot, permanent_error(slot.exchange, error.code, str(error),
+                                               error.leader))
             return
         if stranger is not None:
             connection.close()

@@ -9,10 +9,10 @@ from raftnet.client.aio.cancelled import CancelledCalls
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.watching import AsyncWatching
 from raftnet.client.calls import keys
-from raftnet.client.calls.locks import Hold
+from raftnet.client.calls.locks import LockClaim
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
-from raftnet.client.lockstate import FREES, LockState
+from raftnet.client.lockstate import FREEING_EVENTS, LockState
 from raftnet.client.values.times import Time
 from raftnet.client.watching import named
 from raftnet.errors import RaftnetError
@@ -39,17 +39,17 @@ class AsyncLock(LockState):
     async def acquire(self) -> bool:
         """Wait for it; False where `wait_s` is over before. Nobody has it after a call that was
         cancelled."""
-        hold, end = self._wanted()
+        claim, end = self._begin_acquire()
         cancelled = self._cancelled = self._client._for_this_loop
         try:
-            while not await self._client._perform(hold.take()):
+            while not await self._client._perform(claim.take()):
                 if not await self._wait_until_free(end):
                     return False
         except BaseException:
-            cancelled.run_in_background(hold.release())     # the lock may be ours already
+            cancelled.run_in_background(claim.release())     # the lock may be ours already
             raise
-        self._taken(hold)
-        self._renewing = _Renewer(self, cancelled, hold)
+        self._note_acquired(claim)
+        self._renewing = _Renewer(self, cancelled, claim)
         return True
 
     async def release(self) -> None:
@@ -63,18 +63,18 @@ class AsyncLock(LockState):
             with contextlib.suppress(RaftnetError):     # the stream's own caller gets the error
                 await self._client._settle()
         finally:
-            await asyncio.wait([self._cancelled.run_in_background(self._hold.release())])
+            await asyncio.wait([self._cancelled.run_in_background(self._claim.release())])
 
     async def __aenter__(self) -> Self:
         if not await self.acquire():
-            raise self._not_free()
+            raise self._timeout_error()
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
         held = self.held or self._forks != forks.count
         await self.release()
         if not held and error is None:
-            self._tell_loss()
+            self._report_loss()
 
     async def _wait_until_free(self, end: float) -> bool:
         """Wait until the lock may be free. Returns False if the time `end` comes first."""
@@ -86,7 +86,7 @@ class AsyncLock(LockState):
         what, name = named(key, None, None)
         async with AsyncWatching(client, what, name, client.read_index or 0, None) as events:
             while (event := await events.take(max(end - clock(), 0.0))) is not None:
-                if event.type in FREES:
+                if event.type in FREEING_EVENTS:
                     return True
         return False
 
@@ -94,10 +94,10 @@ class AsyncLock(LockState):
 class _Renewer:
     """The task that renews a lock, until `end`."""
 
-    def __init__(self, lock: AsyncLock, cancelled: CancelledCalls, hold: Hold) -> None:
+    def __init__(self, lock: AsyncLock, cancelled: CancelledCalls, claim: LockClaim) -> None:
         self._lock = lock
         self._cancelled = cancelled
-        self._hold = hold
+        self._claim = claim
         self._task = asyncio.create_task(self._run(), name="raftnet lock")
 
     def end(self) -> None:
@@ -105,16 +105,16 @@ class _Renewer:
         self._task.cancel()
 
     async def _run(self) -> None:
-        hold, every_s = self._hold, self._lock._renew_every_s
+        claim, every_s = self._claim, self._lock._renew_every_s
         while True:
             await asyncio.sleep(every_s)
-            left_s, problem = hold.sure_until - clock(), None
+            left_s, problem = claim.sure_until - clock(), None
             if left_s > 0:
                 try:
-                    await self._cancelled.run_internal(hold.renew(), min(left_s, every_s))
+                    await self._cancelled.run_internal(claim.renew(), min(left_s, every_s))
                 except RaftnetError as error:       # retried in the next round
                     problem = error
-            self._lock._renewed(hold, problem)
+            self._lock._note_renewal(claim, problem)
 
 
 class AsyncLeadership(AsyncLock):
@@ -126,5 +126,5 @@ class AsyncLeadership(AsyncLock):
                 ...
     """
 
-    def _tell_loss(self) -> None:
+    def _report_loss(self) -> None:
         """Raise nothing: the block is expected to check `lost` and end."""

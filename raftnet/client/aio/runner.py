@@ -19,8 +19,8 @@ from raftnet.client.base import ClientBase
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import (
     Command,
-    Given,
     Items,
+    ItemSteps,
     Operation,
     Question,
     result_of,
@@ -136,7 +136,7 @@ class AsyncRunner(ClientBase):
         except StopIteration as end:
             return end.value
 
-    async def _iterate(self, operation: Given) -> AsyncIterator[Any]:
+    async def _iterate(self, operation: ItemSteps) -> AsyncIterator[Any]:
         """Yield the operation's items as they arrive."""
         try:
             request = next(operation)

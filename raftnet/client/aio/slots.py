@@ -7,7 +7,7 @@ from raftnet.client.blocking import pool
 from raftnet.client.calls.steps import Command
 from raftnet.client.core.clocks import session_clock
 from raftnet.client.core.exchange import Exchange
-from raftnet.client.core.leadersearch import Trouble
+from raftnet.client.core.leadersearch import FailureState
 from raftnet.client.core.session import ClientSession
 from raftnet.wire.requests import Reply
 
@@ -46,7 +46,7 @@ class CallSlot:
         self.deadline = 0.0
         self.waits = False                      # the request may wait at the node
         self.streaming = False                  # the future is resolved at each answer
-        self.trouble: Trouble | None = None     # refusals of this call alone
+        self.trouble: FailureState | None = None     # refusals of this call alone
         self._reply: Reply | None = None
 
     def next_id(self) -> int:

@@ -13,7 +13,7 @@ from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
-from raftnet.client.core.leadersearch import LeaderSearch, refused_for_good
+from raftnet.client.core.leadersearch import LeaderSearch, permanent_error
 from raftnet.client.core.liveness import PROBE, PROBE_ID, Liveness
 from raftnet.client.core.networkerrors import describe_os_error, is_foreign
 from raftnet.client.core.nodes import Nodes
@@ -76,7 +76,7 @@ class Link:
         `sent_at` is the present by the session's clock."""
         connection, liveness, now = self.connection, self.liveness, clock()
         if (connection is None or liveness.is_probing or now >= liveness.refresh_at
-                or now >= deadline or liveness.backoff > 1.0 or not self.search.is_well
+                or now >= deadline or liveness.backoff > 1.0 or not self.search.is_healthy
                 or self.forks != forks.count):
             session.submit(command)
             return None
@@ -140,7 +140,7 @@ class Link:
                 refusal = found or refusal
                 liveness.hurry()
                 if found is None and kind != Kind.ERROR:
-                    if not self.search.is_well:
+                    if not self.search.is_healthy:
                         self.search.answered()
                     self._refused = 0
         except (OSError, FrameError, MalformedError) as error:
@@ -225,7 +225,7 @@ class Link:
         elif code in RETRY_ELSEWHERE:
             if code == ErrorCode.NOT_LEADER and not search.redirect:
                 self._fail(exchange, code, search.trouble.problem, refusal.leader or None)
-            leaves, pause_s = search.elsewhere(address, refusal.leader, clock())
+            leaves, pause_s = search.not_leader(address, refusal.leader, clock())
             if leaves:
                 self._drop(exchange)
             self._pause(pause_s, deadline)
@@ -260,11 +260,11 @@ class Link:
 
     def _fail(self, exchange, code: int, text: str, leader: str | None) -> None:
         self.close()
-        raise refused_for_good(exchange, code, text, leader)
+        raise permanent_error(exchange, code, text, leader)
 
     def close(self) -> None:
         """End the connection; the next turn dials anew, as if nothing had happened."""
-        self.search.begin_anew()
+        self.search.reset_backoff()
         if self.connection is not None:
             self.connection.close()
             self.connection = None

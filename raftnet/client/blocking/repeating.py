@@ -23,7 +23,7 @@ class Wakeup:
         return self._lock.acquire(timeout=min(limit_s, threading.TIMEOUT_MAX))
 
 
-class Repeating:
+class RepeatingThread:
     """Calls `work` every `every_s` seconds, in a thread of its own, until `end`. The thread never
     keeps the program from ending, and a fork does not copy it."""
 

@@ -28,7 +28,7 @@ from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedE
 from raftnet.wire.requests import Reply
 
 
-class _OfThread(CallerState):
+class _ThreadState(CallerState):
     """What each thread has for itself."""
 
     def __init__(self, client_state: ClientState) -> None:
@@ -37,15 +37,15 @@ class _OfThread(CallerState):
 
 
 @functools.cache
-def _thread_local(local: type) -> type[_OfThread]:
+def _thread_local(local: type) -> type[_ThreadState]:
     """Combine it with threading.local, which gevent and eventlet may replace after the import."""
-    return type("_OfThread", (_OfThread, local), {})
+    return type("_ThreadState", (_ThreadState, local), {})
 
 
 class Runner(ClientBase):
     """What a Client is made of."""
 
-    _caller: _OfThread
+    _caller: _ThreadState
 
     def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
         super().__init__(nodes, timeout_s, resume)
@@ -125,7 +125,7 @@ class Runner(ClientBase):
                 session.submit(command)
                 self._wait(channel, session, deadline, stop)
             elif resumed is None:
-                reply = self._ask_session(channel, command, deadline)
+                reply = self._send_single(channel, command, deadline)
             else:
                 session.submit(command)
                 self._run(channel, session, deadline)
@@ -187,7 +187,7 @@ class Runner(ClientBase):
             raise
         pool.give_back(channel, in_session=False)
 
-    def _ask_session(self, channel: Channel, command: bytes, deadline: float) -> Reply | None:
+    def _send_single(self, channel: Channel, command: bytes, deadline: float) -> Reply | None:
         """The reply to a command; None where the session has it."""
         link, nodes = channel.link, self._nodes
         nodes.awaited = link.awaited

@@ -1,7 +1,7 @@
 """The cluster: its nodes, its members, its log."""
 
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Given, Items, Question, Steps
+from raftnet.client.calls.steps import Items, ItemSteps, Question, Steps
 from raftnet.client.values.statistics import encode_question
 from raftnet.errors import ErrorCode, RefusedError
 from raftnet.raft.entry import Entry, decode_entries
@@ -53,7 +53,7 @@ def statistics(address: str | None, queues: int, order: str, prefix: str | bytes
                            "upgrade that node", error.leader) from error
 
 
-def log(from_index: int, limit: int | None, local: str | None) -> Given:
+def log(from_index: int, limit: int | None, local: str | None) -> ItemSteps:
     """The committed entries, up to the commit index of the beginning: Items, a page at a time."""
     end = None
     while limit is None or limit > 0:

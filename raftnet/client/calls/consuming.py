@@ -16,7 +16,7 @@ from typing import Any
 from raftnet.client.calls import dequeues, leases
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Given, Items, Operation, Steps
+from raftnet.client.calls.steps import Items, ItemSteps, Operation, Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import (
     bounded_count,
@@ -31,10 +31,10 @@ from raftnet.wire.queueresults import Outcome
 
 EXTENDS = 3                 # how often a lease is extended within its time
 FULL_WAIT_S = 0.1           # how often a loop that holds `prefetch` messages checks for a stop
-_HEAL = (ErrorCode.DISK_FULL, ErrorCode.SESSION_LIMIT)      # by themselves, or by their operators
+_TRANSIENT = (ErrorCode.DISK_FULL, ErrorCode.SESSION_LIMIT)     # these pass, or get fixed
 
 
-class Consuming:
+class ConsumeLoop:
     """One loop. `stopped` says whether its end is asked for; `wait_s`: it ends where no message
     came for so long; `ending`: what ends a message whose turn is over; `say` gets a line where
     something takes long, or a lease was lost."""
@@ -64,7 +64,7 @@ class Consuming:
         self._began = False                         # a node has answered
         self._told_stuck = False
 
-    def steps(self) -> Given:
+    def steps(self) -> ItemSteps:
         """Yield Items of one message each. An Item of None asks the caller to wait for a change in
         `held`, for FULL_WAIT_S at most."""
         # Taken at once: more each time that all went well. A message that ends every consumer must
@@ -84,13 +84,13 @@ class Consuming:
                     yield from self._turn(message)
             count = min(2 * count, self._prefetch)
 
-    def _turn(self, message: LeasedMessage) -> Given:
+    def _turn(self, message: LeasedMessage) -> ItemSteps:
         if not self._auto_ack:
             message._handed_over = True
             self._caller.client_state.handed_over[message.id, message.delivery] = message
         yield Items([message])
         if self.claim(message):
-            yield from self._patiently(lambda: self._ending(message))
+            yield from self._retrying(lambda: self._ending(message))
             self.held.drop(message)     # if nobody answered, it may be gone: it is not given back
 
     def claim(self, message: LeasedMessage) -> bool:
@@ -121,7 +121,7 @@ class Consuming:
             left = dequeues.WAIT_PIECE_S if end is None else max(end - clock(), 0.0)
             # A wait has its own time on top of the time limit: the first answer must come sooner.
             wait_s = min(left, dequeues.WAIT_PIECE_S) if self._began else 0.0
-            found = yield from self._patiently(functools.partial(
+            found = yield from self._retrying(functools.partial(
                 leases.lease_once, self._caller, self._queue, self._lease_s, count, wait_s,
                 self._consumer))
             if found or self._stopped() or not left:
@@ -129,7 +129,7 @@ class Consuming:
                     self.held.add(message)
                 return found or []
 
-    def _patiently(self, operation: Callable[[], Operation[Any]]) -> Steps[Any]:
+    def _retrying(self, operation: Callable[[], Operation[Any]]) -> Steps[Any]:
         """Its result; None where the end is asked for before anybody answers."""
         while True:
             asked = operation()
@@ -142,7 +142,7 @@ class Consuming:
                     raise
                 self._say(f"{error}; trying on")
             except RefusedError as error:
-                if error.code not in _HEAL or not self._began:
+                if error.code not in _TRANSIENT or not self._began:
                     raise
                 self._say(f"{error}; trying on")
             else:

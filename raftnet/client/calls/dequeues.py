@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from raftnet.client.calls.queues import size
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Given, Items, Steps, in_newest_form
+from raftnet.client.calls.steps import Command, Items, ItemSteps, Steps, in_newest_form
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import COUNT_MAX, check_count
 from raftnet.client.values.messages import Message, read_messages
@@ -64,7 +64,7 @@ def dequeue_once(queue: bytes, count: int, wait_s: float) -> Command[list[Messag
     return Command(_encode(queue, count, round(wait_s * 1000)), read_messages, wait_s)
 
 
-def dequeue_pieces(queue: bytes, count: int | None, wait_s: Time) -> Given:
+def dequeue_pieces(queue: bytes, count: int | None, wait_s: Time) -> ItemSteps:
     """Up to `count` messages, or all, by as many requests as that needs: Items of lists."""
     return pieces(queue, functools.partial(_dequeue, queue), count, wait_s)
 
@@ -107,7 +107,7 @@ def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[in
             return []
 
 
-def pieces(queue: bytes, take_some: Take, count: int | None, wait_s: Time) -> Given:
+def pieces(queue: bytes, take_some: Take, count: int | None, wait_s: Time) -> ItemSteps:
     """Ends where a request shows that the queue is empty; without a `count` also where as many
     were taken as there were first, as more may come for ever."""
     takes_all = count is None

@@ -25,7 +25,7 @@ def execute(caller: CallerState, operations: list[dict], when: list[dict] | None
     def read(_: int, payload: bytes) -> list:
         outcomes = decode_outcomes(payload, readers)
         for operation, outcome in zip(operations, outcomes, strict=True):
-            _tell_messages(caller, operation, outcome)
+            _note_settled(caller, operation, outcome)
         return outcomes
 
     return in_newest_form(caller, command, ask, newest)
@@ -37,7 +37,7 @@ def _reader_of_lease(caller: CallerState, operation: dict) -> Reader:
                              lease_s=to_seconds(operation["seconds"], "seconds"))
 
 
-def _tell_messages(caller: CallerState, operation: dict, outcome: Any) -> None:
+def _note_settled(caller: CallerState, operation: dict, outcome: Any) -> None:
     """Those that were given know what became of them."""
     for verb in ("ack", "nack", "extend"):
         if verb in operation:

@@ -1,7 +1,7 @@
 """Keys and their values."""
 
 from raftnet.client.calls.cluster import read_log
-from raftnet.client.calls.steps import Command, Given, Items, Question, Steps, read
+from raftnet.client.calls.steps import Command, Items, ItemSteps, Question, Steps, read
 from raftnet.client.calls.transactions import ABSENT, key_condition
 from raftnet.client.values.checks import (
     check_count,
@@ -51,7 +51,7 @@ def delete(key: str | bytes, condition: Condition | dict) -> Command[int | None]
     return Command(kvcommands.encode_kv_delete(name, key_condition(condition, name)), _read_deleted)
 
 
-def pages(prefix: str | bytes, local: str | None) -> Given:
+def pages(prefix: str | bytes, local: str | None) -> ItemSteps:
     """(key, version, value) of every key that begins so: Items, a page at a time."""
     after, more = b"", True
     while more:

@@ -4,7 +4,7 @@ import functools
 
 from raftnet.client.calls import dequeues
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Given, Steps, in_newest_form
+from raftnet.client.calls.steps import Command, ItemSteps, Steps, in_newest_form
 from raftnet.client.values.checks import (
     check_count,
     check_request_bytes,
@@ -55,7 +55,7 @@ def lease_once(caller: CallerState, queue: bytes, lease_s: float, count: int, wa
 
 
 def lease_pieces(caller: CallerState, queue: bytes, lease_s: Time, count: int | None, wait_s: Time,
-                 consumer: str | None) -> Given:
+                 consumer: str | None) -> ItemSteps:
     """Up to `count` messages, or all, by as many requests as that needs: Items of lists."""
     return dequeues.pieces(queue, _taking(caller, queue, lease_s, consumer), count, wait_s)
 

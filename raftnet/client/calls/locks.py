@@ -23,7 +23,7 @@ from raftnet.wire.kvcommands import Condition, ConditionKind
 _SHARES_LEFT = (0.9, 0.5, 0.5, 0.5, 0.5)
 
 
-class Hold:
+class LockClaim:
     """What one owner knows. `number`: for fencing; `sure_until`: by the client's clock."""
 
     def __init__(self, key: str | bytes, owner: str, ttl_s: float) -> None:

@@ -119,8 +119,8 @@ def _with_names(found: Description) -> Description:
 def leases(caller: CallerState, queue: bytes, limit: int,
            local: str | None) -> Steps[tuple[int, list[LeaseUnderWay]]]:
     """(replicated time now in ms, the oldest deliveries under way)."""
-    return _look_now(caller, queuecommands.encode_leases(queue, check_count(limit)),
-                     _read_leases, local)
+    return _read_with_time(caller, queuecommands.encode_leases(queue, check_count(limit)),
+                           _read_leases, local)
 
 
 def _read_leases(status: int, payload: bytes) -> tuple[int, list[LeaseUnderWay]]:
@@ -130,8 +130,8 @@ def _read_leases(status: int, payload: bytes) -> tuple[int, list[LeaseUnderWay]]
 def inspect(caller: CallerState, queue: bytes, limit: int,
             local: str | None) -> Steps[tuple[int, list[Inspected]]]:
     """(replicated time now in ms, the first messages with what is known of them)."""
-    return _look_now(caller, queuecommands.encode_inspect(queue, check_count(limit)),
-                     _read_inspected, local)
+    return _read_with_time(caller, queuecommands.encode_inspect(queue, check_count(limit)),
+                           _read_inspected, local)
 
 
 def _read_inspected(status: int, payload: bytes) -> tuple[int, Sequence[Inspected]]:
@@ -143,8 +143,8 @@ def _read_inspected(status: int, payload: bytes) -> tuple[int, Sequence[Inspecte
         return queueresults.decode_inspect_result(payload)
 
 
-def _look_now(caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple],
-              local: str | None) -> Steps[tuple]:
+def _read_with_time(caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple],
+                    local: str | None) -> Steps[tuple]:
     """A command whose result tells the time: as an entry of its own, for a READ has only that of
     the last one."""
     if local is not None:
@@ -213,7 +213,7 @@ def redrive(caller: CallerState, queue: bytes, to: str, limit: int | None,
     # Too many other messages are in front of those that are left.
     most = moved + moved.left if limit is None else limit
     try:
-        return (yield from _redrive_on(caller, queue, b"", (), most, moved))
+        return (yield from _continue_redrive(caller, queue, b"", (), most, moved))
     except RefusedError as error:
         if error.code != ErrorCode.UNKNOWN_KIND:
             raise
@@ -224,19 +224,19 @@ def _redrive_chosen(caller: CallerState, queue: bytes, to: bytes, ids: list[int]
     moved = Moved(0)
     for at in range(0, len(ids), _LIMITS.redrive_count_max):
         some = ids[at:at + _LIMITS.redrive_count_max]
-        moved = yield from _redrive_on(caller, queue, to, some, moved + len(some), moved)
+        moved = yield from _continue_redrive(caller, queue, to, some, moved + len(some), moved)
     return moved
 
 
-def _redrive_on(caller: CallerState, queue: bytes, to: bytes, ids: Sequence[int], most: int,
-                before: int) -> Steps[Moved]:
+def _continue_redrive(caller: CallerState, queue: bytes, to: bytes, ids: Sequence[int], most: int,
+                      before: int) -> Steps[Moved]:
     """Go on with those of `ids`, or with all dead letters, until `most` are moved or all was looked
     at."""
     done, left, after = int(before), 0, b""
     while done < most:
         rest = len(ids) or min(most - done, _LIMITS.redrive_count_max)
         command = queuecommands.encode_redrive_with(queue, to, rest, after, ids)
-        moved, left, after = yield from _piece(caller, command, _read_moved_on, done,
+        moved, left, after = yield from _piece(caller, command, _read_continued, done,
                                                bool(done or after))
         done += moved
         if not after:
@@ -262,16 +262,16 @@ def _in_pieces(caller: CallerState, encode: Callable[[int], bytes], piece: int,
 
 
 def _piece(caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple], done: int,
-           goes_on: bool) -> Steps[tuple]:
+           is_continuation: bool) -> Steps[tuple]:
     """One request of several; `goes_on`: it is not the first."""
     try:
         found = yield Command(command, result)
     except NoAnswerError as error:
-        if not goes_on:
+        if not is_continuation:
             raise
         raise NoAnswerError(f"{done} messages were dealt with; the others: {error}",
                             error.known) from error
-    if goes_on:
+    if is_continuation:
         caller.newest = None
     return found
 
@@ -280,6 +280,6 @@ def _read_moved(status: int, payload: bytes) -> tuple[int, int]:
     return queueresults.decode_moved_result(payload) if status == Status.OK else (0, 0)
 
 
-def _read_moved_on(status: int, payload: bytes) -> tuple[int, int, bytes]:
+def _read_continued(status: int, payload: bytes) -> tuple[int, int, bytes]:
     return (queueresults.decode_redrive_with_result(payload) if status == Status.OK
             else (0, 0, b""))

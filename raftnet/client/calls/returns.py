@@ -32,7 +32,7 @@ def queue_of(command: bytes) -> str:
     return command[at + 1:at + 1 + command[at]].decode("utf-8", "backslashreplace")
 
 
-def suits(request: Command, taken: Command) -> bool:
+def can_adopt(request: Command, taken: Command) -> bool:
     """Whether a call that asks for `request` may have what `taken` brings: the same, or no more
     messages of the same queue."""
     if request.marked is None:

@@ -51,7 +51,7 @@ class Items(NamedTuple):
 Request = Command[Any] | Question[Any]
 Steps = Generator[Request, Any, Result]
 Operation = Command[Result] | Question[Result] | Steps[Result]
-Given = Generator[Request | Items, Any, None]
+ItemSteps = Generator[Request | Items, Any, None]
 
 
 def read(command: bytes, result: Callable[[int, bytes], Result],

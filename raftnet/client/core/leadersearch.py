@@ -54,7 +54,7 @@ class Step(NamedTuple):
     pause_s: float
 
 
-class Trouble:
+class FailureState:
     """What has gone wrong since the last answer."""
 
     __slots__ = ("disk_full", "problem", "since")
@@ -83,8 +83,8 @@ class Trouble:
     def final(self, exchange: Exchange, refusal: Refusal) -> RaftnetError:
         """The error for a refusal that no retry can heal, noted before."""
         meaning = _MEANING.get(refusal.code, "refused")
-        return refused_for_good(exchange, refusal.code, f"{self.problem} ({meaning})",
-                                refusal.leader or None)
+        return permanent_error(exchange, refusal.code, f"{self.problem} ({meaning})",
+                               refusal.leader or None)
 
     def out_of_time(self, exchange: Exchange) -> RaftnetError:
         """The error at the end of its time."""
@@ -99,7 +99,7 @@ class Trouble:
                              False, exchange.resume)
 
 
-def refused_for_good(exchange: Exchange, code: int, text: str, leader: str | None) -> RaftnetError:
+def permanent_error(exchange: Exchange, code: int, text: str, leader: str | None) -> RaftnetError:
     """The error for what no retry can heal."""
     if exchange.known:
         return RefusedError(code, text, leader)
@@ -115,8 +115,8 @@ class LeaderSearch:
     def __init__(self, nodes: Nodes) -> None:
         self.nodes = nodes
         self.redirect = nodes.endpoint.redirect
-        self.trouble = Trouble()
-        self.is_well = True                 # nothing went wrong since the last answer
+        self.trouble = FailureState()
+        self.is_healthy = True                 # nothing went wrong since the last answer
         self.target: str | None = None      # where a redirect sends us, else the one left longest
         self._dials: deque[float] = deque(maxlen=DIALS_MAX)     # when, the newest
         self._steps = 0                     # failures and redirects since the last pause
@@ -125,9 +125,9 @@ class LeaderSearch:
 
     def answered(self) -> None:
         """All is well again."""
-        self.trouble, self._told, self.is_well = Trouble(), False, True
+        self.trouble, self._told, self.is_healthy = FailureState(), False, True
 
-    def begin_anew(self) -> None:
+    def reset_backoff(self) -> None:
         """The next try is as the first one. What went wrong is remembered for people."""
         self.trouble.since = None
         self._steps = 0
@@ -137,7 +137,7 @@ class LeaderSearch:
     def next_address(self) -> str:
         """Where a redirect sends us, else the one that was left longest ago, or never."""
         target, self.target = self.target, None
-        return self.nodes.longest_left() if target is None else target
+        return self.nodes.least_recently_left() if target is None else target
 
     def dial_delay_s(self, now: float) -> float:
         """How long to wait, where too many connections were begun within the last second."""
@@ -156,12 +156,12 @@ class LeaderSearch:
         nobody = self.nodes.not_reached(address, describe_os_error(error))
         waited = now < deadline and self.nodes.timeouts.is_long(dial_s)
         if nobody and (waited or not isinstance(error, TimeoutError)):
-            self._tell_nobody(now, deadline)
+            self._report_unreachable(now, deadline)
         return self.failed(address, error, now, deadline)
 
-    def _tell_nobody(self, now: float, deadline: float) -> None:
+    def _report_unreachable(self, now: float, deadline: float) -> None:
         if self.nodes.nobody is not None and not self._told:
-            self._told, self.is_well = True, False
+            self._told, self.is_healthy = True, False
             self.nodes.nobody(f"no node can be reached ({self.nodes.why_unreached()}); trying for "
                               f"{max(0.0, deadline - now):.0f} s")
 
@@ -193,7 +193,7 @@ class LeaderSearch:
     def refused(self, address: str, refusal: Refusal) -> None:
         """The node there refused a request."""
         self.trouble.note(address, refusal)
-        self.is_well = False
+        self.is_healthy = False
 
     def failed(self, address: str, error: Exception, now: float, deadline: float = math.inf,
                dialled: bool = True) -> float:
@@ -213,14 +213,14 @@ class LeaderSearch:
             nodes.avoid(address, now + self.trouble.usual_pause_s(now))
         return self._step(now)
 
-    def elsewhere(self, address: str, leader: str, now: float) -> Step:
+    def not_leader(self, address: str, leader: str, now: float) -> Step:
         """The node that was asked does not lead: go to the one it names, or ask it again."""
         nodes = self.nodes
-        self.is_well = False
+        self.is_healthy = False
         if leader and self.redirect:
             way = nodes.way_to(leader)
             if way != address and nodes.is_avoided(way, now):
-                way = nodes.unmet(now)      # perhaps the leader, by a name that means nothing here
+                way = nodes.unidentified_server(now)    # may be the leader, behind a mapped port
             if way and way != address:
                 nodes.left(address, now)
                 if nodes.redirected is not None:
@@ -234,7 +234,7 @@ class LeaderSearch:
         return Step(False, pause_s)
 
     def _step(self, now: float) -> float:
-        self.is_well = False
+        self.is_healthy = False
         if self.trouble.since is None:
             self.trouble.since = now
         self._steps += 1
@@ -243,5 +243,5 @@ class LeaderSearch:
 
     def pause_s(self, now: float) -> float:
         """Before the next try."""
-        self._steps, self.is_well = 0, False
+        self._steps, self.is_healthy = 0, False
         return self.trouble.pause_s(now)

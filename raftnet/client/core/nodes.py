@@ -83,13 +83,13 @@ class Nodes:
                     return address
         return name
 
-    def longest_left(self) -> str:
+    def least_recently_left(self) -> str:
         """The node that was left longest ago, or never."""
         if not self.servers and not self.learned:
             raise MalformedError(NO_SERVER)
         return min(self.servers + self.learned, key=lambda address: self._left.get(address, 0.0))
 
-    def unmet(self, now: float) -> str:
+    def unidentified_server(self, now: float) -> str:
         """One of the given servers that never greeted, and may be any node; "" where there is
         none."""
         for address in self.servers:

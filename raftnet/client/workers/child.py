@@ -88,12 +88,12 @@ def _leave_terminal() -> None:
     if hasattr(os, "setsid"):
         os.setsid()
     for number in SIGNALS:
-        signal.signal(number, _pass_over)       # not ignored: what the function starts would, too
+        signal.signal(number, _do_nothing)       # not ignored: what the function starts would, too
     if hasattr(signal, "pthread_sigmask"):
         signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
 
 
-def _pass_over(*_: object) -> None:
+def _do_nothing(*_: object) -> None:
     """The pool has the same signal, and says when to end."""
 
 

@@ -35,7 +35,7 @@ _PAUSE_S_MAX = 30.0
 _STARTS_MAX = 5             # of a first process that is killed each time
 
 
-class Minder:
+class WorkerThread:
     """`start_process` makes a WorkerProcess; `consumer` a Consumer, of how a message ends. `tell`
     is called with READY when there is a process, and at the end of the thread with the error that
     ended it, or None."""
@@ -85,16 +85,16 @@ class Minder:
         while not self._stop.asked:
             try:
                 for message in self._consumer:
-                    if self._stop.asked or not self._has_process():
+                    if self._stop.asked or not self._ensure_process():
                         break                   # it goes back
                     self._call(message)
             except RaftnetError as error:       # too many leases, a full disk
                 warn(f"{error}; trying again")
                 self._pause()
 
-    def _has_process(self) -> bool:
+    def _ensure_process(self) -> bool:
         """Have one that lives; False where the end is asked for before."""
-        while self.process is None or not self.process.lives:
+        while self.process is None or not self.process.is_running:
             try:
                 self.process = self._start_process()
             except (WorkerDiedError, MalformedError) as error:

@@ -12,7 +12,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.logs import tell
 from raftnet.client.values.times import FORMS, Time, to_seconds
 from raftnet.client.workers.functions import Function, pack
-from raftnet.client.workers.minder import READY, Ending, Minder
+from raftnet.client.workers.minder import READY, Ending, WorkerThread
 from raftnet.client.workers.orphans import Orphans
 from raftnet.client.workers.process import WorkerDiedError, WorkerProcess
 from raftnet.client.workers.signals import Signals
@@ -55,7 +55,7 @@ class WorkerPool:
         def consumer(ending: Ending) -> Consumer:
             return Consumer(messages._client, messages._name, lease_s, prefetch, None, None,
                             self._stop, ending)
-        self._minders = [Minder(self._start_process, consumer, self._stop, self._events.put)
+        self._workers = [WorkerThread(self._start_process, consumer, self._stop, self._events.put)
                          for _ in range(processes)]
 
     def stop(self) -> None:
@@ -70,9 +70,9 @@ class WorkerPool:
             raise RaftnetError(f"a worker process came to work() itself: {_GUARD}")
         self._queue.size()              # so that nothing is started in vain
         _start_tracker()
-        with Signals(self._heard):
+        with Signals(self._on_signal):
             # One first: what is wrong with the function is said once.
-            self._minders[0].thread.start()
+            self._workers[0].thread.start()
             try:
                 self._supervise()
             except BaseException:       # of somebody else's signal handler
@@ -84,9 +84,9 @@ class WorkerPool:
                                f"stderr; {_GUARD}")
         if self._error is not None:
             raise self._error
-        tell(f"messages done: {sum(minder.done for minder in self._minders)}")
+        tell(f"messages done: {sum(worker.done for worker in self._workers)}")
 
-    def _heard(self, number: int) -> None:
+    def _on_signal(self, number: int) -> None:
         self._hurry = self.signal != 0
         self.signal = self.signal or number
         self.stop()
@@ -103,7 +103,7 @@ class WorkerPool:
             with contextlib.suppress(queue.Empty):
                 self._take(self._events.get(
                     timeout=min(_TICK_S, max(end - clock(), 0.0)) if end else _TICK_S))
-            self._orphans.reap([minder.process.pid for minder in self._minders if minder.process])
+            self._orphans.reap([worker.process.pid for worker in self._workers if worker.process])
             if not self._stop.asked:
                 continue
             if not end:
@@ -114,18 +114,18 @@ class WorkerPool:
                 self._cut_off()
                 break
         last = clock() + END_S
-        for minder in self._minders:
-            if minder.thread.is_alive():
-                minder.thread.join(max(last - clock(), 0.0))
+        for worker in self._workers:
+            if worker.thread.is_alive():
+                worker.thread.join(max(last - clock(), 0.0))
 
     def _take(self, event: BaseException | str | None) -> None:
         if event == READY:
             self._ready += 1
             if self._ready == 1 and not self._stop.asked:
-                self._running = len(self._minders)
-                for minder in self._minders[1:]:
-                    minder.thread.start()
-            if self._ready == len(self._minders):
+                self._running = len(self._workers)
+                for worker in self._workers[1:]:
+                    worker.thread.start()
+            if self._ready == len(self._workers):
                 tell(f"processes at work on the queue {self._queue.name}: {self._ready}")
         elif event != _STOPPED:
             self._running -= 1
@@ -134,10 +134,10 @@ class WorkerPool:
                 self._stop.ask()
 
     def _cut_off(self) -> None:
-        for minder in self._minders:
-            minder.cut_off = "its workers were stopped before it was done"
-            if minder.process is not None and minder.thread.is_alive():
-                minder.process.kill()
+        for worker in self._workers:
+            worker.cut_off = "its workers were stopped before it was done"
+            if worker.process is not None and worker.thread.is_alive():
+                worker.process.kill()
 
 
 def _start_tracker() -> None:

@@ -16,7 +16,7 @@ from raftnet.client.workers import child
 from raftnet.client.workers.child import Result
 from raftnet.errors import MalformedError, RaftnetError
 
-_LOOK_S = 1.0               # whether it lives: a child of its own may hold its pipe open
+_POLL_S = 1.0               # whether it lives: a child of its own may hold its pipe open
 _END_S = 3.0                # for it to end by itself, when it has nothing to do any more
 _starting = threading.Lock()        # what multiprocessing does there is for one thread
 
@@ -53,7 +53,7 @@ class WorkerProcess:
             raise MalformedError(ready.reason)
 
     @property
-    def lives(self) -> bool:
+    def is_running(self) -> bool:
         """Whether it can be given a message."""
         return self._process.is_alive()
 
@@ -67,8 +67,8 @@ class WorkerProcess:
 
     def _receive(self) -> Result:
         try:
-            while not self._pipe.poll(_LOOK_S):
-                if not self.lives and not self._pipe.poll():
+            while not self._pipe.poll(_POLL_S):
+                if not self.is_running and not self._pipe.poll():
                     raise self._died()
             return self._pipe.recv()
         except (EOFError, OSError):
@@ -77,7 +77,7 @@ class WorkerProcess:
     def _died(self) -> WorkerDiedError:
         if not self._has_begun:
             # It may still be ending by itself: then its own status is to be told.
-            connection.wait([self._process.sentinel], _LOOK_S)
+            connection.wait([self._process.sentinel], _POLL_S)
         self.kill()             # and whatever it has started: nobody extends the lease of that
         self._process.join(_END_S)
         self._pipe.close()
@@ -104,7 +104,7 @@ class WorkerProcess:
         """It has nothing to do any more."""
         self._pipe.close()
         self._process.join(_END_S)
-        if self.lives:
+        if self.is_running:
             self.kill()
             self._process.join(_END_S)
 

@@ -15,7 +15,7 @@ class Signals:
     a container needs this even more: there a signal without a handler does nothing."""
 
     def __init__(self, heard: Callable[[int], None]) -> None:
-        self._heard = heard
+        self._on_signal = heard
         self._before: dict[int, Any] = {}
 
     def __enter__(self) -> Self:
@@ -24,7 +24,7 @@ class Signals:
                 before = signal.getsignal(number)
                 if before in (signal.SIG_DFL, signal.default_int_handler):
                     self._before[number] = before
-                    signal.signal(number, lambda number, _: self._heard(number))
+                    signal.signal(number, lambda number, _: self._on_signal(number))
         return self
 
     def __exit__(self, *_: object) -> None:
