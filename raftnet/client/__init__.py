@@ -85,7 +85,7 @@ sys.modules.update({f"{__name__}.{old}": sys.modules[moved.__module__] for old, 
 
 
 def __getattr__(name: str) -> object:
-    """The asyncio face, which is loaded only where it is asked for."""
+    """The asyncio client, which is loaded only where it is asked for."""
     if not name.startswith("Async") or name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from raftnet.client.aio import client, consumer

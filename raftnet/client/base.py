@@ -1,5 +1,4 @@
-"""What a client tells and is told without asking the cluster: the same for the blocking face and
-the asyncio one."""
+"""The properties that the blocking and the asyncio client share. None sends a request."""
 
 import weakref
 
@@ -13,7 +12,7 @@ from raftnet.wire.requests import NodeStatus
 
 
 class ClientBase:
-    """`_caller` is that of the present thread or task."""
+    """The base of both clients. `_caller` is the state of the current thread or task."""
 
     _caller: CallerState
     _timeout_s: float
@@ -46,7 +45,7 @@ class ClientBase:
         """The time limit of a call on the slowest network."""
         return self._timeout_s + (timeouts.EXTRA_S_MAX if self._nodes.timeouts.follows else 0.0)
 
-    # --- of the newest calls of this thread or task
+    # --- state of the current thread or task
 
     @property
     def read_index(self) -> int | None:
@@ -77,7 +76,7 @@ class ClientBase:
         """From here on `resume_token` is about requests that follow."""
         self._caller.newest = None
 
-    # --- of all calls
+    # --- state shared by all calls
 
     @property
     def known_nodes(self) -> list[str]:

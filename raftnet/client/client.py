@@ -1,4 +1,4 @@
-"""`Client`, the blocking face of the client library; its queues are in queue.py.
+"""`Client`, the blocking client of the library; its queues are in queue.py.
 
 Rules: it is thin. What the calls ask and give is defined in calls/, without I/O, and
 blocking/runner.py performs it. Loops, locks and pools have files of their own.

@@ -1,9 +1,9 @@
-"""Consumer: the messages of a queue one after the other, for a loop of a blocking client.
+"""Consumer: the blocking client's loop over the messages of a queue.
 
-Rules: what is asked, and when, is calls/consuming.py's affair. Leases are extended by a thread of
-their own. A loop that ends gives back the messages that the program does not have to settle; if
-nobody answers, they return when their leases end. The thread continues until the others are settled
-or the client is closed. The child of a fork leaves the parent's messages alone.
+Rules: calls/consuming.py decides which requests are sent. A separate thread extends the leases. A
+loop that ends gives back the messages that the program does not have to settle; if no node answers,
+they return when their leases end. The thread continues until the others are settled or the client
+is closed. A forked child leaves the parent's messages alone.
 """
 
 import contextlib
@@ -35,7 +35,7 @@ class Consumer:
         self._new_loop = lambda: ConsumeLoop(
             client._caller, queue, lease_s, prefetch, wait_s, consumer, lambda: self._stop.asked,
             warn, ending, auto_ack)
-        self._new_loop()                   # wrong arguments are told here and now
+        self._new_loop()                   # raises for invalid arguments now
 
     def stop(self) -> None:
         """End the loop, when the message of now is done with. Another thread or a signal handler
@@ -87,5 +87,5 @@ class _LeaseKeeper:
             self._thread.end()
             return
         for command in self._held.extensions():
-            with contextlib.suppress(RaftnetError):     # the next time, perhaps
+            with contextlib.suppress(RaftnetError):     # retried in the next round
                 self._client._perform(command)

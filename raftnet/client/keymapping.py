@@ -1,7 +1,7 @@
-"""KeyMapping: the keys of a cluster as a dict of texts. What Client.kv gives.
+"""KeyMapping: the keys of a cluster as a dict of strings, returned by Client.kv.
 
-Each access asks the cluster, and is linearizable. A loop reads page by page, and each page is of
-its own moment.
+Each access asks the cluster and is linearizable. Iteration reads page by page, and different pages
+may show different moments.
 """
 
 from collections.abc import ItemsView, Iterator, MutableMapping, ValuesView
@@ -64,7 +64,7 @@ class KeyMapping(MutableMapping[str, str]):
             try:
                 if self._client.kv_delete(key, {"version": found.version}) is not None:
                     return found.text
-            except StateRefusedError:       # it has another value by now
+            except StateRefusedError:       # the value has changed meanwhile
                 continue
         if default is _NONE:
             raise KeyError(key)

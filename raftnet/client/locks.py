@@ -62,7 +62,7 @@ class Lock(LockState):
             self._report_loss()
 
     def _wait_until_free(self, end: float) -> bool:
-        """False where that takes too long."""
+        """Wait until the lock may be free. Returns False if the time `end` comes first."""
         if self._is_free(self._client.kv_get(self._key)):
             return True
         if clock() >= end:
@@ -78,7 +78,7 @@ class Lock(LockState):
         if left_s > 0:
             try:
                 self._client._perform_within(claim.renew(), min(left_s, self._renew_every_s))
-            except RaftnetError as error:       # the next time, perhaps
+            except RaftnetError as error:       # retried in the next round
                 problem = error
         self._note_renewal(claim, problem)
 
@@ -92,4 +92,4 @@ class Leadership(Lock):
     """
 
     def _report_loss(self) -> None:
-        """The block has seen it, and ended."""
+        """Raise nothing: the block is expected to check `lost` and end."""

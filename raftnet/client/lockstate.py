@@ -1,7 +1,7 @@
-"""LockState: what a Lock and an AsyncLock have in common, which is all but waiting.
+"""LockState: the logic that Lock and AsyncLock share, which is everything except waiting.
 
-Rules: what is asked for: calls/locks.py. Whoever waits for a lock watches its key. The owner renews
-it in the background, and notes when it is lost. The child of a fork has none of its parent's.
+Rules: calls/locks.py defines the requests. A waiter watches the lock's key. The owner renews the
+lock in the background, and notices when it is lost. A forked child owns none of its parent's locks.
 """
 
 import math
@@ -18,12 +18,12 @@ from raftnet.client.values.receipts import default_consumer
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.errors import LockError, RaftnetError, StateRefusedError
 
-RENEWALS = 3                # within the time to live
+RENEWALS = 3                # per time to live
 FREEING_EVENTS = (watching.DELETED, watching.EXPIRED, watching.GONE)
 
 
 class LockState:
-    """`number`: the fencing number; `lost`: the event that says that it was lost."""
+    """The state of a lock. `number` is the fencing number; the event `lost` is set on loss."""
 
     lost: Any
 
@@ -34,10 +34,10 @@ class LockState:
         self._ttl_s = to_seconds(ttl_s, "ttl_s")
         self._renew_every_s = self._ttl_s / RENEWALS
         self._wait_s = None if wait_s is None else milliseconds(wait_s, "wait_s") / 1000
-        self._claim = self._new_claim()       # wrong arguments are told here and now
-        self._renewing: Any = None          # has `end`
+        self._claim = self._new_claim()     # raises for invalid arguments now
+        self._renewing: Any = None          # the renewing thread or task; has `end`
         self._forks = forks.count
-        self._holder = ""                   # who has it, as far as we saw
+        self._holder = ""                   # the owner that was seen last
 
     def _new_claim(self) -> LockClaim:
         return LockClaim(self._key, f"{default_consumer()} {os.urandom(8).hex()}", self._ttl_s)
@@ -57,17 +57,17 @@ class LockState:
     def _name(self) -> str:
         return self._key if isinstance(self._key, str) else self._key.decode("utf-8", "replace")
 
-    # --- to get it
+    # --- acquiring
 
     def _begin_acquire(self) -> tuple[LockClaim, float]:
-        """(what to take, until when to wait for it)."""
+        """Return a new claim and the deadline for acquiring it."""
         if self._renewing is not None and self._forks == forks.count:
             raise LockError(f"this object has the lock {self._name} already: whoever else wants it "
                             "needs a lock object of its own")
         return self._new_claim(), math.inf if self._wait_s is None else clock() + self._wait_s
 
     def _is_free(self, found: KeyItem | None) -> bool:
-        """Whether what its key has says so."""
+        """Return whether the lock is free, given the result of reading its key."""
         if found is None:
             return True
         if not found.expires_ms:
@@ -84,16 +84,16 @@ class LockState:
         return LockError(f"the lock {self._name} was not free within {self._wait_s:g} s: "
                          f"{self._holder} has it")
 
-    # --- while it is ours
+    # --- renewing
 
     def _note_renewal(self, claim: LockClaim, error: RaftnetError | None) -> None:
-        """A renewal is over, with that error, or there was no time for one."""
+        """Set `lost` if the renewal was refused, or if the lock's time has run out."""
         is_lost = isinstance(error, StateRefusedError) or clock() >= claim.sure_until
         if is_lost and claim is self._claim and self._renewing is not None:
             self.lost.set()
             self._renewing.end()
 
-    # --- the end
+    # --- releasing
 
     def _report_loss(self) -> None:
         raise LockError(f"the lock {self._name} was lost before its block ended, and others may "

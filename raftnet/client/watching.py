@@ -244,7 +244,7 @@ class WatchExchange:
 
 
 class Outages:
-    """How far a watch is, and what it says of outages, on either face of the library."""
+    """How far a watch is, and what it says of outages, in either client of the library."""
 
     _exchange: WatchExchange
     _say: Callable[[str], None]

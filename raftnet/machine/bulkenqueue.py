@@ -1,9 +1,9 @@
-"""Requests of many enqueues that are alike, performed as one enqueue of all their messages.
+"""Executes a request of many similar enqueues as one enqueue of all their messages.
 
-A stream of lines sends a command for each line, and a command costs several times what its message
-does. Rules: state and reply are the same as after one command at a time. That holds where no
-command sets off anything else: nobody waits at the queue, and no message has to make room. An
-enqueue adds all of its messages or none, so after a refusal the commands can be tried one by one.
+A stream of lines sends a command per line, and a command costs several times as much as its
+message. Rules: state and reply equal those of one command at a time. That holds if no command has
+side effects: nobody waits at the queue, and no message is evicted. An enqueue adds all of its
+messages or none, so after a refusal the commands can be tried one by one.
 """
 
 from raftnet.machine.executor import Executor
@@ -15,13 +15,13 @@ _ONE_RESULT_BYTES = len(queueresults.encode_enqueue_with_result([0], [0]))
 
 
 def enqueue(executor: Executor, name: bytes, messages: list[bytes]) -> int | None:
-    """Perform the ENQUEUEs of these messages; the first id. None: nothing was done."""
+    """Execute the ENQUEUEs of these messages. Returns the first id, or None if nothing was done."""
     return _perform(executor, name, commands.encode_enqueue(name, messages))
 
 
 def enqueue_with(executor: Executor, body: bytes, offset: int, count: int) -> list[Result] | None:
-    """Perform the `count` commands from `offset` on, where they are ENQUEUE_WITHs that differ in
-    their one message only; the result of each. None: nothing was done."""
+    """Execute the `count` commands from `offset` if they are ENQUEUE_WITHs that differ only in
+    their one message. Returns the result of each, or None if nothing was done."""
     alike = queuecommands.decode_alike_enqueues(body, offset)
     if (alike is None or len(alike.messages) != count
             or count * _ONE_RESULT_BYTES > executor.result_bytes_max):

@@ -1,6 +1,6 @@
 """Log lines about a node's progress: executed entries, acknowledgements and heartbeats.
 
-All are texts for the action log, built only where a line is written.
+These texts are for the action log, and are built only if a line is written.
 """
 
 import re
@@ -12,13 +12,13 @@ from raftnet.raft.types import Role
 from raftnet.wire.describe import describe_batch
 from raftnet.wire.operations import Operation
 
-_DESCRIBED_BYTES_MAX = 4096     # a larger entry is not looked into
-_TEXT_MAX = 100                 # of what it does
+_DESCRIBED_BYTES_MAX = 4096     # a larger entry is not decoded
+_TEXT_MAX = 100                 # characters in an entry's summary
 _NEVER_MS = 1 << 62
-_SILENT_MS = 2_000              # a member that says nothing for so long gets a line
-_ELECTIONS = 4                  # without a leader others speak as rarely as they stand for election
+_SILENT_MS = 2_000              # a member that is silent this long is logged
+_ELECTIONS = 4                  # without a leader, nodes send only when they start an election
 _NO_COMMANDS = frozenset((Operation.CLOSE.name.lower(),))
-# Its count is left out: people would take it for the message.
+# The count of a single dequeue is omitted, because readers would mistake it for the message.
 _DEQUEUE_ONE = re.compile(r"^(dequeue .+) 1(?=$| wait \d+ ms$)")
 
 
@@ -28,7 +28,7 @@ def _raft(state: NodeState) -> Raft:
 
 
 def executed_text(state: NodeState, entry: Entry) -> str:
-    """An entry that took effect, and on the leader who acknowledged it; "": nobody asked for it."""
+    """Describe an applied entry, on the leader with who acknowledged it; "" if it is internal."""
     summary = _summary(entry)
     if not summary:
         return ""
@@ -60,7 +60,7 @@ def _summary(entry: Entry) -> str:
 
 
 def _short(addresses: list[str]) -> list[str]:
-    """The ports alone where all are at one host, the hosts alone where all have one port."""
+    """Return only the ports if all hosts are equal, or only the hosts if all ports are."""
     parts = [address.rpartition(":")[::2] for address in addresses]
     hosts, ports = {host for host, _ in parts}, {port for _, port in parts}
     if len(hosts) == 1:
@@ -69,7 +69,7 @@ def _short(addresses: list[str]) -> list[str]:
 
 
 def count_answering(state: NodeState, timeouts: int = 1) -> int:
-    """How many voters were heard within so many election timeouts, this node included."""
+    """Count the voters heard within `timeouts` election timeouts, this node included."""
     raft = _raft(state)
     return sum(node_id == state.node_id
                or _silent_ms(state, node_id) < timeouts * raft.timeout_of(node_id)
@@ -84,13 +84,13 @@ def _silent_ms(state: NodeState, node_id: int) -> int:
 
 
 def _unanswered_ms(state: NodeState, node_id: int) -> int:
-    """On the leader: since that member answered, or became one."""
+    """Return, on the leader, the time since a member last answered or was added."""
     raft = _raft(state)
     return raft.now_ms - raft.progress[node_id].heard_ms
 
 
 def heartbeat_text(state: NodeState) -> str:
-    """How the heartbeats go just now."""
+    """Describe the current state of heartbeats."""
     raft = state.raft
     if raft is None:
         why = state.why_not_serving()
@@ -118,8 +118,8 @@ def _rate(interval_ms: int) -> str:
 
 
 def log_silence(state: NodeState, told: frozenset[int]) -> frozenset[int]:
-    """On the leader: the members that have fallen silent since, and those heard again. Gives those
-    that are silent now."""
+    """Log, on the leader, the members that have become silent or answer again compared with `told`.
+    Returns the members that are silent now."""
     raft = state.raft
     if raft is None or raft.role is not Role.LEADER:
         return frozenset()

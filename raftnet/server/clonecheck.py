@@ -1,8 +1,8 @@
-"""A check that this data directory is not also running at its node's previous address.
+"""A check that this data directory is not also in use at its node's previous address.
 
-A machine that is cloned takes the directory with it. The copy would be the same node at another
-address, and the members would follow it. So a node that was moved asks at its old address first,
-before anybody hears of it.
+A cloned machine includes the directory. The copy would be the same node at another address, and the
+members would follow it. So a node that has moved checks its old address before it contacts any
+member.
 """
 
 import socket
@@ -16,8 +16,8 @@ _READ_BYTES = 4096
 
 
 def runs_at(address: str, node_id: int, limit_s: float) -> bool:
-    """Whether a process of that node answers there; `limit_s`: for connecting, and for each part of
-    its greeting."""
+    """Return whether that node answers at `address`. `limit_s` applies to connecting and to each
+    read of the greeting."""
     try:
         with socket.create_connection(parse_address(address), limit_s) as sock:
             sock.sendall(greeting.FRAME)
@@ -26,5 +26,5 @@ def runs_at(address: str, node_id: int, limit_s: float) -> bool:
                 for frame in reader.feed(data):
                     return greeting.read_reply(address, frame).node_id == node_id
     except (OSError, UnicodeError, RaftnetError):
-        pass            # nobody is there, or somebody else
+        pass            # nothing listens there, or another program does
     return False

@@ -1,14 +1,14 @@
-"""The limit on a node's connections, and who gets one when it is reached.
+"""The limit on a node's connections, and who gets a connection when it is reached.
 
-There are so many places for clients, and some more that clients never get:
+Clients have a fixed number of slots. Two more groups of slots are reserved:
 
-- for members, which must always find one: with idle clients in all places, a node that comes back
-  would be locked out, and the cluster might lose its quorum;
-- for guests. Where all places for clients are taken, whoever connects is one, as it has not said
-  yet who it is. A member stops being a guest by its greeting. An operator may ask for the status,
-  and change the members. A client is told why it must wait, and gets the next place that is free.
+- for members. Otherwise idle clients could lock out a returning node, and the cluster might lose
+  its quorum.
+- for guests. If all client slots are taken, every new connection is a guest until it identifies
+  itself. A member stops being a guest with its greeting. An operator may ask for the status and
+  change the members. A client is told why it must wait, and gets the next free slot.
 
-Where guests fill their places too, the one that was silent for longest leaves for the next.
+If the guest slots are full too, the guest that has been silent longest is closed to make room.
 """
 
 from raftnet.config import NetConfig
@@ -16,11 +16,11 @@ from raftnet.server.connection import Connection
 from raftnet.server.descriptors import allow_descriptors
 
 _OWN_DESCRIPTORS = 64           # files, listener, connections to peers
-_PART_KEPT = 4                  # of few places, a fourth is kept for members, and one for guests
+_PART_KEPT = 4                  # with few slots, members and guests each get a quarter
 
 
 class ConnectionLimit:
-    """Counts connections; the Listener opens and closes them."""
+    """The count of connections. The Listener opens and closes them."""
 
     def __init__(self, config: NetConfig):
         self._config = config
@@ -29,36 +29,36 @@ class ConnectionLimit:
         self.guests_max = min(config.guests_max, self.total // _PART_KEPT)
         self.clients_max = (self.total - self.guests_max
                             - min(config.member_connections, self.total // _PART_KEPT))
-        # When each was heard last, the one that was silent for the longest time first.
+        # When each guest was last heard, the longest silent first.
         self._guests: dict[Connection, int] = {}
 
     def has_place(self, others: int) -> bool:
-        """Whether there is one for a client. `others`: how many connections are open, members and
-        the one that asks left out."""
+        """Return whether a client slot is free. `others` is the number of open connections, without
+        members and the one that asks."""
         return self.taken(others) < self.clients_max
 
     def taken(self, others: int) -> int:
-        """How many of these have a place for clients."""
+        """Return how many of the `others` occupy a client slot."""
         return others - len(self._guests)
 
     # --- guests
 
     def heard(self, connection: Connection, now_ms: int) -> None:
-        """A guest has come, or has said something."""
+        """Record that a guest has connected or sent something."""
         self._guests.pop(connection, None)
         self._guests[connection] = now_ms
 
     def leave(self, connection: Connection) -> None:
-        """It has ended, or has another place now."""
+        """Forget a guest that has disconnected or has got another slot."""
         self._guests.pop(connection, None)
 
     def next_guest_ms(self, open_count: int) -> int:
-        """When a place for one more guest can be had: 0, or where one must leave, after that one
-        had a while to say who it is. `open_count`: of all connections."""
+        """Return when another guest can be admitted: 0 for now, or else when the longest silent
+        guest has had its time to identify itself. `open_count` counts all connections."""
         if not self._guests or len(self._guests) < self.guests_max and open_count < self.total:
             return 0
         return next(iter(self._guests.values())) + self._config.guest_ms
 
     def longest_silent(self) -> Connection | None:
-        """The guest that leaves next."""
+        """Return the guest that is closed next."""
         return next(iter(self._guests), None)

@@ -1,9 +1,9 @@
-"""Passes connections in another protocol than raftnet's to a process that speaks it.
+"""Passes connections that use another protocol than raftnet's to a process that speaks it.
 
-Rules: the loop looks at the first byte of a connection, without taking it, and at nothing more. The
-socket goes through a socket pair to the process, which answers by itself. The first such connection
-starts the process. It ends when the pair does, so also when this node dies. If it ends before, the
-next connection starts another one. Nodes without a Foreign have nothing of this.
+Rules: the loop only peeks at a connection's first byte. The socket is passed over a socket pair to
+the process, which answers by itself. The first such connection starts the process. It exits when
+the pair closes, so also when this node dies. If it exits earlier, the next connection starts
+another one. Nodes without a Foreign use none of this.
 """
 
 import contextlib
@@ -18,27 +18,27 @@ from raftnet.server.childprocess import module_command
 from raftnet.server.connection import Connection
 from raftnet.server.loop import READ, Loop
 
-_RESTART_MS = 200             # a process that ended is not started again sooner after its start
+_RESTART_MS = 200           # the minimum time between two starts of the process
 _CLOSE_WAIT_S = 1.0
 
 
 class Foreign(NamedTuple):
-    """A protocol."""
+    """The description of a foreign protocol."""
 
-    name: str                       # for people
-    first_bytes: frozenset[int]     # with one of these every connection begins
-    module: str                     # is run, with this node's addresses; its stdin is the pair
+    name: str                       # for the log
+    first_bytes: frozenset[int]     # every connection begins with one of these
+    module: str                     # run with this node's addresses; its stdin is the pair
 
 
 class _Process(NamedTuple):
-    """The one that serves it."""
+    """The process that serves the protocol."""
 
     child: subprocess.Popen[bytes]
     pair: socket.socket             # our end
 
 
 class ForeignProtocol:
-    """`addresses` gives those at which this node can be reached from here."""
+    """The handover for one protocol. `addresses` returns this node's addresses as seen locally."""
 
     def __init__(self, foreign: Foreign, loop: Loop, actions: ActionLog, now_ms: Callable[[], int],
                  addresses: Callable[[], list[str]]):
@@ -51,7 +51,7 @@ class ForeignProtocol:
         self._not_before_ms = 0
 
     def watch(self, connection: Connection) -> None:
-        """A new one, of which nothing was read: wait for its first byte."""
+        """Wait for the first byte of a new connection from which nothing has been read."""
         self._loop.forget(connection.sock)
         self._loop.watch(connection.sock, READ, lambda events: self._peek(connection))
 
@@ -61,14 +61,14 @@ class ForeignProtocol:
         except BlockingIOError:
             return
         except OSError:
-            first = b""         # the connection finds out by itself
+            first = b""         # the connection will see the error itself
         if first and first[0] in self._foreign.first_bytes:
             connection.close(self._hand_over(connection.sock))
         else:
             connection.watch_itself()
 
     def _hand_over(self, sock: socket.socket) -> str:
-        """What became of it, for the log. Its copy in the other process stays open."""
+        """Pass the socket on, and return the outcome for the log. The process's copy stays open."""
         name = self._foreign.name
         try:
             if self._process is None:
@@ -100,7 +100,7 @@ class ForeignProtocol:
         return _Process(child, ours)
 
     def _ended(self) -> None:
-        """The process has closed its end, and never writes."""
+        """Handle the process's exit. It never writes, so a readable pair means that it closed."""
         child = self._detach()
         if child is not None:
             self._actions.say("handover", "the process for %s has ended; the next connection "
@@ -116,7 +116,7 @@ class ForeignProtocol:
         return process.child
 
     def close(self) -> None:
-        """The node stops: so does the process."""
+        """Stop the process, because the node stops."""
         child = self._detach()
         if child is not None:
             child.terminate()

@@ -1,10 +1,9 @@
-"""A check, about once a second, of each connection that others have opened.
+"""A check of each incoming connection, about once a second.
 
-It ends those whose machine has vanished, that began a frame and do not go on, or that take nothing
-of what waits for them. Where clients hold too much memory together, it ends the worst at once:
-those that hold the most, for the longest time without a byte that moves. It knows which clients are
-idle, so that others can have their places. Rules: with thousands of connections a turn looks at
-some of them only, and ends few; the next turn goes on.
+It closes a connection if the remote machine has vanished, a frame stays unfinished, or replies are
+not read. If clients together hold too much memory, it closes the worst at once: those that hold the
+most and have stalled longest. It also tracks idle clients, whose slots others may need. Rules: with
+thousands of connections, one turn checks only some and closes few; the next turn continues.
 """
 
 import heapq
@@ -16,16 +15,16 @@ from raftnet.server.buffers import Buffers
 from raftnet.server.connection import Connection
 from raftnet.server.sockets import bytes_under_way, unacknowledged_ms, unanswered_ms
 
-_SCAN_MS = 1_000            # from one look at all to the next; a node's turns are no further apart
+_SCAN_MS = 1_000            # between two scans; a node's turns are no further apart
 _CHECKS_A_TURN = 1_000
-ENDS_A_TURN = 50            # each has to be taken out of all that the node knows of it
+ENDS_A_TURN = 50            # closing is costly: all of the node's state for it is removed
 _STALLED_MS = 2_000         # a connection that holds memory and stalls this long may be closed
-_RANKED = 500               # of those that hold the most
+_RANKED = 500               # how many of the largest holders of memory are ranked
 
 
 class IdleCheck:
-    """`connections`: those that are open; `buffers`: what they hold. `refuse(connection, code,
-    text)` ends one with an ERROR."""
+    """The check of the open `connections`, whose memory is counted in `buffers`.
+    `refuse(connection, code, text)` closes one with an ERROR."""
 
     def __init__(self, config: NetConfig, connections: Collection[Connection],
                  buffers: Buffers[Connection],
@@ -34,10 +33,10 @@ class IdleCheck:
         self._connections = connections
         self._buffers = buffers
         self._refuse = refuse
-        self.election_timeout_ms = 0            # nodes bear silence as long as elections are long
-        self._scan_ms = 0                       # when the next look begins
-        self._unchecked: list[Connection] = []     # in this one
-        self._idle: list[Connection] = []       # as the looks found them, perhaps not any more
+        self.election_timeout_ms = 0            # peers may be silent longer if elections are slow
+        self._scan_ms = 0                       # when the next scan begins
+        self._unchecked: list[Connection] = []     # in the current scan
+        self._idle: list[Connection] = []       # idle when scanned, perhaps no longer
 
     @property
     def is_busy(self) -> bool:
@@ -45,7 +44,7 @@ class IdleCheck:
         return bool(self._unchecked) or self._buffers.is_over
 
     def tick(self, now_ms: int) -> None:
-        """Look at some connections, if it is time; make room, if that is needed."""
+        """Check some connections if a scan is due, and free memory if necessary."""
         if self._buffers.is_over or self._buffers.wanted:
             self._make_room(now_ms)
         if not self._unchecked:
@@ -65,9 +64,9 @@ class IdleCheck:
 
     def _check(self, connection: Connection, now_ms: int) -> None:
         if self._has_vanished(connection):
-            # What waits for it must go to others.
+            # Messages that it waits for must go to other clients.
             connection.close("its machine is silent: switched off, or cut off")
-        elif not connection.identity:           # peers find out by themselves
+        elif not connection.identity:           # peers detect stalls themselves
             config, stalled_ms = self._config, self._stalled_ms(connection, now_ms)
             if connection.reader.held and not connection.is_paused:
                 if stalled_ms >= config.unfinished_frame_ms:
@@ -81,8 +80,8 @@ class IdleCheck:
                 self._idle.append(connection)
 
     def _stalled_ms(self, connection: Connection, now_ms: int) -> int:
-        """For how long nothing has moved, as far as the looks have seen: of a frame that has begun,
-        no byte came; of answers that wait, the other side took none; else neither."""
+        """Return how long the scans have seen no progress: no byte received of an unfinished frame,
+        no byte taken of waiting replies, or otherwise no byte in either direction."""
         reader = connection.reader
         received = reader.offset + reader.held
         if reader.held and not connection.is_paused:
@@ -96,9 +95,9 @@ class IdleCheck:
         return now_ms - connection.moved_ms
 
     def _has_vanished(self, connection: Connection) -> bool:
-        """Whether its machine does not acknowledge what was sent to it, and says nothing else."""
+        """Return whether the remote machine neither acknowledges data nor sends anything."""
         if connection.arrived_bytes == connection.sent_bytes:
-            return False        # the kernel asks by itself
+            return False        # TCP keepalive covers this case
         silent_ms = unanswered_ms(connection.sock)
         if silent_ms is None:
             connection.arrived_bytes = connection.sent_bytes
@@ -109,8 +108,8 @@ class IdleCheck:
         return silent_ms >= limit_ms
 
     def _make_room(self, now_ms: int) -> None:
-        """End the worst: while too much is held, whoever it is; where frames only found no room,
-        those that stand still."""
+        """Close the worst connections: any of them while too much memory is held, and only stalled
+        ones if a frame merely found no room."""
         buffers = self._buffers
         for pool in (buffers.frames, buffers.answers):
             sizes = pool.sizes
@@ -127,7 +126,7 @@ class IdleCheck:
         buffers.wanted = 0
 
     def end_idle(self, now_ms: int) -> bool:
-        """End a client that has nothing under way and was silent for long; False: there is none."""
+        """Close a long-idle client with no request in flight. Returns False if there is none."""
         while self._idle:
             connection = self._idle.pop()
             if (not connection.closed and connection.is_free

@@ -1,8 +1,7 @@
 """The default data directory of an installed node.
 
-From a checkout it is `raftnet-data` beside node.py. Somebody who changes from there to the
-installed program must not find an empty cluster, so a history in the current folder is used where
-it is.
+From a checkout the default is `raftnet-data` beside node.py. A user who switches to the installed
+program must not find an empty cluster, so existing data in the current folder is used in place.
 """
 
 import os
@@ -17,7 +16,7 @@ _DATA_HOME = os.path.join("~", ".local", "share")
 
 
 def directory_name(address: str) -> str:
-    """Of the data directory of the node at that address, within its parent."""
+    """Return the name of the data directory for the node at this address."""
     host, port = parse_address(address)
     return f"{host.replace(':', '_')}-{port}"
 

@@ -1,17 +1,17 @@
-"""A check that the open files are still those that the next start will find.
+"""A check that the open files are still the ones that the next start will find.
 
-A cleaner of /tmp, `git clean` or a lost mount takes the data directory away under a running node,
-or a hand deletes or exchanges a file in it. Writes and syncs go on to succeed, on files that have
-no name any more. So the node looks, and ends rather than acknowledge what is kept nowhere:
+A /tmp cleaner, `git clean` or a lost mount can remove the data directory of a running node, and an
+operator can delete or replace a file in it. Writes and syncs then still succeed, on unlinked files.
+So the node checks, and exits rather than acknowledge data that is stored nowhere:
 
-- `check`, before anything is acknowledged (a look in the last 0.1 s will do) and before files take
-  the places of others: one stat of the directory, whose time of change tells whether the names in
-  it must be looked at;
-- `check_contents`, once a second, also on an idle node: the same, and a few bytes of each file, as
-  somebody may have written into it (`cp old/log data/log`).
+- `check` runs before anything is acknowledged (a check in the last 0.1 s is enough) and before
+  files are replaced. It is one stat of the directory, whose modification time shows whether the
+  names in it must be verified.
+- `check_contents` runs once a second, also on an idle node. It also reads a few bytes of each file,
+  which may have been overwritten (`cp old/log data/log`).
 
-Rules: nothing is written. Who writes calls it between two jobs, and the loop exchanges files only
-while it holds `Store.exchanging`: so what the node itself does never looks like a loss.
+Rules: nothing is written. The writer calls the check between two jobs, and the loop replaces files
+only while it holds `Store.exchanging`, so the node's own changes never look like a loss.
 """
 
 import errno
@@ -31,12 +31,12 @@ from raftnet.storage.metafile import (
 from raftnet.storage.snapshot import SNAPSHOT_NAME
 from raftnet.storage.store import Store
 
-# Two changes soon after each other may leave the same time of change: names are looked at until it
-# is older than that, and some file systems note none: now and then all the same.
+# Two quick changes may leave the same modification time, so names are verified until it is
+# _SETTLED_S old. Some file systems record none, so they are also verified every _TRUSTED_S.
 _SETTLED_S = 2.0
 _TRUSTED_S = 10.0
-_RECHECK_S = 0.1              # whoever deletes a directory has deleted the rest of it by then
-_NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)       # says nothing about a file
+_RECHECK_S = 0.1            # long enough for a directory that is being deleted to disappear
+_NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)       # say nothing about the file
 _DIRECTORY_ADVICE = (
     "nothing more can be kept, so this node ends. Put the directory back, or mount it again, and "
     "start the node; if it is lost, start a member of a cluster with an empty one, and a node that "
@@ -47,18 +47,18 @@ _FILE_ADVICE = (
 
 
 class FileCheck:
-    """That of one Store on a real disk. The checks raise FilesLostError, one line that names what
-    is gone and what to do, and StorageError where the disk does not say."""
+    """The check for one Store on a real disk. It raises FilesLostError, with one line that says
+    what is gone and what to do, or StorageError if the disk cannot be read."""
 
     def __init__(self, store: Store):
         self._store = store
         self._directory: str = store.disk.directory
-        self._stamp: tuple[int, int, int] | None = None     # of the directory, at the last look
+        self._stamp: tuple[int, int, int] | None = None     # of the directory, at the last check
         self._changed_s = 0.0       # when that stamp was first seen
-        self._verified_s = 0.0         # when all names were found right last
+        self._verified_s = 0.0      # when all names were last verified
 
     def check(self) -> None:
-        """Whether all files still have their names."""
+        """Verify that all files still have their names."""
         stamp, now_s = self._stat_directory(), time.monotonic()
         if stamp != self._stamp:
             self._stamp, self._changed_s = stamp, now_s
@@ -73,7 +73,7 @@ class FileCheck:
         self._verified_s = now_s
 
     def check_contents(self) -> None:
-        """The same, and whether somebody else wrote into them."""
+        """Run `check`, and verify that nobody else has written to the files."""
         self.check()
         with self._store.exchanging:
             meta, log, snapshot = self._store.files
@@ -84,7 +84,7 @@ class FileCheck:
                 self._raise_lost([IDENTITY_NAME])
 
     def free_bytes(self) -> int | None:
-        """How much room the disk has for this node; None: it does not say."""
+        """Return the disk space available to this node, or None if it is unknown."""
         try:
             found = os.statvfs(self._directory)
         except OSError:
@@ -92,8 +92,8 @@ class FileCheck:
         return found.f_bavail * found.f_frsize
 
     def explain(self, error: StorageError) -> StorageError:
-        """Why the files could not be used: `error`, unless the whole directory is gone. Any thread
-        may ask."""
+        """Return FilesLostError if the whole directory is gone, and otherwise `error`. Any thread
+        may call this."""
         try:
             self._stat_directory()
             if self._is_replaced():
@@ -105,7 +105,7 @@ class FileCheck:
         return error
 
     def _stat_directory(self) -> tuple[int, int, int] | None:
-        """What changes with the directory, and with every name in it."""
+        """Return a stamp that changes if the directory, or any name in it, changes."""
         try:
             found = os.stat(self._directory)
         except OSError as error:
@@ -116,13 +116,13 @@ class FileCheck:
         return found.st_dev, found.st_ino, found.st_mtime_ns
 
     def _is_replaced(self) -> bool:
-        """Whether it has neither of the two files that are made with it and never exchanged."""
+        """Return whether the directory lacks both files that are never replaced: lock and meta."""
         disk, (meta, _, _) = self._store.disk, self._store.files
         return not (disk.is_named(disk.lock_handle, LOCK_NAME)
                     or disk.is_named(meta.handle, META_NAME))
 
     def _missing(self) -> list[str]:
-        """The names that do not lead to this node's files."""
+        """Return the names that no longer refer to this node's files."""
         disk, (meta, log, snapshot) = self._store.disk, self._store.files
         handles = {LOCK_NAME: disk.lock_handle, META_NAME: meta.handle, LOG_NAME: log.handle}
         if snapshot is not None:
@@ -131,7 +131,7 @@ class FileCheck:
         return missing if self._has_identity() else [*missing, IDENTITY_NAME]
 
     def _has_identity(self) -> bool:
-        """The only file that is not open: it is small, and written once."""
+        """Verify the identity file. It is small, written once, and the only file not kept open."""
         store = self._store
         if store.cluster_id is None:
             return True
@@ -146,7 +146,7 @@ class FileCheck:
         return data == encode_identity(Identity(store.cluster_id, store.node_id))
 
     def _raise_lost(self, names: list[str]) -> None:
-        """These are missing, or are not what they were."""
+        """Raise FilesLostError for these missing or changed files, if there are any."""
         if LOCK_NAME in names and META_NAME in names:
             raise FilesLostError(f"{self._directory}: the data directory was emptied, or another "
                                  f"one is in its place: {_DIRECTORY_ADVICE}")

@@ -1,6 +1,6 @@
 """One blocking connection to one node: dial, greet, send, receive, each with a deadline.
 
-Rules: deadlines are absolute times of `clock` (clocks.py). A lost or silent connection is an
+Rules: deadlines are absolute times of `clock` (core/clocks.py). A lost or silent connection is an
 OSError, damaged bytes a FrameError; after either the connection is of no use. Which node to ask,
 and what to do then, is link.py's affair.
 

@@ -1,11 +1,11 @@
-"""Channels: a connection and a session each, one for every call that is under way.
+"""The pool of channels. A channel is a connection and a session, used by one call at a time.
 
-Rules: a channel belongs to one call at a time, so everything below here is written for one thread.
-Who takes one gives it back when its answer is there; after anything else (an error, Ctrl-C, a time
-limit that strikes in any line) it is thrown away, and nobody ever reads what was meant for another.
-Nothing here locks: a deque's own operations are whole, also between threads and signal handlers.
+Rules: code below this level is single-threaded. A call returns its channel once it has its answer.
+After anything else (an error, Ctrl-C, a timeout raised on any line) the channel is discarded, so
+that no call reads a reply meant for another. There are no locks: deque operations are atomic, also
+between threads and signal handlers.
 
-In the child of a fork all pools are empty. The sessions go on in the parent.
+In a forked child all pools are empty. The sessions continue in the parent.
 """
 
 import contextlib
@@ -21,26 +21,26 @@ from raftnet.client.core.session import ClientSession
 from raftnet.errors import RaftnetError
 from raftnet.wire import commands
 
-SESSION_IDLE_S = 300.0      # a session unused for longer is not used again: they expire after 600
-CHANNELS_KEPT = 8           # more than these are closed when they were not used for
+SESSION_IDLE_S = 300.0      # a session idle for longer is replaced; nodes expire it after 600
+CHANNELS_KEPT = 8           # further channels are closed after CHANNEL_IDLE_S without use
 CHANNEL_IDLE_S = 60.0
-END_S = 1.0                 # spent at most on ending one of them
+END_S = 1.0                 # the time limit for closing one channel
 
 
 class Channel:
-    """`link`: the way to the leader; `session`: nothing in it is unanswered between calls."""
+    """A link to the leader, and a session with no unanswered request between calls."""
 
     __slots__ = ("link", "session", "session_used", "used")
 
     def __init__(self, link: Link, session: ClientSession, used: float):
         self.link = link
         self.session = session
-        self.used = used            # session_clock() when it was taken or given back last
-        self.session_used = used    # when it was given back after a request of the session
+        self.used = used            # session_clock() when it was last taken or returned
+        self.session_used = used    # when it was last returned after using the session
 
     def end(self, deadline: float, wait: bool = True) -> None:
-        """Close the session where a connection is there, and the connection. Without `wait` nobody
-        waits for the node's answer. A session that is not closed expires by itself."""
+        """Close the session, if connected, and the connection. `wait` waits for the node's answer.
+        A session that is not closed expires by itself."""
         link, session = self.link, self.session
         with contextlib.suppress(RaftnetError):
             if (link.connection is not None and session.acknowledged
@@ -53,19 +53,19 @@ class Channel:
 
 
 class Pool:
-    """The channels of one client that no call is using; `take` makes a new one where there is none.
+    """The idle channels of one client.
 
-    `link`: of which each new channel's is a sibling."""
+    The link of each new channel is a sibling of `link`."""
 
     def __init__(self, link: Link, request_ids: "itertools.count[int]"):
         self._link = link
         self._request_ids = request_ids
-        self._free: deque[Channel] = deque()        # the one used last is on the right
+        self._free: deque[Channel] = deque()        # the most recently used is on the right
         self._closed = False
         _pools.add(self)
 
     def take(self) -> Channel:
-        """A channel for one call."""
+        """Return a channel for one call, creating one if none is idle."""
         free = self._free
         if len(free) > CHANNELS_KEPT:
             self._end_idle()
@@ -79,14 +79,14 @@ class Pool:
         return channel
 
     def new_session(self) -> ClientSession:
-        """One that nobody has used."""
+        """Return an unused session."""
         return ClientSession(request_ids=self._request_ids)
 
     def give_back(self, channel: Channel, in_session: bool = True) -> None:
-        """Its call is over, and everything in its session is answered. `in_session`: it used that,
-        which expires by itself where nothing does."""
+        """Return a channel whose requests are all answered. `in_session` says whether the call used
+        the session, which expires if it stays unused."""
         if channel.link.forks != forks.count:
-            return                      # the parent's
+            return                      # it belongs to the parent process
         channel.used = session_clock()
         if in_session:
             channel.session_used = channel.used
@@ -95,7 +95,7 @@ class Pool:
             self.close(clock() + END_S)
 
     def leave_sessions(self) -> None:
-        """Close none of the sessions used so far: their replies are kept until they expire."""
+        """Abandon the sessions used so far, so that their replies are kept until they expire."""
         for _ in range(len(self._free)):
             with contextlib.suppress(IndexError):       # a call has taken it
                 channel = self._free.popleft()
@@ -103,14 +103,14 @@ class Pool:
                 self._free.append(channel)
 
     def close(self, deadline: float) -> None:
-        """End the channels that are free now, and each that comes back later."""
+        """Close the idle channels now, and each busy one when it is returned."""
         self._closed = True
         while self._free:
-            with contextlib.suppress(IndexError):       # another thread ends it
+            with contextlib.suppress(IndexError):       # another thread closes it
                 self._free.pop().end(deadline)
 
     def _end_idle(self) -> None:
-        """End the channel that was not used for the longest time, if that is long."""
+        """Close the least recently used channel if it has been idle for CHANNEL_IDLE_S."""
         with contextlib.suppress(IndexError):
             channel = self._free.popleft()
             if session_clock() - channel.used > CHANNEL_IDLE_S:

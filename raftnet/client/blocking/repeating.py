@@ -24,8 +24,8 @@ class Wakeup:
 
 
 class RepeatingThread:
-    """Calls `work` every `every_s` seconds, in a thread of its own, until `end`. The thread never
-    keeps the program from ending, and a fork does not copy it."""
+    """A thread that calls `work` every `every_s` seconds until `end`. It never keeps the program
+    from exiting, and a fork does not copy it."""
 
     def __init__(self, work: Callable[[], None], every_s: float, name: str) -> None:
         self._work = work
@@ -34,7 +34,7 @@ class RepeatingThread:
         threading.Thread(target=self._run, name=name, daemon=True).start()
 
     def end(self) -> None:
-        """It begins nothing more; what is under way goes on. Also from a signal handler."""
+        """Stop after the current call of `work`. Safe in a signal handler."""
         self._over.set()
 
     def _run(self) -> None:

@@ -1,8 +1,8 @@
-"""Runner: how a blocking client has its operations performed.
+"""Runner: executes the operations of calls/ for the blocking client.
 
-Rules: each call has a channel of its own (pool.py), so that none waits for another, in any number
-of threads and in processes that a fork makes. What a retry may repeat is session.py's affair, where
-to send it link.py's. What is asked and given: calls/.
+Rules: each call has its own channel (pool.py), so calls never wait for each other, in any number of
+threads or forked processes. core/session.py decides what a retry may repeat, and link.py where to
+send it.
 """
 
 import functools
@@ -29,7 +29,7 @@ from raftnet.wire.requests import Reply
 
 
 class _ThreadState(CallerState):
-    """What each thread has for itself."""
+    """The state of one thread."""
 
     def __init__(self, client_state: ClientState) -> None:
         super().__init__(client_state)
@@ -38,12 +38,12 @@ class _ThreadState(CallerState):
 
 @functools.cache
 def _thread_local(local: type) -> type[_ThreadState]:
-    """Combine it with threading.local, which gevent and eventlet may replace after the import."""
+    """Mix in threading.local, which gevent and eventlet may replace after the import."""
     return type("_ThreadState", (_ThreadState, local), {})
 
 
 class Runner(ClientBase):
-    """What a Client is made of."""
+    """The base of Client. Runs operations over pooled blocking connections."""
 
     _caller: _ThreadState
 
@@ -59,7 +59,7 @@ class Runner(ClientBase):
         pool.close(clock() + limit_s)
 
     def _perform(self, operation: Any) -> Any:
-        """What an Operation gives, when all its requests are answered."""
+        """Send all requests of an operation and return its result."""
         kind = type(operation)
         if kind is Command:
             return self._send(operation)
@@ -78,11 +78,11 @@ class Runner(ClientBase):
             return end.value
 
     def _perform_within(self, command: Command, limit_s: float) -> Any:
-        """What a command gives, with a time limit of its own where that is shorter."""
+        """Send a command with a time limit of `limit_s`, if that is shorter than the client's."""
         return self._send(command._replace(wait_s=min(0.0, limit_s - self._timeout_s)))
 
     def _iterate(self, operation: Any, stop: Stop | None = None) -> Iterator[Any]:
-        """What an operation of the kind Given gives, as it comes. `stop` ends its waits."""
+        """Yield the operation's items as they arrive. `stop` ends its waits."""
         try:
             request = next(operation)
             while True:
@@ -101,7 +101,7 @@ class Runner(ClientBase):
             return
 
     def _send(self, request: Command, stop: Stop | None = None) -> Any:
-        """What a command gives, under the session of a channel."""
+        """Send a command in the session of a channel, and return its result."""
         caller, client_state, pool = self._caller, self._client_state, self._pool
         if caller.unsettled:
             self._settle_streams()
@@ -133,7 +133,7 @@ class Runner(ClientBase):
         except RefusedError:
             if session.unanswered:
                 channel.link.close()
-            else:                       # the command was answered so: all is well with the session
+            else:                       # the refusal was the reply, so the session is fine
                 pool.give_back(channel)
             raise
         except MalformedError as error:
@@ -149,12 +149,12 @@ class Runner(ClientBase):
         return found
 
     def _settle_streams(self) -> None:
-        """What this thread has given to its streams comes before what it asks for now."""
+        """Enqueue the pending messages of this thread's streams before its next request."""
         for settle in list(self._caller.unsettled):
             settle()
 
     def _ask(self, question: Question) -> Any:
-        """What a question gives."""
+        """Send a question and return its result."""
         kind, body, reply_kind, read, address, of_leader, wait_s = question
         deadline = clock() + wait_s + self._timeout_s
         if address is None:
@@ -175,7 +175,7 @@ class Runner(ClientBase):
         return read(self._caller, reply)
 
     def _exchange(self, exchange: Any, deadline: float) -> None:
-        """Perform one that needs no session."""
+        """Run an exchange that needs no session."""
         if self._caller.unsettled:
             self._settle_streams()
         pool = self._pool
@@ -188,7 +188,7 @@ class Runner(ClientBase):
         pool.give_back(channel, in_session=False)
 
     def _send_single(self, channel: Channel, command: bytes, deadline: float) -> Reply | None:
-        """The reply to a command; None where the session has it."""
+        """Send a command on the fast path. Returns the reply, or None if the session has it."""
         link, nodes = channel.link, self._nodes
         nodes.awaited = link.awaited
         try:
@@ -213,7 +213,7 @@ class Runner(ClientBase):
 
     def _wait(self, channel: Channel, session: ClientSession, deadline: float,
               stop: Stop | None) -> None:
-        """As _run, for a command that may wait at the node, until `stop` asks for the end."""
+        """Run a command that may wait at the node, until it is answered or `stop` ends it."""
         link, nodes, timeouts = channel.link, self._nodes, channel.link.timeouts
         nodes.awaited = link.awaited_message
         turn = link.turn if stop is None else functools.partial(stop.turn, link)

@@ -1,9 +1,9 @@
-"""Stop: ends waits from outside, from another thread or from a signal handler.
+"""Stop: interrupts waiting calls, from another thread or from a signal handler.
 
-Rules: `ask` takes no lock and only does what is allowed anywhere in the main thread: a handler may
-interrupt any line. Who waits at a node polls a socket beside its connection, and wakes at once.
-Then it closes the session of the wait, which ends it: the node says what came of it, so that no
-message is left with nobody until its lease ends (protocol.md, Waiting).
+Rules: `ask` takes no lock, because a handler may interrupt the main thread on any line. A call that
+waits at a node also polls a wake-up socket, so it wakes at once. It then closes its session, which
+ends the wait and makes the node report the outcome. So no message stays leased to nobody until its
+lease ends (protocol.md, Waiting).
 """
 
 import contextlib
@@ -15,12 +15,11 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.session import ClientSession
 from raftnet.wire import commands
 
-END_S = 2.0                 # for the answer of the node whose wait is ended; and for what it must
-                            # still be told then
+END_S = 2.0                 # the time limit for ending a wait, and for each final request
 
 
 class Stop:
-    """`asked`: somebody wants the end. Any number of threads may wait until then."""
+    """A stop request that any number of threads can wait for. `asked` is true once it is made."""
 
     def __init__(self) -> None:
         self.asked = False
@@ -29,21 +28,21 @@ class Stop:
         self._writes.setblocking(False)
 
     def __del__(self) -> None:
-        for sock in getattr(self, "_sockets", ()):      # none, where there were too many
+        for sock in getattr(self, "_sockets", ()):      # missing if socketpair() failed
             sock.close()
 
     def ask(self) -> None:
-        """From now on nobody waits."""
+        """End all current and future waits."""
         first, self.asked = not self.asked, True
-        if first and self._forks == forks.count:       # else it would wake the parent
+        if first and self._forks == forks.count:       # a child must not wake its parent
             with contextlib.suppress(OSError):
-                self._writes.send(b"\0")                    # and stays there, for all to see
+                self._writes.send(b"\0")                    # never read, so all waiters see it
 
     def turn(self, link: Link, session: ClientSession, deadline: float) -> bool:
-        """A turn of a wait, or its end where that is asked; gives whether the session was closed
-        for that."""
+        """Run one turn of a wait, or end the wait if a stop was requested. Returns whether the
+        session was closed to end it."""
         if not self.asked:
-            link.turn(session, deadline, block=False)       # so that there is a connection
+            link.turn(session, deadline, block=False)       # connects if necessary
             if link.connection is None or not session.unanswered:
                 return False
             with link.connection.woken_by(self._wakes):

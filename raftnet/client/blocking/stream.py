@@ -1,9 +1,9 @@
 """A stream of messages into one queue, pipelined: many are in flight at once.
 
-Rules: a stream has a channel of its own while it lasts. Each message is a command of its own, so it
-has the same sequence however the requests were cut. The thread that began the stream may call the
-client between two ids, and so may the iterator of the messages: the messages so far are then
-enqueued first. The lock is held whenever the session is used, never while the caller's code runs.
+Rules: a stream has its own channel. Each message is a separate command, so its sequence does not
+depend on how commands are packed into requests. The stream's thread may call the client between two
+ids, and so may the iterator of the messages: the messages so far are then enqueued first. The lock
+is held whenever the session is used, never while the caller's code runs.
 """
 
 import threading
@@ -21,19 +21,19 @@ from raftnet.wire import queueresults
 from raftnet.wire.requests import Reply, decode_reply
 
 OUTCOME_LOST = (ErrorCode.SESSION_EXPIRED, ErrorCode.ALREADY_ACKNOWLEDGED)
-_PLAIN_ID_BYTES = 8         # of an ENQUEUE's result; an ENQUEUE_WITH's is longer
+_PLAIN_ID_BYTES = 8         # the size of an ENQUEUE's result; an ENQUEUE_WITH's is longer
 
 
 class InFlight(NamedTuple):
     """Messages that were sent and not answered, and may have been enqueued."""
 
     session: bytes
-    sequence: int           # of the first
+    sequence: int           # of the first message
     messages: int
 
 
 class Stream:
-    """The work behind Queue.enqueue_stream. `encode` makes the command for one message.
+    """The body of Queue.enqueue_stream. `encode` makes the command for one message.
     `after_turn` is called after each wait for the node, and may raise to end the stream."""
 
     def __init__(self, client: Runner, encode: Callable[[bytes], bytes], refusals: bool,
@@ -148,8 +148,8 @@ def resume_stream(client: Runner, session: bytes, sequence: int, late: bool,
 
 
 def reply_ids(reply: Reply, refusals: bool) -> Iterable[int | RefusedError]:
-    """The ids of a frame of single enqueues, with a RefusedError in the place of each that was
-    refused, or raised at the first."""
+    """Return the ids in a reply to single enqueues. A refused message has a RefusedError in its
+    place if `refusals` is set; otherwise the first such error is raised."""
     if reply.first_message_id is not None:
         return range(reply.first_message_id, reply.first_message_id + reply.count)
     return _result_ids(reply.results or [], refusals)

@@ -1,4 +1,4 @@
-"""The cluster: its nodes, its members, its log."""
+"""Operations on the cluster: status, statistics and the log."""
 
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Items, ItemSteps, Question, Steps
@@ -14,7 +14,7 @@ LOG_PAGE = 10_000
 
 
 def status(address: str) -> Question[NodeStatus]:
-    """Of that node."""
+    """Ask the node at `address` for its status."""
     def read(caller: CallerState, body: bytes) -> NodeStatus:
         found = requests.decode_status(body)
         nodes = caller.client_state.nodes
@@ -26,7 +26,7 @@ def status(address: str) -> Question[NodeStatus]:
 
 
 def leader_status() -> Question[NodeStatus]:
-    """Of the node that leads."""
+    """Ask the leader for its status, and remember the members that it reports."""
     def read(caller: CallerState, body: bytes) -> NodeStatus:
         found = requests.decode_status(body)
         caller.known_members = [member.address for member in found.members]
@@ -39,7 +39,7 @@ def leader_status() -> Question[NodeStatus]:
 def statistics(address: str | None, queues: int, order: str, prefix: str | bytes,
                part: str | bytes, has_ready: bool,
                after: QueueStatistics | None) -> Steps[Statistics]:
-    """Of that node, or of the leader."""
+    """Ask the node at `address`, or the leader, for its statistics."""
     question = encode_question(queues, order, prefix, part, has_ready, after)
     if address is None:
         address = (yield leader_status()).address
@@ -54,7 +54,7 @@ def statistics(address: str | None, queues: int, order: str, prefix: str | bytes
 
 
 def log(from_index: int, limit: int | None, local: str | None) -> ItemSteps:
-    """The committed entries, up to the commit index of the beginning: Items, a page at a time."""
+    """Yield Items of committed entries, page by page, up to the commit index at the start."""
     end = None
     while limit is None or limit > 0:
         body = requests.encode_log(local is not None, from_index,
@@ -70,6 +70,6 @@ def log(from_index: int, limit: int | None, local: str | None) -> ItemSteps:
 
 
 def read_log(caller: CallerState, body: bytes) -> tuple[int, int, list[Entry]]:
-    """(commit index, next index, entries)."""
+    """Return (commit index, next index, entries) from a LOG_REPLY."""
     _, commit_index, next_index, count, offset = requests.decode_log_reply(body)
     return commit_index, next_index, decode_entries(body, offset, count)

@@ -1,12 +1,12 @@
-"""A loop over the messages of a queue: what it asks, one request after the other.
+"""The requests of a consume() loop over the messages of a queue.
 
 By default a message is acknowledged when the next one is asked for, unless its `with` block is open
 or the program has called nack. With `auto_ack` off the program settles every message, and the loop
 waits while `prefetch` of them are unsettled. The caller extends the leases in `held`, and calls
 `held.leave` when the loop ends, however that happens: a closed generator cannot send anything.
 
-No answer within the time limit ends the loop at its beginning only: later it goes on asking, so
-that a consumer outlives an outage.
+A timeout ends the loop only before the first answer. After that the loop retries, so that a
+consumer survives an outage.
 """
 
 import functools
@@ -31,13 +31,13 @@ from raftnet.wire.queueresults import Outcome
 
 EXTENDS = 3                 # how often a lease is extended within its time
 FULL_WAIT_S = 0.1           # how often a loop that holds `prefetch` messages checks for a stop
-_TRANSIENT = (ErrorCode.DISK_FULL, ErrorCode.SESSION_LIMIT)     # these pass, or get fixed
+_TRANSIENT = (ErrorCode.DISK_FULL, ErrorCode.SESSION_LIMIT)     # end by themselves or by repair
 
 
 class ConsumeLoop:
-    """One loop. `stopped` says whether its end is asked for; `wait_s`: it ends where no message
-    came for so long; `ending`: what ends a message whose turn is over; `say` gets a line where
-    something takes long, or a lease was lost."""
+    """One consume() loop. It ends when `stopped()` is true, or when no message arrives for
+    `wait_s`. `ending` returns the operation that settles a processed message. `say` receives a line
+    about each long delay and each lost lease."""
 
     def __init__(self, caller: CallerState, queue: bytes, lease_s: Time, prefetch: int,
                  wait_s: Time | None, consumer: str | None, stopped: Callable[[], bool],
@@ -67,8 +67,8 @@ class ConsumeLoop:
     def steps(self) -> ItemSteps:
         """Yield Items of one message each. An Item of None asks the caller to wait for a change in
         `held`, for FULL_WAIT_S at most."""
-        # Taken at once: more each time that all went well. A message that ends every consumer must
-        # not take others along: whatever is given back counts as delivered.
+        # The batch size doubles after each success. It starts at 1 so that a message that crashes
+        # every consumer affects no others: a message that is given back counts as delivered.
         count = 1
         while True:
             room = self._prefetch if self._auto_ack else (yield from self._wait_for_room())
@@ -119,7 +119,7 @@ class ConsumeLoop:
         end = None if self._wait_s is None else clock() + self._wait_s
         while True:
             left = dequeues.WAIT_PIECE_S if end is None else max(end - clock(), 0.0)
-            # A wait has its own time on top of the time limit: the first answer must come sooner.
+            # A wait adds to the time limit, so the first request does not wait.
             wait_s = min(left, dequeues.WAIT_PIECE_S) if self._began else 0.0
             found = yield from self._retrying(functools.partial(
                 leases.lease_once, self._caller, self._queue, self._lease_s, count, wait_s,
@@ -130,7 +130,7 @@ class ConsumeLoop:
                 return found or []
 
     def _retrying(self, operation: Callable[[], Operation[Any]]) -> Steps[Any]:
-        """Its result; None where the end is asked for before anybody answers."""
+        """Retry an operation and return its result, or None if the loop is stopped first."""
         while True:
             asked = operation()
             try:

@@ -1,6 +1,6 @@
-"""Messages out of a queue, for good: one request for each call, or as many as it needs.
+"""Dequeues, which remove messages permanently, in one request or in as many as needed.
 
-`take` and `pieces` are for leases too (leases.py).
+leases.py also uses `take` and `pieces`.
 """
 
 import functools
@@ -19,26 +19,26 @@ from raftnet.wire import commands
 from raftnet.wire.commands import Status
 
 _LIMITS = MachineConfig()
-WAIT_PIECE_S = _LIMITS.wait_ms_max / 1000   # longer waits are asked in pieces, each at the end
+WAIT_PIECE_S = _LIMITS.wait_ms_max / 1000   # longer waits are split; each piece queues up last
 _PIECE = _LIMITS.dequeue_count_max          # messages that one request may take
-# A reply has room for so many more bytes than this; it counts some bytes beside each message.
+# A reply of this size may have no room for another message. Each message adds _COUNTED_BYTES.
 _FULL_BYTES = WireConfig().result_bytes_max - WireConfig().message_bytes_max
 _COUNTED_BYTES = 24
 
-# (count, how long to wait, how many are wanted by this request and those that may follow): the last
-# one tells it from others when it is resumed
+# Arguments: count, wait, and the total wanted by this and later requests. The total identifies
+# the request when it is resumed.
 Take = Callable[[int, Time, int], Steps[list]]
-# Names for what `take` gives types to in each call: Command[...] there would be made anew.
+# Aliases for annotations inside `take`, where Command[...] would be evaluated in every call.
 _Found = list | None
 _Asked = Command[_Found]
 
-_encode = functools.lru_cache(commands.encode_dequeue)       # of calls in a loop, the same
+_encode = functools.lru_cache(commands.encode_dequeue)       # calls in a loop repeat the command
 
 
 def dequeue(queue: bytes, wait_s: Time) -> Steps[Message | None]:
-    """The first message; None where none came."""
+    """Dequeue the first message, or return None if none arrives."""
     found: _Found = None
-    if wait_s == 0:             # what `take` does, without all that waits and counts need
+    if wait_s == 0:             # a fast path of `take`, without waits and counts
         command = _encode(queue, 1, 0)
         while found is None:
             found = yield Command(command, _read_one, 0.0, command)
@@ -55,17 +55,17 @@ def _read_one(status: int, payload: bytes) -> _Found:
 
 
 def dequeue_many(queue: bytes, count: int, wait_s: Time) -> Steps[list[Message]]:
-    """Up to `count` messages by one request."""
+    """Dequeue up to `count` messages in one request."""
     return _dequeue(queue, check_count(count), wait_s, count)
 
 
 def dequeue_once(queue: bytes, count: int, wait_s: float) -> Command[list[Message]]:
-    """The same, [] whatever ended the wait, which is WAIT_PIECE_S at most."""
+    """Dequeue with one wait of at most WAIT_PIECE_S. Returns [] if that ends without a message."""
     return Command(_encode(queue, count, round(wait_s * 1000)), read_messages, wait_s)
 
 
 def dequeue_pieces(queue: bytes, count: int | None, wait_s: Time) -> ItemSteps:
-    """Up to `count` messages, or all, by as many requests as that needs: Items of lists."""
+    """Dequeue up to `count` messages, or all, and yield Items with one list per request."""
     return pieces(queue, functools.partial(_dequeue, queue), count, wait_s)
 
 
@@ -76,8 +76,8 @@ def _dequeue(queue: bytes, count: int, wait_s: Time, wanted: int) -> Steps[list[
 
 def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[int, bytes], list],
          count: int, wait_s: Time, caller: CallerState | None = None) -> Steps[list]:
-    """Up to `count` messages by what `encode` makes of a wait in milliseconds. With `caller`, that
-    has a newer form. One request for the whole wait keeps the place among those who wait."""
+    """Take up to `count` messages with the command `encode(wait_ms)`, in its newest form if
+    `caller` is given. One request covers the whole wait, to keep its position among the waiters."""
     def read_some(status: int, payload: bytes) -> _Found:
         found = read_taken(status, payload)
         if len(found) > count:
@@ -98,8 +98,8 @@ def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[in
         else:
             found = yield from in_newest_form(caller, command, ask)
         if found is None and not piece:
-            continue        # leased, but the answer came after the lease: no sign of emptiness
-        # none: the connection broke for too long, or a piece of the wait is over
+            continue        # the lease ended before the reply came: the queue may not be empty
+        # no messages: the connection was down for too long, or one piece of the wait is over
         if found or wait_s <= 0:
             return found or []
         left = end - clock()
@@ -108,8 +108,8 @@ def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[in
 
 
 def pieces(queue: bytes, take_some: Take, count: int | None, wait_s: Time) -> ItemSteps:
-    """Ends where a request shows that the queue is empty; without a `count` also where as many
-    were taken as there were first, as more may come for ever."""
+    """Yield batches until the queue is empty or `count` is reached. Without `count`, stop after as
+    many messages as the queue held at the start, because more may keep arriving."""
     takes_all = count is None
     if count is None:
         left = max((yield size(queue)).messages, _PIECE)
@@ -122,6 +122,6 @@ def pieces(queue: bytes, take_some: Take, count: int | None, wait_s: Time) -> It
             yield Items([found])
         size_found = sum([len(message.data) + _COUNTED_BYTES for message in found])
         if len(found) < asked and size_found < _FULL_BYTES:
-            return              # one more would have had room
+            return              # the reply had room for more, so the queue is empty
         left -= len(found)
         wait_s = 0.0

@@ -1,4 +1,4 @@
-"""Messages into a queue. `queue` is always its name as bytes."""
+"""Enqueues. `queue` is always the queue's name as bytes."""
 
 import functools
 from collections.abc import Callable
@@ -13,12 +13,12 @@ from raftnet.errors import MalformedError
 from raftnet.wire import commands, queuecommands, queueresults
 from raftnet.wire.operations import Operation
 
-_encoder = functools.lru_cache(enqueue_encoder)     # single calls in a loop have the same queue
+_encoder = functools.lru_cache(enqueue_encoder)     # calls in a loop repeat the queue
 
 
 def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: Time, ttl_s: Time,
             dedup: str | bytes | None) -> Command[int]:
-    """One message; gives its id."""
+    """Enqueue one message and return its id."""
     data = message_data(message)
     if _is_plain(priority, delay_s, ttl_s) and dedup is None:
         return Command(_encoder(queue)(data), read_id)
@@ -29,7 +29,7 @@ def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: Time, tt
 
 def enqueue_batch(queue: bytes, messages: list[str | bytes], priority: int, delay_s: Time,
                   ttl_s: Time, dedup: list[str | bytes] | None) -> Steps[list[int]]:
-    """All of the messages or none; gives their ids."""
+    """Enqueue all of the messages or none, and return their ids."""
     messages = list(messages)
     if not messages:
         return []
@@ -43,7 +43,7 @@ def enqueue_batch(queue: bytes, messages: list[str | bytes], priority: int, dela
 def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
                    delay_s: Time = 0.0, ttl_s: Time = 0.0,
                    dedup: list[str | bytes] | None = None) -> bytes:
-    """The command: a plain ENQUEUE where that does it, else an ENQUEUE_WITH."""
+    """Return a plain ENQUEUE if that is enough, else an ENQUEUE_WITH."""
     data = [message_data(message) for message in messages]
     is_plain = _is_plain(priority, delay_s, ttl_s)
     ids = check_dedup_ids(dedup, len(data))
@@ -58,7 +58,7 @@ def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
 
 def stream_encoder(queue: bytes, priority: int, delay_s: Time,
                    ttl_s: Time) -> Callable[[bytes], bytes]:
-    """What makes the command of each message of a stream."""
+    """Return the function that encodes the command for each message of a stream."""
     if _is_plain(priority, delay_s, ttl_s):
         return enqueue_encoder(queue)
     delay_ms, ttl_ms = milliseconds(delay_s, "delay"), milliseconds(ttl_s, "ttl")
@@ -66,7 +66,7 @@ def stream_encoder(queue: bytes, priority: int, delay_s: Time,
 
 
 def _is_plain(priority: int, delay_s: Time, ttl_s: Time) -> bool:
-    """Whether a plain ENQUEUE does it; raises MalformedError for what is none of these."""
+    """Return whether a plain ENQUEUE is enough. Raises MalformedError for an invalid option."""
     if (not (priority or delay_s or ttl_s) and type(priority) is int
             and type(delay_s) is type(ttl_s) is float):         # the defaults
         return True

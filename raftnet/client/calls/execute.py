@@ -1,4 +1,4 @@
-"""A list of operations that is done as a whole, or not at all."""
+"""Transactions: lists of operations that are executed atomically."""
 
 import functools
 from typing import Any
@@ -11,7 +11,7 @@ from raftnet.client.values.times import to_seconds
 
 
 def execute(caller: CallerState, operations: list[dict], when: list[dict] | None) -> Steps[list]:
-    """All of the operations where all conditions of `when` hold; gives a value for each."""
+    """Run all operations if all conditions in `when` hold, and return a value for each."""
     command, readers = encode_list(operations, when)
     newest = command
     if any("lease" in operation for operation in operations):
@@ -32,13 +32,13 @@ def execute(caller: CallerState, operations: list[dict], when: list[dict] | None
 
 
 def _reader_of_lease(caller: CallerState, operation: dict) -> Reader:
-    """Its messages know who took them, and for how long."""
+    """Return a decoder whose messages know their client and the length of their lease."""
     return functools.partial(read_leased, client=caller.client_state.client(),
                              lease_s=to_seconds(operation["seconds"], "seconds"))
 
 
 def _note_settled(caller: CallerState, operation: dict, outcome: Any) -> None:
-    """Those that were given know what became of them."""
+    """Record the outcomes on the messages that were passed to ack, nack or extend."""
     for verb in ("ack", "nack", "extend"):
         if verb in operation:
             messages = as_messages(operation[verb], caller.client_state.handed_over)

@@ -92,7 +92,7 @@ class HeldLeases:
 
     def _note_lost(self, receipts: set[str]) -> None:
         lost = [message for message in self.messages() if message.receipt in receipts]
-        for message in reversed(lost):      # who sees the first one lost must not begin the next
+        for message in reversed(lost):      # a loop that sees one lost must not start the next
             message.note_end(lost=True)
         for message in lost:
             self._say(f"message {message.id}: its lease ended before the work did, and others "

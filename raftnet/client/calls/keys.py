@@ -1,4 +1,4 @@
-"""Keys and their values."""
+"""Operations on keys and values."""
 
 from raftnet.client.calls.cluster import read_log
 from raftnet.client.calls.steps import Command, Items, ItemSteps, Question, Steps, read
@@ -19,17 +19,17 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.kvcommands import Condition, ConditionKind
 
 KEYS_PAGE = 1_000
-_LOG_PAGE = 100             # entries, of which the first would do
+_LOG_PAGE = 100             # entries; the first one would be enough
 
 
 def get(key: str | bytes, local: str | None) -> Question[KeyItem | None]:
-    """What the key has; None where it is absent."""
+    """Read a key. The result is None if it is absent."""
     return read(kvcommands.encode_kv_get(key_name(key)), _read_item, local)
 
 
 def put(key: str | bytes, value: str | bytes, ttl_s: Time,
         condition: Condition | dict) -> Command[int]:
-    """Set it; gives its new version."""
+    """Set a key and return its new version."""
     name = key_name(key)
     if condition.__class__ is not Condition:
         condition = key_condition(condition, name)
@@ -39,20 +39,20 @@ def put(key: str | bytes, value: str | bytes, ttl_s: Time,
 
 
 def cas(key: str | bytes, old: str | bytes | None, new: str | bytes, ttl_s: Time) -> Command[int]:
-    """Set it where its value is `old`, or where it is absent (None); gives its new version."""
+    """Set a key if its value is `old` (None: if it is absent), and return its new version."""
     condition = ABSENT if old is None else Condition(ConditionKind.EQUALS,
                                                      message_data(old, "value"))
     return put(key, new, ttl_s, condition)
 
 
 def delete(key: str | bytes, condition: Condition | dict) -> Command[int | None]:
-    """Remove it; gives the deletion's version, None where it was absent."""
+    """Delete a key. Returns the version of the deletion, or None if the key was absent."""
     name = key_name(key)
     return Command(kvcommands.encode_kv_delete(name, key_condition(condition, name)), _read_deleted)
 
 
 def pages(prefix: str | bytes, local: str | None) -> ItemSteps:
-    """(key, version, value) of every key that begins so: Items, a page at a time."""
+    """Yield Items of (key, version, value) for all keys with the prefix, page by page."""
     after, more = b"", True
     while more:
         more, items = yield page(prefix, after, KEYS_PAGE, local)
@@ -64,14 +64,14 @@ def pages(prefix: str | bytes, local: str | None) -> ItemSteps:
 
 def page(prefix: str | bytes, after: str | bytes, limit: int,
          local: str | None) -> Question[tuple[bool, list[tuple[bytes, int, bytes]]]]:
-    """(whether more follow, up to `limit` of these behind that key)."""
+    """Return whether more follow, and up to `limit` items after the key `after`."""
     return read(kvcommands.encode_kv_list(short_text(prefix, "prefix"), short_text(after, "after"),
                                           check_count(limit)), _read_page, local)
 
 
 def time_left_ms(key: str | bytes, expires_ms: int, index: int, wait_s: float) -> Steps[int | None]:
-    """How long a key stays that was read at that index. The time of a read stands still in an idle
-    cluster. That of a request does not, and is in the log."""
+    """Return the remaining life of a key that was read at `index`. Reads do not advance the time of
+    an idle cluster, so this sends a request and takes its timestamp from the log."""
     yield Command(kvcommands.encode_kv_get(key_name(key)), lambda status, _: status, wait_s)
     _, _, entries = yield Question(Kind.LOG, requests.encode_log(False, index + 1, _LOG_PAGE),
                                    Kind.LOG_REPLY, read_log, wait_s=wait_s)

@@ -1,4 +1,4 @@
-"""Messages for a time: lease, and ack, nack and extend, which give an outcome for each receipt."""
+"""Leases: lease, and ack, nack and extend, which return an outcome for each receipt."""
 
 import functools
 
@@ -27,27 +27,27 @@ from raftnet.errors import MalformedError
 from raftnet.wire import queuecommands, queueresults
 from raftnet.wire.queueresults import Outcome
 
-_Leasing = Steps[list[LeasedMessage]]       # made once, not in each call
+_Leasing = Steps[list[LeasedMessage]]       # built once, not in each call
 
 
 def lease(caller: CallerState, queue: bytes, lease_s: Time, count: int, wait_s: Time,
           consumer: str | None) -> Steps[list[LeasedMessage]]:
-    """Up to `count` messages by one request."""
+    """Lease up to `count` messages in one request."""
     check_count(count)
     return _taking(caller, queue, lease_s, consumer)(count, wait_s, count)
 
 
 def lease_one(caller: CallerState, queue: bytes, lease_s: Time,
               wait_s: Time) -> Steps[LeasedMessage | None]:
-    """The first message; None where none came."""
+    """Lease the first message, or return None if none arrives."""
     found = yield from lease(caller, queue, lease_s, 1, wait_s, None)
     return found[0] if found else None
 
 
 def lease_once(caller: CallerState, queue: bytes, lease_s: float, count: int, wait_s: float,
                consumer: str | None) -> Steps[list[LeasedMessage]]:
-    """The same, [] whatever ended the wait, which is WAIT_PIECE_S at most: for a loop that asks
-    again by itself."""
+    """Lease with a single wait of at most WAIT_PIECE_S, for a loop that retries by itself. Returns
+    [] if the wait ends without a message, for any reason."""
     name, lease_ms = _consumer(consumer), milliseconds(lease_s, "lease")
     command = queuecommands.encode_lease(queue, lease_ms, count, round(wait_s * 1000), name)
     read = functools.partial(read_leased, client=caller.client_state.client(), lease_s=lease_s)
@@ -56,7 +56,7 @@ def lease_once(caller: CallerState, queue: bytes, lease_s: float, count: int, wa
 
 def lease_pieces(caller: CallerState, queue: bytes, lease_s: Time, count: int | None, wait_s: Time,
                  consumer: str | None) -> ItemSteps:
-    """Up to `count` messages, or all, by as many requests as that needs: Items of lists."""
+    """Lease up to `count` messages, or all, and yield Items with one list per request."""
     return dequeues.pieces(queue, _taking(caller, queue, lease_s, consumer), count, wait_s)
 
 
@@ -71,7 +71,7 @@ def _taking(caller: CallerState, queue: bytes, lease_s: Time,
         def encode(wait_ms: int) -> bytes:
             return queuecommands.encode_lease(queue, lease_ms, count, wait_ms, name)
 
-        # another process that resumes it has another name by default
+        # a process that resumes the request has a different default name
         marked = queuecommands.encode_lease(queue, lease_ms, wanted, 0, given)
         read = functools.partial(read_leased, client=caller.client_state.client(), lease_s=lease_s)
         return dequeues.take(encode, marked, read, count, wait_s, caller)
@@ -84,7 +84,7 @@ def _consumer(name: str | None) -> bytes:
 
 
 def ack_of_program(caller: CallerState, receipts: Receipts) -> Command[list[Outcome]]:
-    """Acknowledge messages for the program, and let their loops know."""
+    """Acknowledge messages at the program's request, and notify their consume() loops."""
     receipts = as_messages(receipts, caller.client_state.handed_over)
     command = ack(receipts)
     note_settling(receipts, "ack")
@@ -93,7 +93,7 @@ def ack_of_program(caller: CallerState, receipts: Receipts) -> Command[list[Outc
 
 def nack_of_program(caller: CallerState, receipts: Receipts, delay_s: Time | None,
                     reason: str) -> Command[list[Outcome]]:
-    """Give messages back for the program, and let their loops know."""
+    """Give messages back at the program's request, and notify their consume() loops."""
     receipts = as_messages(receipts, caller.client_state.handed_over)
     command = nack(receipts, delay_s, reason)
     note_settling(receipts, "nack")
@@ -101,19 +101,19 @@ def nack_of_program(caller: CallerState, receipts: Receipts, delay_s: Time | Non
 
 
 def ack(receipts: Receipts) -> Command[list[Outcome]]:
-    """The messages are done with."""
+    """Acknowledge the messages."""
     return _settle(queuecommands.encode_ack(parse_receipts(receipts)), receipts)
 
 
 def nack(receipts: Receipts, delay_s: Time | None, reason: str) -> Command[list[Outcome]]:
-    """The messages are to come back."""
+    """Give the messages back to their queue."""
     delay_ms = None if delay_s is None else milliseconds(delay_s, "delay")
     pairs = parse_receipts(receipts)
     return _settle(queuecommands.encode_nack(pairs, delay_ms, reason_text(reason)), receipts)
 
 
 def extend(receipts: Receipts, lease_s: Time) -> Command[list[Outcome]]:
-    """The leases are to end at another time."""
+    """Make the leases end `lease_s` from now."""
     pairs = parse_receipts(receipts)
     return _settle(queuecommands.encode_extend(pairs, milliseconds(lease_s, "lease")), receipts,
                    ends=False)

@@ -1,10 +1,10 @@
-"""A right that one owner has at a time: a lock, or a leadership. It is a key with a time to live
-and a value that no other owner has.
+"""Requests for locks and leaderships. A lock is a key with a time to live and a value that is
+unique to its owner.
 
-Rules: the owner renews it, and is only sure of it until the time to live since it sent its newest
-renewal is over, by its own clock. The cluster's time may stand still, so the key may live longer,
-never shorter. The fencing number is the key's version when it was taken: it is higher with each
-owner, for ever. Renewals change the version, so what asks for the owner compares the value.
+Rules: the owner renews the key, and relies on it for one time to live from sending the newest
+renewal, by its own clock. The cluster's time may stand still, so the key may live longer, never
+shorter. The fencing number is the key's version at acquisition, and increases with every owner.
+Renewals change the version, so conditions on the owner compare the value.
 """
 
 import contextlib
@@ -24,7 +24,7 @@ _SHARES_LEFT = (0.9, 0.5, 0.5, 0.5, 0.5)
 
 
 class LockClaim:
-    """What one owner knows. `number`: for fencing; `sure_until`: by the client's clock."""
+    """One owner's claim to a lock. `number` is for fencing; `sure_until` is a time of `clock`."""
 
     def __init__(self, key: str | bytes, owner: str, ttl_s: float) -> None:
         if not bounded_milliseconds(ttl_s, "ttl_s", "ttl_ms_max"):
@@ -79,7 +79,7 @@ class LockClaim:
         return True
 
     def renew(self) -> Command[int]:
-        """Keep it; a StateRefusedError means that it is lost."""
+        """Renew the lock. A StateRefusedError means that it is lost."""
         sent = clock()
         put = keys.put(self.key, self.owner, self._ttl_s, self._ours)
 
@@ -91,5 +91,5 @@ class LockClaim:
         return put._replace(read=read)
 
     def release(self) -> Command[int | None]:
-        """Others may have it."""
+        """Release the lock."""
         return keys.delete(self.key, self._ours)

@@ -1,4 +1,4 @@
-"""Queues as a whole: which there are, what is in them, their settings, purge and redrive."""
+"""Operations on whole queues: listing, inspection, settings, purge and redrive."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Self
@@ -22,9 +22,9 @@ from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Description, Inspected, LeaseUnderWay
 
 QUEUES_PAGE = 1_000
-Names = list[tuple[bytes, int]]     # and how many messages are ready
+Names = list[tuple[bytes, int]]     # (name, ready messages)
 _LIMITS = MachineConfig()
-_LOOKED_AT_PER_MOVED = 10   # by a REDRIVE (protocol.md), and no more than purge_count_max
+_LOOKED_AT_PER_MOVED = 10   # for a REDRIVE (protocol.md); at most purge_count_max in total
 
 
 class Moved(int):
@@ -41,11 +41,11 @@ class Moved(int):
         return made
 
 
-# --- which there are
+# --- listing
 
 
 def names(local: str | None) -> Steps[list[tuple[str, int]]]:
-    """(name, ready messages) of each that holds messages or was configured, in order."""
+    """Return (name, ready messages) for each queue with messages or settings, sorted by name."""
     found: Names = []
     last = b""
     while True:
@@ -56,14 +56,14 @@ def names(local: str | None) -> Steps[list[tuple[str, int]]]:
 
 
 def page(after: str | bytes, limit: int, local: str | None) -> Steps[tuple[Names, bytes]]:
-    """Up to `limit` of these behind that name, perhaps none; and the name to go on behind, which is
-    empty at the end."""
+    """Return up to `limit` queues after the name `after`, possibly none, and the `after` of the
+    next page, which is empty at the end."""
     command = commands.encode_queues(short_text(after, "after"), check_count(limit))
     found = yield read(command, _read_names, local)
-    if not found:               # a page may end early: only one without any is the last
+    if not found:               # a page may end early, so only an empty one is the last
         return [], b""
     last = found[-1][0]
-    # One without ready messages that comes alone may be there only to be read on from.
+    # A single queue without ready messages may only be a marker for where to continue.
     if len(found) == 1 and not found[0][1] and not (yield _is_listed(last, local)):
         found = []
     return found, last
@@ -81,16 +81,16 @@ def _is_listed(queue: bytes, local: str | None) -> Question[bool]:
     return read(queuecommands.encode_describe(queue), is_listed, local)
 
 
-# --- what is in one
+# --- inspection
 
 
 def peek(queue: bytes, count: int, local: str | None) -> Question[list[Message]]:
-    """The first messages."""
+    """Read the first messages without removing them."""
     return read(commands.encode_peek(queue, check_count(count)), read_messages, local)
 
 
 def size(queue: bytes, local: str | None = None) -> Question[QueueSize]:
-    """How many messages are ready, and their bytes."""
+    """Read the number of ready messages and their bytes."""
     return read(commands.encode_size(queue), _read_size, local)
 
 
@@ -101,7 +101,7 @@ def _read_size(status: int, payload: bytes) -> QueueSize:
 
 
 def describe(caller: CallerState, queue: bytes, local: str | None) -> Steps[Description]:
-    """How much is ready, delayed, leased, and all settings."""
+    """Read the counts of ready, delayed and leased messages, and all settings."""
     command = queuecommands.encode_describe(queue)
 
     def ask(form: bytes) -> Question[Description]:
@@ -118,7 +118,7 @@ def _with_names(found: Description) -> Description:
 
 def leases(caller: CallerState, queue: bytes, limit: int,
            local: str | None) -> Steps[tuple[int, list[LeaseUnderWay]]]:
-    """(replicated time now in ms, the oldest deliveries under way)."""
+    """Return the replicated time in ms and the oldest active leases."""
     return _read_with_time(caller, queuecommands.encode_leases(queue, check_count(limit)),
                            _read_leases, local)
 
@@ -129,7 +129,7 @@ def _read_leases(status: int, payload: bytes) -> tuple[int, list[LeaseUnderWay]]
 
 def inspect(caller: CallerState, queue: bytes, limit: int,
             local: str | None) -> Steps[tuple[int, list[Inspected]]]:
-    """(replicated time now in ms, the first messages with what is known of them)."""
+    """Return the replicated time in ms and the first messages with their details."""
     return _read_with_time(caller, queuecommands.encode_inspect(queue, check_count(limit)),
                            _read_inspected, local)
 
@@ -145,13 +145,13 @@ def _read_inspected(status: int, payload: bytes) -> tuple[int, Sequence[Inspecte
 
 def _read_with_time(caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple],
                     local: str | None) -> Steps[tuple]:
-    """A command whose result tells the time: as an entry of its own, for a READ has only that of
-    the last one."""
+    """Run a read command whose result includes the time. Unless `local` is given it is sent as a
+    log entry, because a READ only sees the time of the last entry."""
     if local is not None:
         return (yield from in_newest_form(caller, command, lambda form: read(form, result, local)))
     try:
         return (yield from in_newest_form(caller, command, lambda form: Command(form, result)))
-    except NoAnswerError as error:      # whatever became of it, it changed nothing
+    except NoAnswerError as error:      # executed or not, it changed nothing
         caller.newest = None
         raise NoAnswerError(f"{error}; nothing was changed: ask again", True) from error
 
@@ -160,7 +160,7 @@ def _read_with_time(caller: CallerState, command: bytes, result: Callable[[int, 
 
 
 def configure(queue: bytes, settings: dict[str, int | float | str]) -> Steps[None]:
-    """Change the settings that are given."""
+    """Change the given settings."""
     values = setting_values(settings)
     try:
         yield Command(queuecommands.encode_configure(queue, values), _read_nothing)
@@ -171,13 +171,13 @@ def configure(queue: bytes, settings: dict[str, int | float | str]) -> Steps[Non
                  if queuecommands.SETTING_SINCE.get(setting_value(name, settings[name])[0])]
         if error.code != ErrorCode.BAD_REQUEST or not newer:
             raise
-        # a setting that a node does not know is malformed to it
+        # a node reports an unknown setting as malformed
         raise RefusedError(ErrorCode.UNKNOWN_KIND, f"{', '.join(newer)}: "
                            f"{TOO_OLD_MEANING}") from error
 
 
 def delete(queue: bytes) -> Command[bool]:
-    """Forget the empty queue's settings; gives whether there was such a queue."""
+    """Delete an empty queue's settings, and return whether the queue existed."""
     return Command(queuecommands.encode_delete_queue(queue), _read_nothing)
 
 
@@ -191,7 +191,7 @@ def _read_nothing(status: int, payload: bytes) -> bool:
 
 
 def purge(caller: CallerState, queue: bytes, leased: bool) -> Steps[Moved]:
-    """Remove all messages that nobody holds under a lease; with `leased` the others too."""
+    """Remove all messages that are not leased, and with `leased` the leased ones too."""
     def encode(limit: int) -> bytes:
         return (queuecommands.encode_purge_with(queue, limit, True) if leased
                 else queuecommands.encode_purge(queue, limit))
@@ -201,7 +201,7 @@ def purge(caller: CallerState, queue: bytes, leased: bool) -> Steps[Moved]:
 
 def redrive(caller: CallerState, queue: bytes, to: str, limit: int | None,
             ids: Iterable[int] | None) -> Steps[Moved]:
-    """Send dead letters to the queue `to`, or each back to where it came from."""
+    """Move dead letters to the queue `to`, or each back to its original queue."""
     target = queue_name(to) if to else b""
     if ids is not None:
         return (yield from _redrive_chosen(caller, queue, target, check_ids(ids)))
@@ -230,8 +230,8 @@ def _redrive_chosen(caller: CallerState, queue: bytes, to: bytes, ids: list[int]
 
 def _continue_redrive(caller: CallerState, queue: bytes, to: bytes, ids: Sequence[int], most: int,
                       before: int) -> Steps[Moved]:
-    """Go on with those of `ids`, or with all dead letters, until `most` are moved or all was looked
-    at."""
+    """Redrive the messages in `ids`, or all dead letters, until `most` are moved or all were
+    examined."""
     done, left, after = int(before), 0, b""
     while done < most:
         rest = len(ids) or min(most - done, _LIMITS.redrive_count_max)
@@ -246,13 +246,13 @@ def _continue_redrive(caller: CallerState, queue: bytes, to: bytes, ids: Sequenc
 
 def _in_pieces(caller: CallerState, encode: Callable[[int], bytes], piece: int,
                limit: int | None) -> Steps[Moved]:
-    """What a command that has a limit does, up to `limit` or as many as there were first. Only its
-    first request can be resumed: those behind it depend on what came before."""
+    """Repeat a command until `limit` messages, or as many as the queue first held, are handled.
+    Only the first request can be resumed, because later ones depend on its result."""
     done = left = in_vain = 0
     while limit is None or done < limit:
         rest = piece if limit is None else min(piece, limit - done)
         moved, left = yield from _piece(caller, encode(rest), _read_moved, done, done > 0)
-        if not done:            # what comes meanwhile must not keep us here for ever
+        if not done:            # messages that arrive meanwhile must not keep the loop running
             limit = moved + left if limit is None else min(limit, moved + left)
         done += moved
         if not moved:
@@ -263,7 +263,7 @@ def _in_pieces(caller: CallerState, encode: Callable[[int], bytes], piece: int,
 
 def _piece(caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple], done: int,
            is_continuation: bool) -> Steps[tuple]:
-    """One request of several; `goes_on`: it is not the first."""
+    """Send one request of several; `is_continuation` is false for the first."""
     try:
         found = yield Command(command, result)
     except NoAnswerError as error:

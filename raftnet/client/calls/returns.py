@@ -1,8 +1,8 @@
-"""What a dequeue or lease has taken whose caller is gone: who else may have it, and how it goes
-back to its queue.
+"""Messages that a cancelled dequeue or lease took: which call may adopt them, and how they are
+returned to their queue.
 
-A message that was leased keeps its place. One that was dequeued is a new message, and has the
-highest priority, so that it is the next one again.
+A leased message keeps its position. A dequeued one is enqueued as a new message with the highest
+priority, so that it is delivered next again.
 """
 
 from collections.abc import Iterator
@@ -17,24 +17,24 @@ from raftnet.wire.operations import Operation, select
 
 _TAKING = select(lambda row: row.takes)
 _FIRST = MachineConfig().priorities - 1
-_PIECE_BYTES = WireConfig().message_bytes_max       # a request has room for two of these
+_PIECE_BYTES = WireConfig().message_bytes_max       # a request has room for twice this
 _REASON = "the call that leased it was cancelled"
 
 
 def takes(command: bytes) -> bool:
-    """Whether it gives messages that nobody else gets then."""
+    """Return whether the command takes messages away from other consumers."""
     return command[OPERATION_AT] in _TAKING
 
 
 def queue_of(command: bytes) -> str:
-    """The queue that it takes from, for people."""
+    """Return the name of the queue that the command takes from, for display."""
     at = OPERATION_AT + 1
     return command[at + 1:at + 1 + command[at]].decode("utf-8", "backslashreplace")
 
 
 def can_adopt(request: Command, taken: Command) -> bool:
-    """Whether a call that asks for `request` may have what `taken` brings: the same, or no more
-    messages of the same queue."""
+    """Return whether `request` may use the result of `taken`: the two are equal, or `taken`
+    dequeues no more messages from the same queue."""
     if request.marked is None:
         return False
     if request.marked == taken.marked:
@@ -47,7 +47,7 @@ def can_adopt(request: Command, taken: Command) -> bool:
 
 
 def give_back(taken: Command, payload: bytes) -> Iterator[Command]:
-    """What puts the messages of that result back, one after the other."""
+    """Yield the commands that return the messages of a result to their queue, in order."""
     if taken.command[OPERATION_AT] != Operation.DEQUEUE:
         found = read_leased(Status.OK, payload)
         yield leases.nack([message.receipt for message in found], 0.0, _REASON)

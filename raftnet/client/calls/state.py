@@ -1,4 +1,4 @@
-"""What a client knows from one call to the next. Operations look at it and add to it.
+"""The state that a client keeps between calls. Operations read and update it.
 
 Rules: no I/O. Any number of threads use a ClientState, and a signal handler may interrupt each of
 them anywhere: every change is one assignment or one list operation. A CallerState belongs to one
@@ -15,40 +15,40 @@ from raftnet.client.core.session import ClientSession
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.errors import MalformedError
 
-NEWEST_AGAIN_S = 30.0       # after a node that did not know the newest form of a command
+NEWEST_AGAIN_S = 30.0       # how long older forms are used after the newest was refused
 
 
 class ClientState:
-    """What all calls of a client share. `resumed`: an earlier request, until a call takes it."""
+    """State shared by all calls. `resumed` holds an earlier request until a call takes it."""
 
     def __init__(self, nodes: Nodes, resumed: Resumed | None = None) -> None:
         self.nodes = nodes
         self.resumed = [] if resumed is None else [resumed]
-        # Gives the client, which messages that it takes refer to; a weak reference, so that no
-        # cycle keeps its connections.
+        # The client whose ack, nack and extend its leased messages call. The reference is weak, so
+        # that no cycle keeps the connections open.
         self.client: Callable[[], object | None] = lambda: None
-        # From loops with auto_ack=False, by id and delivery: a receipt's text settles them too.
+        # From loops with auto_ack=False, by id and delivery, so that a receipt can settle them.
         self.handed_over = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
-        self._newest_from = 0.0     # by the clock: until then, not the newest forms of commands
+        self._newest_from = 0.0     # older forms are used until this time of `clock`
 
     # --- the forms of commands
 
     @property
     def takes_newest(self) -> bool:
-        """Whether to send the newest form of a command. Not as a resumed request: its refusal would
-        take that one's sequence."""
+        """Whether to send the newest form of a command. Never for a resumed request, because a
+        refusal would use up its sequence."""
         return not self.resumed and clock() >= self._newest_from
 
     def newest_refused(self) -> None:
-        """Some node does not know the newest form of a command."""
+        """Note that some node does not know the newest form of a command."""
         self._newest_from = clock() + NEWEST_AGAIN_S
 
     # --- the earlier request
 
     def take_resumed(self, marked: bytes,
                      request_ids: Iterator[int]) -> tuple[Resumed, ClientSession] | None:
-        """The earlier request and its session, for the command that is `marked` so; None where
-        another call took it. Raises MalformedError where that is another request."""
+        """Return the earlier request and its session, or None if another call took it. Raises
+        MalformedError if `marked` belongs to a different request."""
         try:
             resumed = self.resumed.pop()
         except IndexError:
@@ -60,19 +60,19 @@ class ClientState:
             raise
 
     def keep_resumed(self, resumed: Resumed, error: MalformedError) -> MalformedError:
-        """Its reply does not fit the command that was sent: it waits for another call. Gives the
-        error to be raised."""
+        """Keep the earlier request for another call, because its reply does not fit the command
+        that was sent. Returns the error to raise."""
         self.resumed.append(resumed)
         return MalformedError("that is not the earlier request: its reply does not fit, and stays "
                               f"where it is ({error})")
 
 
 class CallerState:
-    """What the calls of one thread share besides."""
+    """State shared by the calls of one thread or task."""
 
     def __init__(self, client_state: ClientState) -> None:
         self.client_state = client_state
-        self.read_index: int | None = None      # up to this entry the newest read saw everything
-        self.known_members: list[str] = []      # addresses, as the leader named them last
-        # The newest request that can be resumed: what a Token is made of, when somebody asks.
+        self.read_index: int | None = None      # the newest read saw the log up to this entry
+        self.known_members: list[str] = []      # addresses, as last reported by the leader
+        # The newest request that can be resumed, as the fields of a Token.
         self.newest: tuple[bytes, int, bytes, float] | None = None

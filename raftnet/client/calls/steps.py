@@ -1,7 +1,7 @@
-"""What an operation asks of the client that performs it: requests, one after the other.
+"""The requests that an operation passes to the client that runs it, without I/O.
 
-Rules: no I/O. A reader is called with what came back, and raises MalformedError where that does not
-fit. Errors of a request are thrown into the generator that yielded it.
+A generator yields one request at a time, is sent its result or thrown its error, and returns its
+own result. A request's `read` function raises MalformedError if the reply does not fit.
 """
 
 from collections.abc import Callable, Generator, Iterable
@@ -16,34 +16,34 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation as Code
 from raftnet.wire.requests import Reply
 
-OPERATION_AT = 4            # in a command, behind its length
+OPERATION_AT = 4            # offset in a command, after its length
 
 Result = TypeVar("Result")
 
 
 class Command(NamedTuple, Generic[Result]):
-    """One command for a session."""
+    """A command that is sent in a session, and executed exactly once."""
 
     command: bytes
-    read: Callable[[int, bytes], Result]    # (status, payload); an ENQUEUE's: its first id
-    wait_s: float = 0.0             # how long it may wait at the node, besides the time limit
-    marked: bytes | None = None     # without what may be another when it is resumed; None: as it is
+    read: Callable[[int, bytes], Result]    # (status, payload); the first id for an ENQUEUE
+    wait_s: float = 0.0             # how long it may wait at the node, added to the time limit
+    marked: bytes | None = None     # the part that is the same on resumption; None: all of it
 
 
 class Question(NamedTuple, Generic[Result]):
-    """One frame that changes nothing, for whoever leads, or for the node at `address` alone."""
+    """A request that changes nothing, for the leader or for the node at `address`."""
 
     kind: int
     body: bytes
     reply_kind: int
-    read: Callable[[CallerState, bytes], Result]  # the reply's body
+    read: Callable[[CallerState, bytes], Result]  # takes the reply's body
     address: str | None = None
     of_leader: bool = False         # a STATUS that only the leader's answer satisfies
     wait_s: float = 0.0             # added to the time limit
 
 
 class Items(NamedTuple):
-    """Results for the user, in the midst of an operation."""
+    """Results that the user receives while the operation is still running."""
 
     items: Iterable[Any]
 
@@ -56,8 +56,8 @@ ItemSteps = Generator[Request | Items, Any, None]
 
 def read(command: bytes, result: Callable[[int, bytes], Result],
          local: str | None = None) -> Question[Result]:
-    """A reading command: linearizable, or what the node at the address `local` has applied.
-    `result` makes it of status and payload."""
+    """Return the Question for a read command: linearizable, or from the node at the address
+    `local`. `result` decodes the status and payload."""
     def read_reply(caller: CallerState, body: bytes) -> Result:
         caller.read_index, status, payload = requests.decode_read_reply(body)
         check_status(status, payload)
@@ -68,21 +68,21 @@ def read(command: bytes, result: Callable[[int, bytes], Result],
 
 
 def read_id(_: int, payload: bytes) -> int:
-    """The reader of an ENQUEUE of one message."""
+    """Decode the result of an ENQUEUE of one message."""
     return commands.decode_enqueue_result(payload)
 
 
 def result_of(command: Command[Result], reply: Reply) -> Result:
-    """What a Command gives, from the reply to it alone. Raises RefusedError, or MalformedError
-    where that is a reply to something else."""
+    """Return a command's result from a reply to that command alone. Raises RefusedError, or
+    MalformedError if the reply belongs to another command."""
     if command.read is read_id and reply.first_message_id is not None:
-        return reply.first_message_id       # type: ignore[return-value]  # what read_id gives
+        return reply.first_message_id       # type: ignore[return-value]  # read_id's result
     operation = command.command[OPERATION_AT]
     if reply.first_message_id is not None:
         if operation != Code.ENQUEUE:
             raise MalformedError("the reply to an enqueue")
         return command.read(Status.OK, commands.encode_enqueue_result(reply.first_message_id))
-    assert reply.results is not None        # a session keeps refusals to itself
+    assert reply.results is not None        # the session handles refusals
     status, payload = reply.results[0]
     if status:
         check_status(status, payload, operation)
@@ -91,8 +91,8 @@ def result_of(command: Command[Result], reply: Reply) -> Result:
 
 def in_newest_form(caller: CallerState, command: bytes, ask: Callable[[bytes], Request],
                    newest: bytes | None = None) -> Steps[Any]:
-    """What `ask` gives for the newest form of a command; while some node of the cluster does not
-    know that, for the command itself."""
+    """Send `ask(form)` with the newest form of a command, and return the result. Falls back to
+    `command` itself while some node does not know the newest form."""
     if newest is None:
         newest = queuecommands.newest_form(command)
     if newest != command and caller.client_state.takes_newest:

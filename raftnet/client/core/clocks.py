@@ -1,16 +1,16 @@
-"""The clocks that the client library goes by, in seconds."""
+"""The clocks of the client library, in seconds."""
 
 import functools
 import time
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", None)
 
-# Never goes back, and counts suspension where the system has such a clock.
+# Monotonic, and includes suspension if the system has such a clock.
 clock = time.monotonic if _CLOCK is None else functools.partial(time.clock_gettime, _CLOCK)
 _WALL_CLOCK_AHEAD = time.time() - clock()
 
 
 def session_clock() -> float:
-    """As clock(), for the age of requests: also ahead by any suspension that only the wall clock
-    shows (of a virtual machine, or of a laptop whose system has no such clock)."""
+    """Return the time for the age of requests: clock() plus any suspension that only the wall clock
+    shows (of a virtual machine, or of a laptop without CLOCK_BOOTTIME)."""
     return max(clock(), time.time() - _WALL_CLOCK_AHEAD)

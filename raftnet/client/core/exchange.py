@@ -38,7 +38,7 @@ class Exchange(Protocol):
 
 
 class Read:
-    """An exchange of one request that changes nothing, so that it may be asked again at will."""
+    """An exchange of one request that changes nothing, and so can always be retried."""
 
     known = True
     resume = None
@@ -71,7 +71,7 @@ class Read:
         self._send = True
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
-        """Take one frame from the node; raises MalformedError for what answers no read."""
+        """Take one frame from the node. Raises MalformedError if it does not answer a read."""
         if request_id != self._request_id:
             return None
         if kind == Kind.ERROR:

@@ -1,16 +1,16 @@
-"""What loops and pools have to say goes to `logging`, under the name raftnet. That is only loaded
-when there is something."""
+"""Log output of consume() loops and worker pools, to the logger "raftnet". The logging module is
+imported only when it is needed."""
 
 NAME = "raftnet"
 
 
 def warn(text: str) -> None:
-    """Something went wrong, and the loop goes on. Without a handler it is shown on stderr."""
+    """Log a problem that does not end the loop. Without a handler it appears on stderr."""
     import logging
     logging.getLogger(NAME).warning("%s", text)
 
 
 def tell(text: str) -> None:
-    """All is well."""
+    """Log normal progress."""
     import logging
     logging.getLogger(NAME).info("%s", text)

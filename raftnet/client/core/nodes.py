@@ -1,11 +1,11 @@
-"""What a client knows of the cluster's nodes; all of its connections share it.
+"""A client's knowledge of the cluster's nodes, shared by all of its connections.
 
 Any number of threads use it, and a signal handler may interrupt each of them anywhere. So every
-change is one assignment, or one operation of a dict, and none depends on an earlier one.
+change is one assignment or one dict operation, and none depends on an earlier one.
 
-A node calls itself by its own address. Behind mapped ports (containers) that name means nothing
-here, and the node is reached at an address that the client was given. Each greeting tells which
-name belongs to which address.
+A node's name is its own address. Behind mapped ports (containers) the client cannot reach that
+address, and uses one that it was given instead. Each greeting shows which name belongs to which
+address.
 """
 
 from collections.abc import Callable
@@ -17,13 +17,13 @@ from raftnet.wire.address import parse_address
 from raftnet.wire.requests import NO_CLUSTER, NodeStatus
 
 NO_SERVER = "no server is given: at least one host:port is needed"
-AVOID_S = 1.0               # a node that was silent is not gone to again that soon
+AVOID_S = 1.0               # how long a node is avoided after a timeout
 _LEARNED_MAX = 64           # members that are not among the given servers
 
 
 class Nodes:
-    """The nodes of one cluster. `nobody` gets a line when no node at all can be reached,
-    `redirected` when a follower has named the leader."""
+    """The nodes of one cluster. `nobody` receives a line when no node can be reached, and
+    `redirected` when a follower names the leader."""
 
     def __init__(self, endpoint: Endpoint, nobody: Callable[[str], None] | None = None,
                  redirected: Callable[[str], None] | None = None):
@@ -37,10 +37,10 @@ class Nodes:
         self.awaited: Callable[[], str] | None = None       # see Client.awaited
         self.learned: list[str] = []            # members that are not among the servers
         self._pinned: dict[str, bytes] = {}     # "cluster" -> the id that was seen first
-        self._left: dict[str, float] = {}       # address -> when it failed or was left last
-        self._avoided: dict[str, float] = {}    # address -> until when no redirect is followed
-        self._names: dict[str, str] = {}        # address -> how the node there calls itself
-        self._unreached: dict[str, str] = {}    # address -> why, where nothing is heard since
+        self._left: dict[str, float] = {}       # address -> when it last failed or was left
+        self._avoided: dict[str, float] = {}    # address -> until when redirects to it are ignored
+        self._names: dict[str, str] = {}        # address -> the name of the node there
+        self._unreached: dict[str, str] = {}    # address -> why the last dial failed
 
     def only(self, address: str) -> "Nodes":
         """Return the node with that name alone, with the same cluster id and round trips."""
@@ -50,33 +50,33 @@ class Nodes:
 
     @property
     def cluster_id(self) -> bytes:
-        """Of the cluster that was seen first, which this client keeps to."""
+        """The id of the first cluster seen, to which this client is bound."""
         return self._pinned.get("cluster", NO_CLUSTER)
 
     def pin(self, cluster_id: bytes) -> bytes:
-        """Keep to that cluster, unless there is one already; gives the one that counts."""
+        """Bind to this cluster unless already bound, and return the id in effect."""
         return self._pinned.setdefault("cluster", cluster_id)
 
     def learn(self, members: list[str]) -> None:
-        """These are the members now, by their own names."""
+        """Record the current members, given by their names."""
         self.learned = [member for member in members
                         if self.way_to(member) not in self.servers][:_LEARNED_MAX]
 
     def learn_from(self, status: NodeStatus) -> None:
-        """Know the members that a node names, where it is of this cluster."""
+        """Record the members in a status, if the node belongs to this cluster."""
         if status.members and self.cluster_id in (status.cluster_id, NO_CLUSTER):
             self.learn([member.address for member in status.members])
 
-    # --- where to go
+    # --- choosing a node
 
     @property
     def only_one(self) -> bool:
-        """Whether there is one address to go to."""
+        """Whether only one address is known."""
         return len(self.servers) == 1 and not self.learned
 
     def way_to(self, name: str) -> str:
-        """Where the node that calls itself so is dialled: there, or where it was met if it cannot
-        be reached by its own name."""
+        """Return the address to dial for a node: its name, or, if that is unreachable, the address
+        at which it greeted."""
         if name in self._unreached:
             for address, its in list(self._names.items()):
                 if its == name != address:
@@ -84,45 +84,45 @@ class Nodes:
         return name
 
     def least_recently_left(self) -> str:
-        """The node that was left longest ago, or never."""
+        """Return a node that was never left, or else the one that was left longest ago."""
         if not self.servers and not self.learned:
             raise MalformedError(NO_SERVER)
         return min(self.servers + self.learned, key=lambda address: self._left.get(address, 0.0))
 
     def unidentified_server(self, now: float) -> str:
-        """One of the given servers that never greeted, and may be any node; "" where there is
-        none."""
+        """Return a given server that has never greeted and so may be any node, or "" if none
+        exists."""
         for address in self.servers:
             if address not in self._names and now >= self._avoided.get(address, 0.0):
                 return address
         return ""
 
     def is_avoided(self, address: str, now: float) -> bool:
-        """Whether it failed a moment ago: others may name it until they have noticed too."""
+        """Return whether the node failed just now. Others may still name it as the leader."""
         return now < self._avoided.get(address, 0.0)
 
-    # --- what happened
+    # --- events
 
     def reached(self, address: str, name: str) -> None:
-        """The node there has greeted, and calls itself so."""
+        """Record that the node at `address` greeted with this name."""
         self._names[address] = name or address
         self._unreached.pop(address, None)
 
     def left(self, address: str, now: float) -> None:
-        """It does not lead, or failed."""
+        """Record that the node failed or is not the leader."""
         self._left[address] = now
 
     def avoid(self, address: str, until: float) -> None:
-        """Follow no redirect there for a while."""
+        """Ignore redirects to this address until the given time."""
         self._avoided[address] = until
 
     def not_reached(self, address: str, why: str) -> bool:
-        """Dialling it failed. Whether this is true of all that are known."""
+        """Record a failed dial, and return whether all known nodes are unreachable."""
         self._unreached[address] = why
         return all(each in self._unreached for each in self.servers + self.learned)
 
     def why_unreached(self) -> str:
-        """Each address, and why nobody was reached there."""
+        """Return a text with each address and the reason why it is unreachable."""
         reasons: dict[str, list[str]] = {}
         for address in self.servers + self.learned:
             reasons.setdefault(self._unreached.get(address, "no answer"), []).append(address)

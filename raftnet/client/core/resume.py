@@ -1,10 +1,10 @@
-"""Asking again for the outcome of an earlier request, perhaps from another process.
+"""Resuming: asking for the outcome of an earlier request, possibly from another process.
 
 A token is `session:sequence:number`. The number's last eight hexadecimal digits are a checksum of
-the request, so that no other one takes its place. Those before say when it was sent, in minutes of
-the wall clock; tokens of earlier versions have none. While the session surely lives, the request is
-sent as it was, and executed if it never was. Later it only asks: a session that has ended answers
-that, and nothing is executed a second time (protocol.md, To ask for an outcome later).
+the request, so that no other request is mistaken for it. The digits before them are the send time
+in wall-clock minutes; tokens of earlier versions have none. While the session certainly exists, the
+request is resent unchanged, and executed if it never was. Later it only asks: an expired session is
+reported, and nothing is executed twice (protocol.md, To ask for an outcome later).
 """
 
 import time
@@ -16,7 +16,7 @@ from raftnet.client.core.session import ClientSession, request_checksum
 from raftnet.errors import MalformedError
 
 CHECKSUM_DIGITS = 8
-LATE_S = 300.0              # sessions expire after 600, and a retry goes on for 60
+LATE_S = 300.0              # sessions expire after 600 s, and retries last for 60 s
 _CHECKSUM = (1 << 4 * CHECKSUM_DIGITS) - 1
 _MINUTE_S = 60
 
@@ -28,8 +28,8 @@ class Token(NamedTuple):
 
     session: bytes
     sequence: int
-    marked: bytes           # the command without what may be another when it is resumed
-    sent: float             # seconds of the wall clock, of the first sending; 0.0: not known
+    marked: bytes           # the part of the command that is the same on resumption
+    sent: float             # wall-clock time of the first send; 0.0 if unknown
 
     def __str__(self) -> str:
         number = request_checksum(self.marked)
@@ -41,12 +41,12 @@ class Token(NamedTuple):
 
 
 def is_of(number: int | None, marked: bytes) -> bool:
-    """Whether a token that ends with this number may be that request's."""
+    """Return whether a token that ends with `number` may belong to this request."""
     return number is None or number & _CHECKSUM == request_checksum(marked)
 
 
 class Resumed:
-    """The earlier request of a token, until a call asks for its outcome."""
+    """The earlier request that a token names, kept until a call asks for its outcome."""
 
     def __init__(self, session: bytes, sequence: int, number: int | None = None):
         self._session = session
@@ -57,7 +57,7 @@ class Resumed:
         self.sent = float(minutes * _MINUTE_S)      # as in a Token
 
     def session(self, marked: bytes, request_ids: Iterator[int]) -> ClientSession:
-        """The session as it was before that request; raises MalformedError for another request."""
+        """Return the session as before the request. Raises MalformedError for another request."""
         if self._forks != forks.count:
             raise MalformedError("the parent process may resume that request: to do it here, make "
                                  "a Client with `resume` in this process")

@@ -9,8 +9,8 @@ Purpose: exactly-once over any number of connections (protocol.md, Sessions and 
     under another session: beyond the expiry of sessions it could be executed anew. What waits at a
     node that gives signs of life counts from the newest of these: no session expires while it waits
     (heard()).
-Sockets, back-off and choosing the node are elsewhere (connection.py, link.py). The packing and the
-reply path cost well under a microsecond a command: a load generator drives this class directly.
+Sockets, back-off and choosing the node are elsewhere (blocking/, leadersearch.py). The packing and
+the reply path cost well under a microsecond a command: a load generator drives this class directly.
 """
 
 import itertools

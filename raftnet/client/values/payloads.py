@@ -1,6 +1,6 @@
-"""Messages and values as JSON: whatever `json=` takes, and what comes back as `.json()`.
+"""JSON for messages and values: the `json=` arguments and the `.json()` methods.
 
-In a signature `json: object = ...` stands for "not given", as None is JSON too.
+In a signature, `json: object = ...` means "not given", because None is valid JSON.
 """
 
 import json
@@ -11,7 +11,7 @@ from raftnet.input.jsontext import write_json
 
 
 def json_data(given: object, value: object) -> bytes:
-    """The bytes of a value; `given` stands in the place of a text. Raises MalformedError."""
+    """Encode a value as JSON. Raises MalformedError, also if a text was `given` too."""
     if given is not None:
         raise MalformedError("a text (or bytes) or json= is needed, not both")
     try:
@@ -21,7 +21,7 @@ def json_data(given: object, value: object) -> bytes:
 
 
 def json_list(given: object, values: object) -> list[bytes]:
-    """The bytes of each value of a list."""
+    """Encode each value of a list as JSON."""
     if given is not None or not isinstance(values, (list, tuple)):
         raise MalformedError("json= takes a list with a value for each message, instead of "
                              "messages")
@@ -29,7 +29,7 @@ def json_list(given: object, values: object) -> list[bytes]:
 
 
 def read_json(data: bytes, what: str) -> Any:
-    """What these bytes say; raises MalformedError that names `what` they are of."""
+    """Decode JSON. `what` names the data in the MalformedError."""
     try:
         return json.loads(data)
     except (ValueError, RecursionError) as error:

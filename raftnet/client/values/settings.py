@@ -1,7 +1,7 @@
-"""The settings of a queue by name: as mqclient's options of `configure`, with _ for -.
+"""Queue settings by name. The names are the options of `mqclient configure`, with _ for -.
 
-Rules: a name that was there once goes on to mean the same (`_OLD_NAMES`). Times are seconds, and
-both times and sizes may be texts, as people write them.
+Rules: a name that was once accepted keeps its meaning (`_OLD_NAMES`). Times are seconds. Both times
+and sizes may also be given as text, such as "5m" or "64M".
 """
 
 from typing import Any
@@ -17,7 +17,7 @@ NAMES = {
     "overflow": Setting.OVERFLOW, "dedup_window": Setting.DEDUP_WINDOW_MS,
     "backoff": Setting.BACKOFF_MS, "backoff_max": Setting.BACKOFF_MAX_MS,
     "expired": Setting.EXPIRED}
-# Those that have words for their values.
+# Settings whose values are words.
 WORDS = {
     "overflow": {"refuse": int(Overflow.REFUSE), "dead-letter": int(Overflow.DEAD_LETTER)},
     "expired": {"dead-letter": int(Expired.DEAD_LETTER), "drop": int(Expired.DROP)}}
@@ -56,7 +56,7 @@ class Settings(dict):
 
 
 def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
-    """(setting, value) as they travel; raises MalformedError."""
+    """Return (setting, value) as sent on the wire. Raises MalformedError."""
     known = _OLD_NAMES.get(name, name)
     if known not in NAMES:
         raise MalformedError(f"{name!r} is not a setting; there are {', '.join(NAMES)}")
@@ -76,7 +76,7 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
 
 
 def _read(name: str, text: str) -> int | str:
-    """The number that a text stands for; the text itself where it stands for none."""
+    """Return the number that a text stands for, or else the text itself."""
     if name in WORDS:
         return WORDS[name].get(text.replace("_", "-"), text)
     try:
@@ -86,7 +86,7 @@ def _read(name: str, text: str) -> int | str:
 
 
 def setting_values(settings: dict[str, Any]) -> dict[int, int | bytes]:
-    """All of them; raises MalformedError."""
+    """Convert all settings with `setting_value`. Raises MalformedError."""
     values = dict(setting_value(name, value) for name, value in settings.items())
     if not values:
         raise MalformedError(f"configure needs at least one setting: {', '.join(NAMES)}")

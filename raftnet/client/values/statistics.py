@@ -1,4 +1,4 @@
-"""What Client.statistics asks."""
+"""The arguments of Client.statistics."""
 
 from raftnet.client.values.checks import COUNT_MAX, short_text
 from raftnet.errors import MalformedError
@@ -15,7 +15,7 @@ ORDERS = (*QUEUE_COLUMNS, BY_NAME)
 
 def encode_question(queues: int, order: str, prefix: str | bytes, part: str | bytes,
                     has_ready: bool, after: QueueStatistics | None) -> bytes:
-    """Body of a STATISTICS; raises MalformedError for arguments that are none."""
+    """Return the body of a STATISTICS. Raises MalformedError for invalid arguments."""
     if not 0 <= queues <= COUNT_MAX:
         raise MalformedError(f"queues: a number from 0 to {COUNT_MAX}")
     if order not in ORDERS:

@@ -1,13 +1,12 @@
 """A worker pool: processes that call a function for each message of a queue.
 
-    pool.py         the pool: stops in order, replaces processes that die
-    minder.py       a thread of the pool for each process: leases for it, and settles what it did
-    process.py      one process, as the pool has it
-    child.py        what runs in it
-    functions.py    how a function gets there
+    pool.py         WorkerPool: starts the workers, and shuts them down in order
+    minder.py       the thread for each process: leases and settles messages, replaces the process
+    process.py      the pool's handle on one process
+    child.py        the code that runs in that process
+    functions.py    passing the function to it
     signals.py      Ctrl-C and SIGTERM
-    orphans.py      children of children, where the program is process 1 of a container
+    orphans.py      reaping orphans, if the program is process 1 of a container
 
-The pool's own process calls none of the user's code, so nothing there keeps leases from being
-extended.
+The pool's own process runs none of the user's code, so that code cannot delay lease extensions.
 """

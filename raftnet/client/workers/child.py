@@ -1,8 +1,8 @@
-"""What runs in a worker process: the function, for one message after the other.
+"""The main loop of a worker process: calls the function for one message at a time.
 
-Rules: the process has a session of its own, so that Ctrl-C at a terminal and `kill` of a group
-leave it to the pool to end it in order. When the pool's process dies, nobody extends leases any
-more: this one ends at once, with all that the function has started.
+Rules: the process has its own session, so that Ctrl-C and a `kill` of the group reach only the
+pool, which shuts it down in order. If the pool's process dies, nobody extends the leases, so this
+process exits at once, together with everything that the function started.
 """
 
 import asyncio
@@ -28,17 +28,17 @@ SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
 class Result(NamedTuple):
-    """What became of a message, or of the function before the first one."""
+    """The outcome of one message, or of loading the function."""
 
-    reason: str | None          # why it failed; None: all is well
-    trace: str = ""             # of the exception
+    reason: str | None          # why it failed; None on success
+    trace: str = ""             # the exception's traceback
     settled: bool = False       # the function has acknowledged the message, or given it back
 
 
 def main(pipe: "connection.Connection", packed: str | bytes, endpoint: Endpoint,
          timeout_s: float | None) -> None:
-    """To the end of the process. First it sends a Result for the function itself, then one for each
-    message that comes."""
+    """Run until the pool closes the pipe. Sends one Result for loading the function, then one for
+    each message."""
     _leave_terminal()
     _write_whole_lines()
     threading.Thread(target=_end_with_parent, name="raftnet parent", daemon=True).start()
@@ -60,7 +60,7 @@ def _call(function: Function, message: LeasedMessage) -> Result:
         found = function(message)
         if inspect.iscoroutine(found):
             asyncio.run(found)
-    except BaseException as error:  # noqa: BLE001  # sys.exit() of a function ends no process
+    except BaseException as error:  # noqa: BLE001  # sys.exit() must not end the process
         trace = error.__traceback__ and error.__traceback__.tb_next     # without this function
         text = "".join(traceback.format_exception(type(error), error, trace))
         return Result(reason_of(error), text, message.settled)
@@ -70,15 +70,15 @@ def _call(function: Function, message: LeasedMessage) -> Result:
 
 
 def _write_whole_lines() -> None:
-    """All processes of the pool share stdout and stderr. Unbuffered, `print` writes word by word;
-    with a full buffer, up to the middle of a line."""
+    """Make output line-buffered, because all workers share stdout and stderr. Unbuffered, `print`
+    writes word by word, and a full buffer is flushed in the middle of a line."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and not stream.closed:
             stream.reconfigure(line_buffering=True, write_through=False)
 
 
 def _flush() -> None:
-    """What the function printed is there when its message is done."""
+    """Flush the function's output before its message is settled."""
     for stream in (sys.stdout, sys.stderr):
         with contextlib.suppress(OSError, ValueError, AttributeError):      # full, closed, none
             stream.flush()
@@ -88,13 +88,13 @@ def _leave_terminal() -> None:
     if hasattr(os, "setsid"):
         os.setsid()
     for number in SIGNALS:
-        signal.signal(number, _do_nothing)       # not ignored: what the function starts would, too
+        signal.signal(number, _do_nothing)       # child processes would inherit SIG_IGN
     if hasattr(signal, "pthread_sigmask"):
         signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
 
 
 def _do_nothing(*_: object) -> None:
-    """The pool has the same signal, and says when to end."""
+    """Ignore a signal. The pool receives it too, and decides when to stop."""
 
 
 def _end_with_parent() -> None:

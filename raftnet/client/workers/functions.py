@@ -1,7 +1,7 @@
-"""The function of a worker pool, on its way into the worker processes.
+"""Passes the function of a worker pool to the worker processes.
 
-It travels by its name, as `module:function` or as pickle has it. So it must stand in a module that
-these processes can import as well. All errors are a MalformedError that says what to do.
+The function is sent by name, as `module:function` or pickled, so it must be in a module that these
+processes can import. Every error is a MalformedError that says what to do.
 """
 
 import importlib
@@ -19,11 +19,11 @@ from raftnet.errors import MalformedError
 
 Function = Callable[[Any], Any]
 _FORM = "a function is given as module:function, as in tasks:send_mail"
-_SHOWN_MAX = 20             # names of functions in a text
+_SHOWN_MAX = 20             # function names listed in an error
 
 
 def pack(function: Function | str) -> str | bytes:
-    """What travels."""
+    """Check the function and return the form in which it is sent."""
     if isinstance(function, str):
         module, _, name = function.partition(":")
         if module.endswith(".py"):
@@ -34,17 +34,17 @@ def pack(function: Function | str) -> str | bytes:
     _check(function)
     try:
         return pickle.dumps(function)
-    except Exception as error:  # an object decides itself how it is pickled
+    except Exception as error:  # an object's own pickling code may raise anything
         raise MalformedError(f"{_name(function)} cannot be sent to worker processes: define it "
                              f"with def at the top level of a module ({error})") from error
 
 
 def unpack(packed: str | bytes) -> Function:
-    """The function, in a worker process."""
+    """Return the function, in a worker process."""
     if isinstance(packed, str):
         return _find(packed)
     try:
-        return pickle.loads(packed)   # the pool's own
+        return pickle.loads(packed)     # trusted: it comes from the pool
     except Exception as error:
         raise MalformedError("a worker process does not find the function: it must stand in a file "
                              f"(what is typed at Python's prompt does not): {reason_of(error)}"
@@ -80,7 +80,7 @@ def _import(name: str, folder: str) -> ModuleType:
         place = traceback.extract_tb(error.__traceback__)[-1]
         where = f" ({place.filename}, line {place.lineno})"
         if isinstance(error, SyntaxError):
-            where = ""                      # its text has the place
+            where = ""                      # its text already has the location
         raise MalformedError(f"the module {name} cannot be imported: {reason_of(error)}{where}"
                              ) from error
 

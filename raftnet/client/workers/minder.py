@@ -1,9 +1,9 @@
-"""Minder: a thread of the pool for each worker process.
+"""WorkerThread: the pool's thread for one worker process.
 
-Rules: it leases and extends as a Consumer does, gives one message after the other to its process,
-and settles each by what came of it. A process that dies is replaced; its message comes back after
-the queue's back-off, as one that has failed. What was not begun when the end is asked for goes back
-at once, and so does what the end has cut off.
+Rules: the thread leases and extends like a Consumer, passes one message at a time to its process,
+and settles each according to the result. A process that dies is replaced, and its message is
+retried after the queue's back-off, like a failed one. At shutdown, messages that were not started
+or were cut off are given back at once.
 """
 
 import signal
@@ -30,33 +30,33 @@ from raftnet.wire.queueresults import Outcome
 
 Ending = Callable[[LeasedMessage], Operation[list[Outcome]]]
 READY = "ready"
-_PAUSE_S_MIN = 0.5          # after something that may heal, doubling
+_PAUSE_S_MIN = 0.5          # back-off after a transient error; it doubles
 _PAUSE_S_MAX = 30.0
-_STARTS_MAX = 5             # of a first process that is killed each time
+_STARTS_MAX = 5             # attempts, if the first process is killed each time
 
 
 class WorkerThread:
-    """`start_process` makes a WorkerProcess; `consumer` a Consumer, of how a message ends. `tell`
-    is called with READY when there is a process, and at the end of the thread with the error that
-    ended it, or None."""
+    """The thread that feeds one process. `start_process` creates a WorkerProcess, and `consumer` a
+    Consumer from an Ending. `tell` is called with READY once the process runs, and when the thread
+    ends, with the error that ended it or None."""
 
     def __init__(self, start_process: Callable[[], WorkerProcess],
                  consumer: Callable[[Ending], Consumer],
                  stop: Stop, tell: Callable[[BaseException | str | None], None]) -> None:
         self.thread = threading.Thread(target=self._run, name="raftnet minder", daemon=True)
-        self.done = 0                       # messages
+        self.done = 0                       # messages processed successfully
         self.process: WorkerProcess | None = None
-        self.cut_off = ""                   # why the process is killed, if it is
+        self.cut_off = ""                   # the reason, if the pool kills the process
         self._start_process = start_process
         self._consumer = consumer(self._ending)
         self._stop = stop
         self._tell = tell
-        self._result = Result(None)         # of the message of now
+        self._result = Result(None)         # of the current message
         self._pause_s = _PAUSE_S_MIN
 
     def _run(self) -> None:
         if hasattr(signal, "pthread_sigmask"):
-            # The processes inherit it: until they have left the terminal, Ctrl-C is not for them.
+            # Processes inherit the mask, so Ctrl-C cannot reach them before they call setsid().
             signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
         error: BaseException | None = None
         try:
@@ -71,7 +71,7 @@ class WorkerThread:
             self._tell(error)
 
     def _first_process(self) -> WorkerProcess:
-        """One that is killed while it starts is replaced too. Any other fault ends the pool."""
+        """Start the first process, retrying if it is killed. Any other failure ends the pool."""
         for _ in range(_STARTS_MAX - 1):
             try:
                 return self._start_process()
@@ -86,14 +86,14 @@ class WorkerThread:
             try:
                 for message in self._consumer:
                     if self._stop.asked or not self._ensure_process():
-                        break                   # it goes back
+                        break                   # the message is given back
                     self._call(message)
             except RaftnetError as error:       # too many leases, a full disk
                 warn(f"{error}; trying again")
                 self._pause()
 
     def _ensure_process(self) -> bool:
-        """Have one that lives; False where the end is asked for before."""
+        """Replace the process if it has died. Returns False if the pool is stopped first."""
         while self.process is None or not self.process.is_running:
             try:
                 self.process = self._start_process()
@@ -120,7 +120,7 @@ class WorkerThread:
         warn(f"message {message.id}, delivery {message.deliveries}: {self._result.reason}{trace}")
 
     def _ending(self, message: LeasedMessage) -> Any:
-        """How the message of now ends."""
+        """Return the operation that settles the current message."""
         reason = self._result.reason
         if reason is None:
             return leases.ack(message)

@@ -1,8 +1,8 @@
-"""Orphans: processes whose parents have ended. Process 1 of a container gets them, and must wait
-for each, or the dead ones fill the table of processes.
+"""Reaps orphaned processes. Process 1 of a container inherits them, and must wait for each one, or
+zombies fill the process table.
 
-Rules: whoever started a process wants its exit status. So what a worker has started is taken at
-once, and any other one only when nobody has asked for it in a while.
+Rules: the code that started a process may want its exit status. So a worker's descendants are
+reaped at once, and any other process only after nobody has waited for it for a while.
 """
 
 import os
@@ -15,16 +15,16 @@ _PEEK_FLAGS = getattr(os, "WEXITED", 0) | getattr(os, "WNOHANG", 0) | getattr(os
 
 
 class Orphans:
-    """Of this process, if it is number 1."""
+    """The orphans that this process inherits if it is process 1."""
 
     def __init__(self) -> None:
         self._is_init = os.getpid() == 1 and hasattr(os, "waitid")
-        self._groups: set[int] = set()      # of all workers so far
-        self._seen = 0                      # somebody's, and since when it waits
+        self._groups: set[int] = set()      # the process groups of all workers so far
+        self._seen = 0                      # a zombie that others may wait for, and since when
         self._since = 0.0
 
     def reap(self, workers: Collection[int]) -> None:
-        """Take the dead ones. `workers`: who waits for those is known."""
+        """Reap dead orphans. `workers` are the pids that the pool itself waits for."""
         if not self._is_init:
             return
         self._groups |= set(workers)
@@ -33,7 +33,7 @@ class Orphans:
                 if dead.si_pid in workers or not self._is_orphan(dead.si_pid):
                     return
                 os.waitpid(dead.si_pid, os.WNOHANG)
-        except ChildProcessError:           # there is none, or somebody was faster
+        except ChildProcessError:           # there is no child, or it was reaped meanwhile
             return
 
     def _is_orphan(self, pid: int) -> bool:

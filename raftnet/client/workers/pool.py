@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 PROCESSES_MAX = 1_000
 _TICK_S = 1.0
-_STOPPED = "stopped"        # an event, as READY
+_STOPPED = "stopped"        # an event, like READY
 _GUARD = ("worker processes import the program: it must be a file, with `if __name__ == "
           '"__main__":` before all that they must not do again')
 
@@ -47,9 +47,9 @@ class WorkerPool:
         self._stop = Stop()
         self._hurry = False             # a second signal
         self._events: queue.SimpleQueue[BaseException | str | None] = queue.SimpleQueue()
-        self._ready = 0                 # processes that have begun
-        self._running = 1               # minders
-        self._error: BaseException | None = None        # the first one that ended a minder
+        self._ready = 0                 # processes that have started
+        self._running = 1               # worker threads
+        self._error: BaseException | None = None        # the first that ended a worker thread
         self._orphans = Orphans()
 
         def consumer(ending: Ending) -> Consumer:
@@ -68,14 +68,14 @@ class WorkerPool:
         function cannot be had in a worker process."""
         if getattr(multiprocessing.current_process(), "_inheriting", False):
             raise RaftnetError(f"a worker process came to work() itself: {_GUARD}")
-        self._queue.size()              # so that nothing is started in vain
+        self._queue.size()              # fail before starting any process
         _start_tracker()
         with Signals(self._on_signal):
-            # One first: what is wrong with the function is said once.
+            # Start one first, so that a problem with the function is reported once.
             self._workers[0].thread.start()
             try:
                 self._supervise()
-            except BaseException:       # of somebody else's signal handler
+            except BaseException:       # raised by the program's own signal handler
                 self.stop()
                 self._supervise()
                 raise
@@ -97,8 +97,8 @@ class WorkerPool:
         return WorkerProcess(self._packed, client.endpoint.at(client.known_nodes), timeout_s)
 
     def _supervise(self) -> None:
-        """Until all minders have ended, or will not."""
-        end = 0.0                       # when what is under way is cut off
+        """Wait until all worker threads have ended, or the grace period is over."""
+        end = 0.0                       # when running jobs are cut off
         while self._running:
             with contextlib.suppress(queue.Empty):
                 self._take(self._events.get(
@@ -141,8 +141,8 @@ class WorkerPool:
 
 
 def _start_tracker() -> None:
-    """The helper process of multiprocessing: started here, it leaves the signals of the minders'
-    threads alone."""
+    """Start the resource tracker of multiprocessing now. Started from a worker thread, it would
+    change that thread's signal mask."""
     if hasattr(signal, "pthread_sigmask"):
         from multiprocessing import resource_tracker
         resource_tracker.ensure_running()

@@ -1,6 +1,6 @@
-"""WorkerProcess: a process that calls the function, as the pool has it.
+"""WorkerProcess: the pool's handle on one process that calls the function.
 
-It is started anew, not forked: the pool has threads, and a fork would copy their locks.
+The process is spawned, not forked: the pool has threads, and a fork would copy their locks.
 """
 
 import contextlib
@@ -16,22 +16,22 @@ from raftnet.client.workers import child
 from raftnet.client.workers.child import Result
 from raftnet.errors import MalformedError, RaftnetError
 
-_POLL_S = 1.0               # whether it lives: a child of its own may hold its pipe open
-_END_S = 3.0                # for it to end by itself, when it has nothing to do any more
-_starting = threading.Lock()        # what multiprocessing does there is for one thread
+_POLL_S = 1.0               # between checks that it runs: its children may hold its pipe open
+_END_S = 3.0                # how long an idle process gets to exit by itself
+_starting = threading.Lock()        # Process.start() is not thread-safe
 
 
 class WorkerDiedError(RaftnetError):
-    """The process has ended, whatever it did just then; the text says how."""
+    """The process has ended, at whatever point; the text says how."""
 
 
 class WorkerKilledError(WorkerDiedError):
-    """By a signal: that need not be its program's fault."""
+    """The process was killed by a signal, which may not be the function's fault."""
 
 
 class WorkerProcess:
-    """Raises MalformedError where the function cannot be had there, and WorkerDiedError. One
-    thread; any other may call `kill`."""
+    """One worker process. Raises MalformedError if it cannot load the function, and
+    WorkerDiedError. One thread uses it, but any thread may call `kill`."""
 
     def __init__(self, packed: str | bytes, endpoint: Endpoint, timeout_s: float | None) -> None:
         context = multiprocessing.get_context("spawn")
@@ -54,11 +54,11 @@ class WorkerProcess:
 
     @property
     def is_running(self) -> bool:
-        """Whether it can be given a message."""
+        """Whether the process can take a message."""
         return self._process.is_alive()
 
     def call(self, message: LeasedMessage) -> Result:
-        """The function, for that message."""
+        """Call the function with a message, and return the result."""
         try:
             self._pipe.send(message)
         except OSError:
@@ -76,9 +76,9 @@ class WorkerProcess:
 
     def _died(self) -> WorkerDiedError:
         if not self._has_begun:
-            # It may still be ending by itself: then its own status is to be told.
+            # It may still be exiting by itself, and then its own status must be reported.
             connection.wait([self._process.sentinel], _POLL_S)
-        self.kill()             # and whatever it has started: nobody extends the lease of that
+        self.kill()             # also its descendants, because nobody extends their lease
         self._process.join(_END_S)
         self._pipe.close()
         code = self._process.exitcode
@@ -92,16 +92,16 @@ class WorkerProcess:
         return WorkerKilledError(f"the worker process was killed by {name}")
 
     def kill(self) -> None:
-        """End it at once, with what it has started."""
+        """Kill the process and its descendants."""
         if not _is_unreaped(self.pid):
-            return              # another process may have that number by now
+            return              # the pid may belong to another process by now
         try:
             os.killpg(self.pid, signal.SIGKILL)
         except (AttributeError, OSError):       # Windows; or it has no session of its own yet
             self._process.kill()
 
     def end(self) -> None:
-        """It has nothing to do any more."""
+        """Let the process exit, and kill it if it does not."""
         self._pipe.close()
         self._process.join(_END_S)
         if self.is_running:
@@ -110,7 +110,7 @@ class WorkerProcess:
 
 
 def _is_unreaped(pid: int) -> bool:
-    """Whether this number still is that child's, be it dead or alive."""
+    """Return whether the pid still belongs to our child, dead or alive."""
     if not hasattr(os, "waitid"):
         return True
     try:

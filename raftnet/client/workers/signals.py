@@ -1,4 +1,4 @@
-"""Signals that end a program in order."""
+"""Handles the signals that ask a program to shut down."""
 
 import signal
 import threading
@@ -10,9 +10,9 @@ NUMBERS = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP"
 
 
 class Signals:
-    """A context manager. Within it each of NUMBERS calls `heard` with its number. In another thread
-    than the first, and where a signal is ignored or somebody else's, nothing changes. Process 1 of
-    a container needs this even more: there a signal without a handler does nothing."""
+    """A context manager in which each signal in NUMBERS calls `heard` with its number. It does
+    nothing outside the main thread, or for a signal that is ignored or has another handler. Process
+    1 of a container needs it most, because there a signal without a handler has no effect."""
 
     def __init__(self, heard: Callable[[int], None]) -> None:
         self._on_signal = heard

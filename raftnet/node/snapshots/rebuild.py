@@ -6,7 +6,7 @@ digest must be the same, and whoever knows the node's digest compares. A machine
 knows nothing of what is not committed: the caller chooses an index that is.
 
 Elsewhere: who asks for a snapshot and when (snapshots.py), the process that makes one
-(snapshotprocess.py), the bytes of the files (storage/), of the state (machine/state.py).
+(snapshotprocess.py), the bytes of the files (storage/), of the state (machine/snapshot/).
 """
 
 from collections.abc import Callable, Iterator
