@@ -2,7 +2,7 @@
 
 Rules: a message is written byte for byte as it was enqueued, so no encoding can fail; every line is
 written at once, so that a pipe sees it, and past all buffers, so that what failed is not written
-later. Status tables are in statusview.py.
+later. Status tables are in report/statusview.py.
 """
 
 import contextlib

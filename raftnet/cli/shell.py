@@ -1,7 +1,7 @@
 """The prompt of mqclient: the same commands, a line each, with history and completion.
 
 Rules: a line is split as a shell would; what fails prints its reason and the prompt goes on, and
-Ctrl-C ends a command and not the prompt. Other ways of writing commands: notation.py.
+Ctrl-C ends a command and not the prompt. Other ways of writing commands: editing/notation.py.
 """
 
 import argparse

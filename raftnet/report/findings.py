@@ -17,7 +17,7 @@ from raftnet.report.statusview import duration, silence
 from raftnet.wire.limits import is_shared, limit_advice, limit_text, near_limits
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
 
-NO_ANSWER = "no answer in time"     # what connection.py says of a node that neither answers nor
+NO_ANSWER = "no answer in time"     # what the client says of a node that neither answers nor
                                     # refuses
 WARN_PERCENT = MemoryConfig().warn_percent
 BEHIND_ENTRIES = 1_000      # a node that moves and is no further behind is not worth a line

@@ -266,7 +266,7 @@ def table(rows: list[tuple[str, ...]]) -> list[str]:
             for row in rows]
 
 
-# --- texts for people, shared with changes.py and why.py
+# --- texts for people, shared with findings.py and clusterview.py
 
 
 def duration(ms: int) -> str:

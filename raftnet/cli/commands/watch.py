@@ -2,7 +2,7 @@
 
 Rules: one line an event, flushed at once: index, type, key, version, value, with tabs between them;
 a key and a value are written byte for byte. With --json an object a line. It ends after --count
-events, or with Ctrl-C. How watching works: watching.py.
+events, or with Ctrl-C. How watching works: client/watching.py.
 """
 
 import argparse
