@@ -14,7 +14,7 @@ from raftnet.client.blocking import link as links
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core import leadersearch, liveness, timeouts
 from raftnet.client.core.clocks import clock
-from raftnet.client.core.endpoint import endpoint_of
+from raftnet.client.core.endpoint import Endpoint, endpoint_of
 from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
@@ -271,8 +271,8 @@ class TestSilence(LinkTest):
         self.leader.handlers[Kind.READ] = answer
         self.patch(timeouts, "CALL_S", 0.2)
         self.patch(timeouts, "CALL_ROUND_TRIPS", 1_000_000)
-        real_greet = Connection._greet      # it takes no time where the tests' clock stands still
-        self.patch(Connection, "_greet", lambda *given: time.sleep(0.001) or real_greet(*given))
+        real_greeting = Endpoint.greeting   # it takes no time where the tests' clock stands still
+        self.patch(Endpoint, "greeting", lambda given: time.sleep(0.001) or real_greeting(given))
         with self.assertRaises(NoAnswerError):
             self.client(self.leader, timeout_s=0.2).queue().size()
         ready_at = clock() + 0.3
