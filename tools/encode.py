@@ -72,6 +72,9 @@ def _say(text: str) -> None:
 
 
 def _enqueue(words: argparse.Namespace) -> tuple[int, bytes]:
+    if not isinstance(words.resume or (), tuple):
+        raise RaftnetError(f"--resume {words.resume}: a frame has no line to continue from: give "
+                           "SESSION:SEQUENCE")
     queue = queue_name(words.queue)
     if list(map(means_stdin, words.message)) == [True]:
         lines = [line for line in read_lines(

@@ -180,6 +180,11 @@ class Words(unittest.TestCase):
         text = run_tool("decode.py", "--hex", data=as_hex.stdout)
         self.assertEqual((text.returncode, text.stdout), (0, b"0 STATUS id 1\n"))
 
+    def test_a_line_number_is_no_session(self):
+        done = run_tool("encode.py", "enqueue", "--resume", "2", "a")
+        self.assertEqual((done.returncode, done.stdout, done.stderr.count(b"\n")), (1, b"", 1))
+        self.assertIn(b"SESSION:SEQUENCE", done.stderr)
+
     def test_no_binary_on_a_terminal(self):
         master, terminal = os.openpty()
         try:
