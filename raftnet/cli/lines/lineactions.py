@@ -116,11 +116,12 @@ class _Lines:
 
     def _printing_between(self, given: Iterator[bytes | None]) -> Iterator[bytes | None]:
         """Pass the lines on, and print the ids so far when many are held or input is awaited."""
+        ids, output = self._ids, self._output
         for line in given:
             yield line
-            if line is None or len(self._ids) >= IDS_HELD_MAX:
+            if line is None or len(ids) >= IDS_HELD_MAX:
                 self._tell_all()
-            if self._output.failed is not None:
+            if output.failed is not None:
                 return
 
     def _check_interrupts(self) -> None:
@@ -236,7 +237,8 @@ class _Lines:
 
     def _take(self, result: Outcome) -> None:
         """That of the next line that was sent."""
-        self._pass_too_long()
+        if self._too_long:
+            self._pass_too_long()
         self._known += 1
         self._known_check = self._checks.popleft()
         if isinstance(result, RefusedError):

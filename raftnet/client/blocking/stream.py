@@ -65,7 +65,9 @@ class Stream:
                     self._turn(clock() + self._timeout_s, block=False)
                     while session.full:
                         self._await_answer()
-                yield from self.take_ids()
+                    answers = session.take_answers()
+                for reply in answers:
+                    yield from reply_ids(reply, self._refusals)
             yield from self._drain()
         except BaseException:
             # The requests in flight continue, and the next user of the link ignores their answers.
@@ -76,10 +78,8 @@ class Stream:
             self._pool.give_back(channel)
 
     def take_ids(self) -> Iterator[int | RefusedError]:
-        """Yield the ids that have arrived and that `ids` has not yielded, as after an error."""
-        with self._lock:
-            answers = self._session.take_answers()
-        for reply in answers:
+        """Yield the ids that had arrived when `ids` ended with an error."""
+        for reply in self._session.take_answers():
             yield from reply_ids(reply, self._refusals)
 
     def in_flight(self) -> InFlight | None:
