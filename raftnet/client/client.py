@@ -179,12 +179,13 @@ class Client(Runner):
         """Return whether more follow, and up to `limit` items of kv_list after the key `after`."""
         return self._perform(keys.page(prefix, after, limit, local))
 
-    def kv_time_left_ms(self, key: str | bytes, item: KeyItem,
+    def kv_time_left_ms(self, key: str | bytes, item: KeyItem | None,
                         timeout_s: Time = math.inf) -> int | None:
-        """Return in how many ms an item expires that kv_get has just returned; None if that is not
-        known. It writes to the log. `timeout_s` may shorten the client's time limit."""
+        """Return in how many ms the item expires that kv_get has just returned; None if it never
+        does, or that is not known. This writes to the log. `timeout_s` can shorten the limit."""
         wait_s = min(0.0, to_seconds(timeout_s, "timeout_s") - self._timeout_s)
-        return self._perform(keys.time_left_ms(key, item.expires_ms, self.read_index or 0, wait_s))
+        return self._perform(keys.time_left_ms(key, item.expires_ms if item else 0,
+                                               self.read_index or 0, wait_s))
 
     @property
     def kv(self) -> KeyMapping:

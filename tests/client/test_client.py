@@ -58,6 +58,28 @@ class ClientTest(unittest.TestCase):
 
     # --- what the calls give
 
+    def test_pages_of_keys_and_queues(self):
+        client = self.client()
+        for name in "abc":
+            client.kv_put(name, "value")
+            client.queue(name).enqueue("x")
+        self.assertEqual(client.kv_page(limit=1), (True, [(b"a", 1, b"value")]))
+        self.assertEqual(client.kv_page(after="b"), (False, [(b"c", 3, b"value")]))
+        self.assertEqual(client.queues_page("a", 1), ([(b"b", 1)], b"b"))
+        self.assertEqual(client.queues_page("c"), ([], b""))
+        for page in (client.kv_page, client.queues_page):
+            self.assertRaises(MalformedError, page, limit=0)
+            self.assertRaises(MalformedError, page, after="x" * 256)
+
+    def test_the_time_that_a_key_has_left(self):
+        client = self.client()
+        client.kv_put("lasting", "x")
+        client.kv_put("brief", "x", ttl_s="1h")
+        left_ms = client.kv_time_left_ms("brief", client.kv_get("brief"))
+        self.assertTrue(3_000_000 < left_ms <= 3_600_000, left_ms)
+        for key in ("lasting", "absent"):
+            self.assertIsNone(client.kv_time_left_ms(key, client.kv_get(key)))
+
     def test_enqueue_and_dequeue(self):
         queue = self.client().queue("jobs")
         first = queue.enqueue("grüße")

@@ -72,6 +72,8 @@ def page(prefix: str | bytes, after: str | bytes, limit: int,
 def time_left_ms(key: str | bytes, expires_ms: int, index: int, wait_s: float) -> Steps[int | None]:
     """Return the remaining life of a key that was read at `index`. Reads do not advance the time of
     an idle cluster, so this sends a request and takes its timestamp from the log."""
+    if not expires_ms:
+        return None
     yield Command(kvcommands.encode_kv_get(key_name(key)), lambda status, _: status, wait_s)
     _, _, entries = yield Question(Kind.LOG, requests.encode_log(False, index + 1, _LOG_PAGE),
                                    Kind.LOG_REPLY, read_log, wait_s=wait_s)
