@@ -6,6 +6,7 @@ or a new value for a key. So workers that move messages on, and locks that are r
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
@@ -18,12 +19,16 @@ _SPARE_BYTES = 256      # so much more may come than goes: a name, a longer numb
 
 
 def grows(body: bytes, machine: Machine) -> bool:
-    """Whether it brings more than it takes away. What is malformed does not: it is refused
-    elsewhere."""
-    try:
-        brought, taken = _sum(commands.split_commands(body, REQUEST_HEAD_BYTES), machine)
-    except MalformedError:
-        return False
+    """Return whether the request adds more than it frees. A malformed command counts as nothing,
+    because it is refused; the request's other commands are still executed."""
+    brought = taken = 0
+    with suppress(MalformedError):
+        for piece in commands.split_commands(body, REQUEST_HEAD_BYTES):
+            try:
+                more, less = _sum((piece,), machine)
+            except MalformedError:
+                continue
+            brought, taken = brought + more, taken + less
     return brought > taken + (_SPARE_BYTES if taken else 0)
 
 

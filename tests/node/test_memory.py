@@ -7,6 +7,7 @@ from raftnet.wire import commands, kvcommands, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 from raftnet.wire.memory import MemoryUse, decode_memory_reply
+from raftnet.wire.operations import Operation
 from tests.support.replicas import Node, Nodes, ReplicaCase
 
 A, B, C = "a:1", "b:1", "c:1"
@@ -99,6 +100,15 @@ class RefusalTest(MemoryCase):
             nested = commands.encode_execute([nested])
         self.assertEqual(self.execute(nested), [(Status.UNKNOWN, b"")])
         self.assert_full(nested, enqueue)
+
+    def test_a_malformed_command_does_not_let_the_others_through(self):
+        malformed = commands.encode_command(Operation.KV_PUT, b"\x05k")
+        enqueue = commands.encode_enqueue(b"b", [b"x"])
+        self.assertEqual(self.execute(malformed), [(Status.MALFORMED, b"")])
+        self.assert_full(enqueue, malformed)
+        self.assert_full(malformed, enqueue)
+        self.assertEqual(self.execute(commands.encode_execute([enqueue, malformed])),
+                         [(Status.MALFORMED, b"")])
 
     def test_a_worker_moves_messages_on(self):
         ack = queuecommands.encode_ack([self.receipt])
