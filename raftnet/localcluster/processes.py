@@ -70,7 +70,7 @@ _LIBC = ctypes.CDLL(None) if sys.platform == "linux" else None
 
 
 class Host(Protocol):
-    """Of an emulated network (tools/network/emulatednetwork.py)."""
+    """A host of an emulated network (tools/network/emulatednetwork.py)."""
 
     network: Any
     address: str

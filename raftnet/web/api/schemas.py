@@ -1,4 +1,4 @@
-"""What answers look like, as OpenAPI says it: JSON Schema of the forms in report/jsonforms.py."""
+"""The JSON Schemas, for /openapi.json, of the responses that report/jsonforms.py builds."""
 
 from collections.abc import Mapping
 from typing import Any
