@@ -39,6 +39,8 @@ class ErrorCode(IntEnum):
     NO_SNAPSHOT = 25
     WATCH_GONE = 26
     FULL = 27
+    UNAUTHENTICATED = 28
+    FORBIDDEN = 29
 
 
 # What the reader of the code should do; one line each, also shown to people.
@@ -76,6 +78,8 @@ ERROR_MEANING = {
     ErrorCode.FULL:
         "not executed: the nodes have no memory left for more messages and keys",
     ErrorCode.TRANSFER_FAILED: "the same leader goes on: the other node did not take over in time",
+    ErrorCode.UNAUTHENTICATED: "the connection has no valid token and ends: do not retry with it",
+    ErrorCode.FORBIDDEN: "not executed: the token does not allow this; use one with more rights",
 }
 
 
@@ -99,6 +103,14 @@ class FrameError(RaftnetError):
     def __init__(self, text: str, code: ErrorCode = ErrorCode.BAD_FRAME):
         super().__init__(text)
         self.code = code
+
+
+class PinError(FrameError):
+    """A server that does not show the pinned certificate. `is_plain`: it answers without TLS."""
+
+    def __init__(self, text: str, is_plain: bool = False):
+        super().__init__(text, ErrorCode.UNAUTHENTICATED)
+        self.is_plain = is_plain
 
 
 class MalformedError(RaftnetError):

@@ -9,6 +9,7 @@ import ipaddress
 import re
 
 from raftnet.errors import MalformedError
+from raftnet.input.redaction import hide_tokens
 from raftnet.wire.address import format_address, parse_address
 
 QUOTES = "\"'`“”„‟‘’‚‛«»"
@@ -20,6 +21,13 @@ _ENCRYPTED = ("https", "wss", "tls", "ssl", "amqps", "rediss")
 
 def read_address(text: str) -> str:
     """host:port; raises MalformedError."""
+    try:
+        return _read_address(text)
+    except MalformedError as error:
+        raise MalformedError(hide_tokens(str(error))) from None
+
+
+def _read_address(text: str) -> str:
     word = text.translate(_WIDE).strip(_AROUND + ",;")
     scheme, mark, rest = word.partition("://")
     if mark and scheme.lower() in _ENCRYPTED:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
+from raftnet.errors import ErrorCode
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.raft.types import Job, Message
 from raftnet.wire.durations import Durations
@@ -28,6 +29,9 @@ class Links(Protocol):
 
     def tell(self, client: object, request_id: int, kind: int, body: bytes) -> None:
         """One that no frame asked for: an event of a watch."""
+
+    def disconnect(self, client: object, code: ErrorCode, text: str) -> None:
+        """Send a last ERROR, and close the client's connection at once."""
 
     def backlog(self, client: object) -> int:
         """How many bytes wait to be sent to it."""

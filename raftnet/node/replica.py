@@ -13,6 +13,7 @@ from collections.abc import Callable
 from raftnet.config import Config
 from raftnet.errors import ErrorCode
 from raftnet.node import messagecheck
+from raftnet.node.access import Access
 from raftnet.node.actionlog import ActionLog
 from raftnet.node.applier import Applier
 from raftnet.node.leadership import Leadership
@@ -59,6 +60,7 @@ class Replica:
                  background: Background | None = None, ask_server: AskServer | None = None):
         self.state = state = NodeState(config, store, start, randint, actions, links, disk,
                                        background or Foreground())
+        self.access = Access(state)
         self.gateway = Gateway(config.gateway, config.wire, state.machine, state.answers)
         self.watches = Watches(config.gateway, state.machine, self.gateway, links.backlog)
         self.snapshots = Snapshots(state, self.gateway)

@@ -42,6 +42,7 @@ class Start:
     join: str = ""
     quorum_rule: int = QuorumRule.MAJORITY
     join_flags: int = 0     # of wire.joining
+    is_secured: bool = False    # the node has a secret, so every connection needs a grant
 
     @property
     def others(self) -> list[str]:

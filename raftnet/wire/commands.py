@@ -45,6 +45,7 @@ class Status(IntEnum):
     CONFLICT = 9        # a condition does not hold; the payload says what is there instead
     IN_USE = 10         # the queue holds something, or somebody waits; the payload is text
     ABORTED = 11        # a transaction was undone for one of its commands; the payload says which
+    FORBIDDEN = 12      # the token does not allow this command
 
 
 _U32 = struct.Struct(">I")

@@ -29,6 +29,8 @@ class Kind(IntEnum):
     HELLO = 1
     HELLO_REPLY = 2
     ERROR = 3
+    AUTH = 4
+    AUTH_REPLY = 5
     REQUEST = 16
     REPLY = 17
     READ = 18

@@ -43,11 +43,13 @@ _SHARED = {f"raftnet.node.{name}" for name in (
 # All of a node but replica.py, which holds the parts together: no part knows that.
 _NODE = ({f"raftnet.node.{name}" for name in (
     "state", "serving", "membership", "snapshots", "applier", "leadership", "messagecheck",
-    "raftevents", "progresslog", "memory", "memorygrowth")} | _SHARED | _MACHINE | _STORAGE)
+    "raftevents", "progresslog", "memory", "memorygrowth", "access")}
+         | _SHARED | _MACHINE | _STORAGE)
 _INPUT = {"raftnet.input", "raftnet.wire.address"} | _GROUND
-_SERVER = {"raftnet.server", "raftnet.input", "raftnet.node.replica"} | _NODE
+_SECURITY = {"raftnet.security"} | _INPUT
+_SERVER = {"raftnet.server", "raftnet.node.replica"} | _SECURITY | _NODE
 # The client's own layers, from the bottom up. Its public classes may import all of them.
-_BELOW_CLIENT = {"raftnet.input", "raftnet.raft.entry", "raftnet.raft.membership"} | _WIRE
+_BELOW_CLIENT = {"raftnet.raft.entry", "raftnet.raft.membership"} | _SECURITY | _WIRE
 _RULES = {"raftnet.client.core", "raftnet.client.values"} | _BELOW_CLIENT
 _CALLS = {"raftnet.client.calls"} | _RULES
 _BLOCKING = {"raftnet.client.blocking", "raftnet.client.base"} | _CALLS
@@ -60,6 +62,7 @@ FLOORS = {
     "raftnet.raft": _CORE,
     "raftnet.wire": _WIRE,
     "raftnet.input": _INPUT,
+    "raftnet.security": _SECURITY,
     "raftnet.wire.raftmessages": _CORE | _WIRE,
     "raftnet.machine": _MACHINE,
     "raftnet.storage": _STORAGE,
@@ -75,8 +78,8 @@ FLOORS = {
     "raftnet.server": _SERVER,
     "raftnet.server.descriptors": set(),
     "raftnet.server.childprocess": set(),
-    "raftnet.localcluster": {"raftnet.localcluster", "raftnet.client", "raftnet.input",
-                             "raftnet.server.childprocess"} | _STORAGE,
+    "raftnet.localcluster": {"raftnet.localcluster", "raftnet.client",
+                             "raftnet.server.childprocess"} | _SECURITY | _STORAGE,
     "raftnet.__main__": {"raftnet.server.command", "raftnet.localcluster", "raftnet.web",
                          "raftnet.cli"},
     "raftnet.makesnapshot": {"raftnet.server.snapshotchild"},

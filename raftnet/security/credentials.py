@@ -1,0 +1,58 @@
+"""Tokens, and the URL that carries one: raftnet://NAME.IDMAC@ADDRESS,.../PIN.
+
+No error and no `repr` in this file shows a token.
+"""
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from raftnet.errors import MalformedError
+from raftnet.input.addresses import INVISIBLE, QUOTES, read_addresses
+
+ROOT_NAME, ROOT_ID = "root", 0
+_SCHEME = "raftnet://"
+_TOKEN = re.compile(r"([a-z0-9][a-z0-9_-]{0,62})\.([0-9a-f]{16})[0-9a-f]{32}")
+_PIN = re.compile(r"[0-9a-f]{32}")
+_AROUND = QUOTES + INVISIBLE + " \t\r\n"
+_ADVICE = "copy the whole URL again; `raftnet token url NAME --secret FILE` prints it"
+
+
+@dataclass(frozen=True)
+class Credential:
+    """A token, and the pin of the only certificate to which it may be sent."""
+
+    pin: str
+    token: str = field(repr=False)
+
+
+def read_token(token: str) -> tuple[str, int]:
+    """Return a token's name and id. Raises MalformedError if it does not have a token's form."""
+    match = _TOKEN.fullmatch(token)
+    if match is None:
+        raise MalformedError(f"a token is a name, a dot and 48 hex digits: {_ADVICE}")
+    return match[1], int(match[2], 16)
+
+
+def is_url(text: str) -> bool:
+    """Return whether the text is meant as a URL. Without a token or a pin, raftnet://HOST:PORT is
+    an ordinary address."""
+    text = text.strip(_AROUND).lower()
+    return text.startswith(_SCHEME) and any(map(text[len(_SCHEME):].rstrip("/").count, "@/"))
+
+
+def read_url(text: str) -> tuple[list[str], Credential]:
+    """Return the addresses and the credential of a URL. Raises MalformedError."""
+    token, at, rest = text.strip(_AROUND)[len(_SCHEME):].partition("@")
+    if not is_url(text) or not at:
+        raise MalformedError(f"a URL has the form {_SCHEME}TOKEN@HOST:PORT,.../PIN: {_ADVICE}")
+    read_token(token)
+    addresses, _, pin = rest.rstrip("/").partition("/")
+    if not _PIN.fullmatch(pin):
+        raise MalformedError(f"a URL ends with a slash and a pin of 32 hex digits: {_ADVICE}")
+    return read_addresses(addresses), Credential(pin, token)
+
+
+def format_url(addresses: Iterable[str], credential: Credential) -> str:
+    """Return the URL, with the token in it."""
+    return f"{_SCHEME}{credential.token}@{','.join(addresses)}/{credential.pin}"

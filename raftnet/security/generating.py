@@ -1,0 +1,98 @@
+"""Makes keys and certificates with the program `openssl`, and writes a new secret file."""
+
+import base64
+import contextlib
+import os
+import subprocess
+import tempfile
+
+from raftnet.errors import RaftnetError, os_error_text
+from raftnet.security.secret import SECRET_BYTES, SECRET_LABEL, read_secret
+from raftnet.security.tls import Certificates, Tls
+
+_CENTURY_DAYS = 36_500      # a pin ignores the dates, but a certificate must have some
+_OPENSSL_S_MAX = 60
+_CONFIG = """\
+[req]
+prompt = no
+distinguished_name = name
+x509_extensions = extensions
+[name]
+CN = raftnet
+[extensions]
+subjectKeyIdentifier = hash
+"""
+
+
+def make_key_pair(extensions: str = "", days: int = _CENTURY_DAYS) -> tuple[bytes, bytes]:
+    """Return a P-256 key and its self-signed certificate, both as PEM. `extensions` are lines in
+    OpenSSL's configuration syntax. Raises RaftnetError or OSError."""
+    # Two steps, because `req -newkey ec` is reported to make unusable keys on macOS.
+    with tempfile.TemporaryDirectory() as folder:
+        key = _openssl(folder, "ecparam", "-name", "prime256v1", "-genkey", "-noout")
+        write_private(os.path.join(folder, "key"), key)
+        write_private(os.path.join(folder, "config"), (_CONFIG + extensions).encode())
+        return key, _openssl(folder, "req", "-new", "-x509", "-sha256", "-key", "key",
+                             "-config", "config", "-days", str(days))
+
+
+def _openssl(folder: str, *arguments: str) -> bytes:
+    try:
+        done = subprocess.run(["openssl", *arguments], cwd=folder, stdin=subprocess.DEVNULL,
+                              capture_output=True, timeout=_OPENSSL_S_MAX, check=False)
+    except FileNotFoundError as error:
+        raise RaftnetError("the program `openssl` is needed to make a certificate: install the "
+                           "package openssl, or make the file on another machine") from error
+    except subprocess.TimeoutExpired as error:
+        raise RaftnetError(f"`openssl {arguments[0]}` did not finish: check that it works"
+                           ) from error
+    if done.returncode or not done.stdout:
+        said = " ".join(done.stderr.decode(errors="replace").split())[:200]
+        raise RaftnetError(f"`openssl {arguments[0]}` failed ({said}): install a current openssl, "
+                           "or make the file on another machine")
+    return done.stdout
+
+
+def write_private(path: str, data: bytes) -> None:
+    """Write a new file that only its owner can read. Raises OSError, and then leaves no file."""
+    file = open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600))  # noqa: SIM115
+    try:
+        with file:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+    except BaseException:
+        with contextlib.suppress(OSError):
+            os.remove(path)
+        raise
+
+
+def create_secret(path: str) -> None:
+    """Write a new secret file. Raises RaftnetError, also if the file exists."""
+    try:
+        block = (f"-----BEGIN {SECRET_LABEL}-----\n"
+                 f"{base64.b64encode(os.urandom(SECRET_BYTES)).decode()}\n"
+                 f"-----END {SECRET_LABEL}-----\n")
+        data = b"".join(make_key_pair()) + block.encode()
+        _try_handshake(data)
+        write_private(path, data)
+    except FileExistsError as error:
+        raise RaftnetError(f"{path!r} exists, and a secret file is never replaced: choose another "
+                           "name") from error
+    except OSError as error:
+        raise RaftnetError(f"cannot write the secret file {path!r}: {os_error_text(error)}; "
+                           "check its folder and the free space") from error
+
+
+def _try_handshake(data: bytes) -> None:
+    """Raise RaftnetError unless Python's OpenSSL can use what the program `openssl` made."""
+    with tempfile.TemporaryDirectory() as folder:
+        path = os.path.join(folder, "secret")
+        write_private(path, data)
+        try:
+            secret = read_secret(path)
+            server, client = Certificates([secret]).accept(), Tls.client([secret.credential()])
+            server.handshake(client.handshake(server.handshake(client.handshake())))
+        except RaftnetError as error:
+            raise RaftnetError("this `openssl` makes keys that Python cannot use: install a "
+                               "current one, or make the file on another machine") from error

@@ -1,0 +1,163 @@
+"""TLS 1.3 without I/O: the caller passes in the bytes that it received, and sends those returned.
+
+Nodes, both clients and the web process use it. The sockets of `ssl` and of asyncio cannot
+half-close, and asyncio's take 280 KiB each. Half-close by TCP alone.
+"""
+
+import functools
+import ssl
+from collections.abc import Sequence
+from typing import Self
+
+from raftnet.errors import FrameError, PinError
+from raftnet.security.credentials import Credential
+from raftnet.security.secret import Secret, damaged, pin_of
+
+FIRST_BYTE = 0x16           # of a handshake; a frame begins with 0
+# The largest record. A MemoryBIO never shrinks, so it is never given more at once.
+RECORD_BYTES = 16 * 1024
+_NAME_SUFFIX = ".raftnet"
+
+
+class Tls:
+    """One end of a connection. Its methods raise FrameError, after which it is of no use."""
+
+    __slots__ = ("_credentials", "_incoming", "_is_fresh", "_outgoing", "_ssl", "credential",
+                 "has_ended", "is_established")
+
+    def __init__(self, context: ssl.SSLContext, credentials: Sequence[Credential] = ()) -> None:
+        """Make the server's end. Clients use `client`."""
+        self.is_established = False
+        self.has_ended = False                      # the other end has sent close_notify
+        self.credential: Credential | None = None   # of a client: the one whose pin matched
+        self._credentials = credentials
+        self._is_fresh = True
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        name = credentials[0].pin + _NAME_SUFFIX if credentials else None
+        self._ssl = context.wrap_bio(self._incoming, self._outgoing, name is None, name)
+
+    @classmethod
+    def client(cls, credentials: Sequence[Credential]) -> Self:
+        """Return a client's end, which asks for the first pin and accepts any of them."""
+        assert credentials
+        return cls(_client_context(), credentials)
+
+    @property
+    def context(self) -> ssl.SSLContext:
+        """The context whose certificate a server has shown."""
+        return self._ssl.context
+
+    def handshake(self, data: bytes = b"") -> bytes:
+        """Continue the handshake, and return the bytes to send. A client starts with no data.
+
+        Once `is_established`, `decrypt(b"")` returns any data that came with the handshake. A
+        client raises PinError if the server has another certificate or answers without TLS."""
+        if data and self._is_fresh:
+            self._is_fresh = False
+            if self._credentials and data[0] == 0:
+                raise PinError("it has no secret and answers without TLS", is_plain=True)
+        self._incoming.write(data)
+        try:
+            self._ssl.do_handshake()
+        except ssl.SSLWantReadError:
+            return self._outgoing.read()
+        except ssl.SSLError as error:
+            raise FrameError(f"the TLS handshake failed: {_reason(error)}") from None
+        if self._credentials:
+            pin = pin_of(self._ssl.getpeercert(binary_form=True) or b"")
+            self.credential = next((one for one in self._credentials if one.pin == pin), None)
+            if self.credential is None:
+                raise PinError(f"it has another secret (pin {pin})")
+        self.is_established = True
+        return self._outgoing.read()
+
+    def encrypt(self, data: bytes | memoryview) -> bytes:
+        """Return the records for this data. They must all be sent, in order."""
+        if len(data) > RECORD_BYTES:
+            view = memoryview(data)
+            return b"".join([self.encrypt(view[start:start + RECORD_BYTES])
+                             for start in range(0, len(view), RECORD_BYTES)])
+        try:
+            self._ssl.write(data)
+        except ssl.SSLError as error:
+            raise FrameError(f"TLS failed: {_reason(error)}") from None
+        return self._outgoing.read()
+
+    def decrypt(self, data: bytes | memoryview) -> bytes:
+        """Return the contents of the records that are now complete; this may be nothing."""
+        if len(data) > RECORD_BYTES:
+            view = memoryview(data)
+            return b"".join([self.decrypt(view[start:start + RECORD_BYTES])
+                             for start in range(0, len(view), RECORD_BYTES)])
+        if self.has_ended:
+            return b""
+        incoming, plain = self._incoming, []
+        incoming.write(data)
+        try:
+            while incoming.pending:             # each read returns one record
+                if not (record := self._ssl.read(RECORD_BYTES)):
+                    self.has_ended = True
+                    break
+                plain.append(record)
+        except ssl.SSLWantReadError:
+            pass
+        except ssl.SSLZeroReturnError:
+            self.has_ended = True
+        except ssl.SSLError as error:
+            raise FrameError(f"a TLS record is damaged: {_reason(error)}") from None
+        return b"".join(plain)
+
+
+def _reason(error: ssl.SSLError) -> str:
+    return (getattr(error, "reason", None) or str(error)).lower().replace("_", " ")
+
+
+def _new_context(protocol: int) -> ssl.SSLContext:
+    context = ssl.SSLContext(protocol)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.set_ecdh_curve("prime256v1")        # the default is seven times slower in OpenSSL 3.0
+    return context
+
+
+@functools.cache
+def _client_context() -> ssl.SSLContext:
+    context = _new_context(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE      # the pin replaces both
+    return context
+
+
+def server_context(certificate_path: str, key_path: str | None = None) -> ssl.SSLContext:
+    """Return a server's context. Raises OSError, of which ssl.SSLError is a subclass."""
+    context = _new_context(ssl.PROTOCOL_TLS_SERVER)
+    context.num_tickets = 0
+    context.load_cert_chain(certificate_path, key_path, password="")    # never prompt for one
+    return context
+
+
+class Certificates:
+    """The certificates of a node's secrets. A client selects one by its server name, PIN.raftnet,
+    and otherwise gets the first. Raises MalformedError if a secret file cannot be used."""
+
+    def __init__(self, secrets: Sequence[Secret]) -> None:
+        self._secrets: dict[ssl.SSLContext, Secret] = {}
+        for secret in secrets:
+            try:
+                self._secrets[server_context(secret.path)] = secret
+            except OSError as error:
+                raise damaged(secret.path, "OpenSSL rejects its key or certificate") from error
+        self._first = next(iter(self._secrets))
+        if len(secrets) > 1:
+            self._first.sni_callback = self._select
+
+    def _select(self, end: ssl.SSLSocket | ssl.SSLObject, name: str | None, _: object) -> None:
+        for context, secret in self._secrets.items():
+            if name == secret.pin + _NAME_SUFFIX:
+                end.context = context
+
+    def accept(self) -> Tls:
+        """Return the server's end of a new connection."""
+        return Tls(self._first)
+
+    def secret_of(self, tls: Tls) -> Secret:
+        """Return the secret whose certificate was shown on this connection."""
+        return self._secrets[tls.context]

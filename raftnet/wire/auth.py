@@ -1,0 +1,58 @@
+"""The bodies of AUTH and AUTH_REPLY (protocol.md, Authentication)."""
+
+import struct
+from enum import IntEnum
+from typing import NamedTuple
+
+from raftnet.errors import MalformedError
+from raftnet.wire import fields
+from raftnet.wire.requests import check_end, pack_string, unpack_head, unpack_string
+
+_REPLY = struct.Struct(">BQ")
+
+
+class Role(IntEnum):
+    """The rights of a token. Each role includes the lower ones."""
+
+    READ = 1
+    WRITE = 2
+    ADMIN = 3
+    ROOT = 4        # whoever holds the secret file: the nodes and the owner
+
+
+class Grant(NamedTuple):
+    """The rights of a connection."""
+
+    role: Role
+    expires_ms: int = 0     # Unix time; 0: never
+    prefix: bytes = b""     # of the queues, keys and locks that it may use
+
+
+ROOT_GRANT = Grant(Role.ROOT)
+
+
+def encode_auth(token: str) -> bytes:
+    """Return the body of AUTH."""
+    return pack_string(token)
+
+
+def decode_auth(body: bytes) -> str:
+    """Return the token. Raises MalformedError."""
+    token, end = unpack_string(body, 0)
+    check_end(end, body, "AUTH")
+    return token
+
+
+def encode_auth_reply(grant: Grant) -> bytes:
+    """Return the body of AUTH_REPLY."""
+    return _REPLY.pack(grant.role, grant.expires_ms) + fields.encode_text(grant.prefix)
+
+
+def decode_auth_reply(body: bytes) -> Grant:
+    """Raises MalformedError."""
+    role, expires_ms = unpack_head(_REPLY, body, "AUTH_REPLY")
+    if not Role.READ <= role <= Role.ROOT:
+        raise MalformedError(f"AUTH_REPLY: role {role} is unknown")
+    prefix, end = fields.take_text(body, _REPLY.size)
+    check_end(end, body, "AUTH_REPLY")
+    return Grant(Role(role), expires_ms, prefix)
