@@ -25,7 +25,7 @@ _SPECIAL = 75               # a message that has anything special, or whose queu
 _KNOWN = 125                # one with a deduplication id
 SERVED = 250                # who waits for it
 _MOVED = 120                # a message that goes elsewhere
-_LISTED = 35                # a key or a queue
+_LISTED = 35                # a key, a queue or a token
 _CONDITION = 50
 _RECEIPT_BYTES = 16
 _PASSED_PER_MOVED = 10      # dead letters that are looked at for each that may go
@@ -181,7 +181,9 @@ class _Counter:
         return self._added + (0 if queue is None else queue.ready())
 
     def add_listed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
-        there_are = len(self._executor.kv.by_key) + len(self._executor.queues.by_name)
+        executor = self._executor
+        there_are = (len(executor.kv.by_key) + len(executor.queues.by_name)
+                     + len(executor.tokens.by_name))
         self.work += _LISTED * min(_u32(data, end - 4)[0], there_are)
 
     def add_enqueued(self, cost: Cost, data: bytes, start: int, end: int) -> None:

@@ -13,10 +13,10 @@ more of those than it has bytes itself.
 The straight lines (enqueue_runs, dequeue_single) are for ordinary queues
 (queue.py), and all that they know of the rest is that flag.
 
-The other operations are in enqueues.py, queueoperations.py, moves.py and kvoperations.py. Their
-classes get this object, use only its public names, and have handlers (handlers.py). The function
-that a handler returns reports each queue that it changes with `touched`. Where `journal` is not
-None it appends the (function, *arguments) that undo each change.
+The other operations are in enqueues.py, queueoperations.py, moves.py, kvoperations.py and
+tokens.py. Their classes get this object, use only its public names, and have handlers
+(handlers.py). The function that a handler returns reports each queue that it changes with
+`touched`. Where `journal` is not None it appends the (function, *arguments) that undo each change.
 """
 
 from collections.abc import Callable
@@ -39,6 +39,7 @@ from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES, Item, Queue
 from raftnet.machine.queueoperations import QueueOperations
 from raftnet.machine.queues import Queues
 from raftnet.machine.senttimes import SPARE, forget
+from raftnet.machine.tokens import TokenOperations, Tokens
 from raftnet.machine.waits import Wait, Waits
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.operations import LISTS, Operation
@@ -58,6 +59,7 @@ class Executor:
         self.waits = Waits()
         self.leases = Leases()
         self.kv = KeyValue()
+        self.tokens = Tokens()
         self.next_message_id = 1        # one counter for all queues; places are taken from it too
         self.configured = 0             # queues that have settings
         self.dedup_count = 0            # deduplication ids of all queues
@@ -77,6 +79,7 @@ class Executor:
         self.room = 0                   # bytes that this request's results may still have
         self.listings = 0               # QUEUES that this request may still ask
         self.moves = 0                  # what it may still move or pass over without returning it
+        self.is_alone = True            # False during a request of several commands
         self.journal: list[tuple] | None = None     # what to undo; None: not inside a list
         self._touched: dict[bytes, None] = {}       # queues, in the order of the first time
         # The last DEQUEUE of one message, and its queue: consumers send the same bytes for ever.
@@ -85,7 +88,8 @@ class Executor:
         self._enqueues = Enqueues(self, self.deliveries)
         self._queue_operations = QueueOperations(self, self.deliveries)
         self._handlers = handlers_of(self, self._enqueues, self._queue_operations,
-                                     Moves(self, self.deliveries), KvOperations(self))
+                                     Moves(self, self.deliveries), KvOperations(self),
+                                     TokenOperations(self))
 
     def release(self) -> None:
         """Of no use any more: let go of the modules of operations, which hold on to this object, so

@@ -82,7 +82,7 @@ class Applied:
 
 
 class Machine:
-    """Queues, waits, leases, keys and sessions as of `applied_index`."""
+    """Queues, waits, leases, keys, tokens and sessions as of `applied_index`."""
 
     def __init__(self, machine_config: MachineConfig, wire_config: WireConfig):
         self.applied_index = 0
@@ -477,12 +477,14 @@ class Machine:
             return requests.encode_reply_results(first, [result]), False, None
         close = False
         results = []
+        executor.is_alone = count == 1
         for piece in pieces:
             if piece == _CLOSE_COMMAND and session_id is not None:
                 close = True
                 results.append((OK, b""))
             else:
                 results.append(executor.perform(piece))
+        executor.is_alone = True
         if (runs is not None and all(status == OK for status, _ in results)
                 and executor.next_message_id - next_id == sum(len(run[1]) for run in runs[0])):
             return requests.encode_reply_enqueued(first, count, next_id), close, None

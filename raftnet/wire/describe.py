@@ -9,11 +9,11 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire import commands, kvcommands, queuecommands, requests, transactions
+from raftnet.wire import commands, kvcommands, queuecommands, requests, tokens, transactions
 from raftnet.wire import describeresults as results
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import (MESSAGES_SHOWN, describe_bytes, describe_list,
-                                         describe_name, describe_settings)
+                                         describe_name, describe_rights, describe_settings)
 from raftnet.wire.fields import decode_name
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.operations import LISTS, Operation
@@ -196,6 +196,14 @@ def _kv_list(command: bytes) -> str:
             + (f"after {describe_name(after)} " if after else "") + f"limit {limit}")
 
 
+# --- commands on tokens
+
+
+def _token_put(command: bytes) -> str:
+    name, role, prefix, expires_ms, _ = tokens.decode_token_put(command)
+    return f"{describe_name(name.encode('latin-1'))} {describe_rights(role, prefix, expires_ms)}"
+
+
 # --- lists of commands
 
 
@@ -284,6 +292,10 @@ _TEXTS = {
     Operation.KV_PUT: _Texts(_kv_put, results.key_version, _CONFLICT),
     Operation.KV_DELETE: _Texts(_kv_delete, results.key_version, _CONFLICT),
     Operation.KV_LIST: _Texts(_kv_list, results.key_list),
+    Operation.TOKEN_PUT: _Texts(_token_put, results.token_id),
+    Operation.TOKEN_DELETE: _Texts(_name, results.in_hex),
+    Operation.TOKENS: _Texts(_queues, results.token_list),
+    Operation.FORBIDDEN: _Texts(lambda _: "", results.in_hex),
 }
 
 

@@ -1,9 +1,10 @@
 """The text form of each kind of result; describe.py picks one by operation, and has the rules."""
 
-from raftnet.wire import commands, kvcommands, queueresults, transactions
+from raftnet.wire import commands, kvcommands, queueresults, tokens, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import (MESSAGE_BYTES_SHOWN, describe_bytes, describe_list,
-                                         describe_name, describe_number, describe_settings)
+                                         describe_name, describe_number, describe_rights,
+                                         describe_settings)
 from raftnet.wire.queueresults import Description, Event, Inspected, Leased, Outcome, Reason
 
 
@@ -167,3 +168,17 @@ def found_instead(payload: bytes) -> str:
 
 def failing_condition(payload: bytes) -> str:
     return f"condition {transactions.decode_conflict_result(payload)}"
+
+
+# --- of tokens
+
+
+def token_id(payload: bytes) -> str:
+    return f"id {tokens.decode_token_put_result(payload):016x}"
+
+
+def token_list(payload: bytes) -> str:
+    more, rows = tokens.decode_tokens_result(payload)
+    shown = (f"{row.name} (id {row.id:016x} "
+             f"{describe_rights(row.role, row.prefix, row.expires_ms)})" for row in rows)
+    return describe_list(shown, len(rows)) + (" and more tokens" if more else "")

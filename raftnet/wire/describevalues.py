@@ -4,6 +4,7 @@ import json
 from collections.abc import Iterable
 from itertools import islice
 
+from raftnet.wire.auth import Role
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
 
 MESSAGE_BYTES_SHOWN = 200
@@ -56,3 +57,10 @@ def describe_settings(settings: dict[int, int | bytes]) -> str:
             value = describe_number(Expired, value)
         texts.append(f"{describe_number(Setting, setting)} {value}")
     return " ".join(texts)
+
+
+def describe_rights(role: int, prefix: bytes, expires_ms: int) -> str:
+    """Return the role of a token, with its prefix and expiry if it has them."""
+    return (f"role {describe_number(Role, role)}"
+            + (f" prefix {describe_name(prefix)}" if prefix else "")
+            + (f" expires {expires_ms} ms" if expires_ms else ""))

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, Self
 # The highest version of the replicated state that this program knows (peers.md, Programs of several
 # versions). An operation is added with a version of its own, and is refused everywhere until the
 # membership says that every member knows that version.
-STATE_VERSION = 3
+STATE_VERSION = 4
 
 
 class Per(Enum):
@@ -26,7 +26,7 @@ class Per(Enum):
     HELD = auto()       # like READY, including delayed and leased messages
     MOVED = auto()      # each dead letter that may be moved, up to the limit that ends the command
     SCANNED = auto()    # like MOVED, and each message that REDRIVE_WITH may skip
-    LISTED = auto()     # each queue or key, up to the limit that ends the command
+    LISTED = auto()     # each queue, key or token, up to the limit that ends the command
 
 
 class Cost(NamedTuple):
@@ -109,8 +109,12 @@ class Operation(IntEnum):
     PURGE_WITH = Row(27, 3, "purge", Cost(Per.HELD, 100, 110), Memory.NONE)
     REDRIVE_WITH = Row(28, 3, "redrive", Cost(Per.SCANNED), Memory.NONE)
     DESCRIBE_WITH = Row(29, 3, "describe_with", Cost(Per.BYTE), Memory.NONE, reads=True)
+    TOKEN_PUT = Row(30, 4, "token create", Cost(Per.COMMAND), Memory.NONE)
+    TOKEN_DELETE = Row(31, 4, "token revoke", Cost(Per.COMMAND), Memory.NONE, may_miss=True)
     CANCEL = Row(32, 1, "cancel", Cost(Per.COMMAND), Memory.NONE, hidden=True)
     TIME = Row(33, 1, "time", Cost(Per.COMMAND), Memory.NONE, hidden=True)
+    TOKENS = Row(34, 4, "token list", Cost(Per.LISTED), Memory.NONE, reads=True)
+    FORBIDDEN = Row(35, 4, "forbidden", Cost(Per.COMMAND), Memory.NONE)
 
 
 ROWS = tuple(operation.row for operation in Operation)

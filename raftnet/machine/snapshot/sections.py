@@ -19,7 +19,7 @@ from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
 from raftnet.machine.queue import Queue
 from raftnet.machine.snapshot import (keysections, messagesection, queuesections, sentsection,
-                                      sessionsections)
+                                      sessionsections, tokensection)
 from raftnet.machine.snapshot.queuesections import plain_of
 from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item, take_column,
                                                    take_name)
@@ -41,6 +41,7 @@ class SectionNumber(IntEnum):
     KEYS = 11
     CLOSED_SESSIONS = 12
     SENT = 13
+    TOKENS = 14
     END = 255           # how many items there were (state.py)
 
 
@@ -119,6 +120,7 @@ SECTIONS = (
     Section(SectionNumber.CLOSED_SESSIONS, 3, sessionsections.closed_items,
             sessionsections.ClosedLoader),
     Section(SectionNumber.SENT, 3, sentsection.sent_items, sentsection.SentLoader),
+    Section(SectionNumber.TOKENS, 4, tokensection.token_items, tokensection.TokenLoader),
 )
 
 

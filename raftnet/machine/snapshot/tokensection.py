@@ -1,0 +1,54 @@
+"""The section of tokens in a snapshot: the highest serial, then the rows in order of their names.
+
+The section has no items until the first token is created.
+"""
+
+import struct
+from collections.abc import Iterator
+
+from raftnet.errors import MalformedError
+from raftnet.machine.machine import Machine
+from raftnet.machine.snapshot.sectionitems import take
+from raftnet.wire.tokens import TOKENS_MAX, encode_row, serial_of, take_row
+
+_SERIAL = struct.Struct(">I")
+
+
+def token_items(machine: Machine) -> Iterator[bytes]:
+    """Yield the section's items."""
+    table = machine.executor.tokens
+    if table.serial:
+        yield _SERIAL.pack(table.serial)
+    for name in table.names.after(b""):
+        yield encode_row(table.by_name[name.decode()])
+
+
+class TokenLoader:
+    """The loader of that section."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._table = machine.executor.tokens
+        self._name = ""             # of the last row
+        self._serials: set[int] = set()
+
+    def item(self, piece: bytes, offset: int, first: bool) -> int:
+        """Load the serial or one row, and return the offset after it."""
+        table = self._table
+        if not table.serial:
+            (table.serial,) = take(_SERIAL, piece, offset)
+            if not table.serial:
+                raise MalformedError("state: the highest serial of tokens is 0")
+            return offset + _SERIAL.size
+        row, offset = take_row(piece, offset)
+        serial = serial_of(row.id)
+        if row.name <= self._name or not 1 <= serial <= table.serial or serial in self._serials:
+            raise MalformedError("state: tokens are not in order, or one has an impossible serial")
+        if len(table.by_name) >= TOKENS_MAX:
+            raise MalformedError(f"state: more than {TOKENS_MAX} tokens")
+        self._name = row.name
+        self._serials.add(serial)
+        table.add(row)
+        return offset
+
+    def end(self) -> None:
+        """Do nothing: the section may end after any item."""

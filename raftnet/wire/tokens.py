@@ -1,0 +1,144 @@
+"""The commands on the table of tokens, and their results (protocol.md, Authentication).
+
+No command and no result contains a token. The MAC is computed from the secret, which the replicated
+state does not have. As in commands.py, an encoder returns a command with its length and a decoder
+takes it without. Decoders raise MalformedError.
+"""
+
+import re
+import struct
+from typing import NamedTuple
+
+from raftnet.errors import MalformedError
+from raftnet.wire import fields
+from raftnet.wire.auth import Role
+from raftnet.wire.operations import Operation
+
+TOKENS_MAX = 10_000
+SERIAL_MAX = 0xFFFF_FFFF
+_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
+_PUT = struct.Struct(">BQI")        # role, expiry, the random half of the ID
+_ROW = struct.Struct(">BQQ")        # role, expiry, ID
+_PAGE = struct.Struct(">BI")        # more, count
+_U32 = struct.Struct(">I")
+_U64 = struct.Struct(">Q")
+PAGE_HEAD_BYTES = _PAGE.size
+
+
+class TokenRow(NamedTuple):
+    """A token's entry in the replicated state."""
+
+    name: str
+    id: int             # the serial in the upper 32 bits, a random number in the lower ones
+    role: Role
+    prefix: bytes
+    expires_ms: int     # Unix time; 0: never
+
+
+def serial_of(token_id: int) -> int:
+    """Return the serial that the state gave to the token with this ID."""
+    return token_id >> 32
+
+
+def why_invalid(name: str, role: int, prefix: bytes) -> str:
+    """Return the rule that a token with these properties would break, or "" if there is none."""
+    if not _NAME.fullmatch(name):
+        return "a token's name has 1 to 63 of a-z, 0-9, _ and -, and starts with a letter or digit"
+    if name == "root":
+        return "the name root is reserved for the secret file"
+    if not Role.READ <= role <= Role.ADMIN:
+        return "a token's role is read, write or admin"
+    if role == Role.ADMIN and prefix:
+        return "an admin token has no prefix"
+    return ""
+
+
+def _take_name(data: bytes, offset: int) -> tuple[str, int]:
+    name, end = fields.take_name(data, offset)
+    return name.decode("latin-1"), end      # never fails; `why_invalid` checks the form
+
+
+def encode_token_put(name: str, role: int, prefix: bytes, expires_ms: int, random: int) -> bytes:
+    """Return a TOKEN_PUT. `random` is a u32. The result is the new token's ID."""
+    return fields.encode_command(Operation.TOKEN_PUT, fields.encode_name(name.encode()),
+                                 fields.encode_text(prefix), _PUT.pack(role, expires_ms, random))
+
+
+def decode_token_put(command: bytes) -> tuple[str, int, bytes, int, int]:
+    """Return the arguments of `encode_token_put`, unchecked."""
+    name, offset = _take_name(command, 1)
+    prefix, offset = fields.take_text(command, offset)
+    role, expires_ms, random = fields.take_rest(_PUT, command, offset)
+    return name, role, prefix, expires_ms, random
+
+
+def encode_token_put_result(token_id: int) -> bytes:
+    """Return the result of a TOKEN_PUT."""
+    return _U64.pack(token_id)
+
+
+def decode_token_put_result(payload: bytes) -> int:
+    """Return the new token's ID."""
+    return fields.take_rest(_U64, payload, 0)[0]
+
+
+def encode_token_delete(name: str) -> bytes:
+    """Return a TOKEN_DELETE. Its status is OK, or EMPTY if no token has the name."""
+    return fields.encode_command(Operation.TOKEN_DELETE, fields.encode_name(name.encode()))
+
+
+def decode_token_delete(command: bytes) -> str:
+    """Return the name."""
+    return fields.decode_name(command).decode("latin-1")
+
+
+def encode_tokens(after: str = "", limit: int = TOKENS_MAX) -> bytes:
+    """Return a TOKENS, which lists up to `limit` rows whose names sort after `after`."""
+    return fields.encode_command(Operation.TOKENS, fields.encode_text(after.encode()),
+                                 _U32.pack(limit))
+
+
+def decode_tokens(command: bytes) -> tuple[str, int]:
+    """Return the arguments of `encode_tokens`."""
+    after, offset = fields.take_text(command, 1)
+    return after.decode("latin-1"), fields.take_rest(_U32, command, offset)[0]
+
+
+def encode_row(row: TokenRow) -> bytes:
+    """Return a row as it is written in the result of TOKENS and in a snapshot."""
+    return (fields.encode_name(row.name.encode()) + fields.encode_text(row.prefix)
+            + _ROW.pack(row.role, row.expires_ms, row.id))
+
+
+def take_row(data: bytes, offset: int) -> tuple[TokenRow, int]:
+    """Return the row at `offset`, and the offset after it."""
+    name, offset = _take_name(data, offset)
+    prefix, offset = fields.take_text(data, offset)
+    (role, expires_ms, token_id), offset = fields.take(_ROW, data, offset)
+    if rule := why_invalid(name, role, prefix):
+        raise MalformedError(rule)
+    return TokenRow(name, token_id, Role(role), prefix, expires_ms), offset
+
+
+def encode_tokens_result(more: bool, encoded_rows: list[bytes]) -> bytes:
+    """Return the result of a TOKENS."""
+    return _PAGE.pack(more, len(encoded_rows)) + b"".join(encoded_rows)
+
+
+def decode_tokens_result(payload: bytes) -> tuple[bool, list[TokenRow]]:
+    """Return whether more rows follow the last one, and the rows."""
+    (more, count), offset = fields.take(_PAGE, payload, 0)
+    rows = []
+    for _ in range(count):
+        row, offset = take_row(payload, offset)
+        rows.append(row)
+    fields.check_end(payload, offset)
+    return bool(more), rows
+
+
+def encode_forbidden() -> bytes:
+    """Return the command that a leader puts in place of one that the token does not allow.
+
+    Bytes after the operation are ignored, so it is enough to overwrite a command's first byte.
+    """
+    return fields.encode_command(Operation.FORBIDDEN)
