@@ -1,8 +1,8 @@
 """Addresses as people type and paste them, into the one form that is kept.
 
 Rules: quotes, `http://`, a slash at the end, blanks and wide signs around or between addresses say
-nothing and are left out. What asks for more than an address can give is refused: encryption, a
-path, a user. What an address is at all: raftnet/wire/address.py.
+nothing and are left out. What asks for more than an address can give is refused: a scheme for
+TLS, a path, a user. What an address is at all: raftnet/wire/address.py.
 """
 
 import ipaddress
@@ -31,8 +31,12 @@ def _read_address(text: str) -> str:
     word = text.translate(_WIDE).strip(_AROUND + ",;")
     scheme, mark, rest = word.partition("://")
     if mark and scheme.lower() in _ENCRYPTED:
-        raise MalformedError(f"{text!r}: nodes speak no {scheme}, there is no encryption yet: "
-                             f"write {_host_and_port(rest)}")
+        raise MalformedError(f"{text!r}: nodes speak no {scheme}, and a scheme enables no "
+                             f"encryption: write {_host_and_port(rest)}, and for TLS use --secret "
+                             "FILE or a raftnet:// URL")
+    if scheme.lower() == "raftnet" and "@" in rest:
+        raise MalformedError("a URL stands where an address is needed: write HOST:PORT here, and "
+                             "give the URL alone, with -s or in RAFTNET_URL")
     word = (rest if mark else word).rstrip("/")
     if "/" in word or "@" in word:
         raise MalformedError(f"{text!r} has more than an address: write {_host_and_port(word)}")

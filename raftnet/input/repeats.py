@@ -1,12 +1,18 @@
 """An argument parser that warns if a repeated option discards a value, as in `-q a -q b`.
 
 The last value wins, as always in argparse. Values are compared after parsing, so `--wait 60s --wait
-1m` gets no warning.
+1m` gets no warning. The parser also keeps tokens out of its messages, and keeps abbreviations
+working when an option is added.
 """
 
 import argparse
 import sys
-from typing import Any
+from typing import Any, NoReturn
+
+from raftnet.input.redaction import hide_tokens
+
+# These were added after a release, so they yield to other options: --se still means --servers.
+_NEWER_OPTIONS = ("--secret",)
 
 
 class RepeatWarningParser(argparse.ArgumentParser):
@@ -29,13 +35,21 @@ class RepeatWarningParser(argparse.ArgumentParser):
         for option, (*earlier, (used, used_text)) in self._given.items():
             ignored = dict.fromkeys(repr(text) for value, text in earlier if value != used)
             if ignored:
-                self.warn(f"{option} was given more than once: using {used_text!r}, ignoring "
-                          f"{', '.join(ignored)}")
+                self.warn(hide_tokens(f"{option} was given more than once: using {used_text!r}, "
+                                      f"ignoring {', '.join(ignored)}"))
         return parsed
 
     def warn(self, text: str) -> None:
         """Print a warning on stderr."""
         self._print_message(f"{self.prog}: {text}\n", sys.stderr)
+
+    def error(self, message: str) -> NoReturn:
+        """Print the usage and the message, and exit with status 2."""
+        super().error(hide_tokens(message))
+
+    def _get_option_tuples(self, option_string: str) -> Any:
+        found = super()._get_option_tuples(option_string)
+        return [each for each in found if each[1] not in _NEWER_OPTIONS] or found
 
     def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
         # argparse has no public hook that sees every occurrence of an option
