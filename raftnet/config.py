@@ -129,6 +129,9 @@ class NetConfig:
     member_connections: int = 32            # places that are kept for other nodes
     guests_max: int = 64                    # who comes beyond these may ask for little
     guest_ms: int = 100                     # and keeps that place for so long at least
+    strangers_max: int = 1_024              # with a secret: connections before their AUTH
+    stranger_ms_min: int = 1_000            # after this, one may lose its slot to a newer one
+    stranger_ms_max: int = 30_000           # after this, it is closed
     idle_ms: int = 5_000                    # a client without anything under way: then another one
                                             # may have its place
     dial_timeout_ms: int = 3_000            # to connect and be greeted; more where that was slow

@@ -12,6 +12,7 @@ from raftnet.errors import ErrorCode
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.raft.types import Job, Message
 from raftnet.wire.durations import Durations
+from raftnet.wire.statistics import Table
 
 
 class Links(Protocol):
@@ -68,6 +69,8 @@ class ServerNumbers(NamedTuple):
     buffer_bytes_max: int
     disk_free_bytes: int | None     # None: not known
     syncs: Durations                # of the disk, from the order until all of it was durable
+    security: dict[str, int] | None = None                  # these two: only with a secret
+    outdated_callers: Callable[[], Table] | None = None
 
 
 AskServer = Callable[[], ServerNumbers]

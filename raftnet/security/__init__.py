@@ -2,3 +2,5 @@
 
 Importing `ssl` is slow, so programs import tls.py only when they have a secret or a credential.
 """
+
+SECRET_VARIABLE = "RAFTNET_SECRET_FILE"

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from raftnet.errors import MalformedError, os_error_text
 from raftnet.security.credentials import ROOT_ID, ROOT_NAME, Credential, read_token
 
-SECRET_VARIABLE = "RAFTNET_SECRET_FILE"
 SECRET_LABEL, SECRET_BYTES = "RAFTNET SECRET", 32
 _FILE_BYTES_MAX = 64 * 1024
 

@@ -10,11 +10,11 @@ import os
 import random
 import sys
 from collections.abc import Callable, Iterable
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from raftnet import IS_CHECKOUT, NODE_COMMAND, VERSION
 from raftnet.config import Config, NetConfig, RaftConfig, SnapshotConfig
-from raftnet.errors import MalformedError, RaftnetError, StorageError
+from raftnet.errors import MalformedError, PinError, RaftnetError, StorageError
 from raftnet.input.addresses import is_loopback, read_address, read_addresses
 from raftnet.input.paths import read_path
 from raftnet.input.quantities import SIZE_FORMS, read_size, read_time
@@ -28,6 +28,7 @@ from raftnet.server.clonecheck import runs_at
 from raftnet.server.configfile import read_settings
 from raftnet.server.foreignprotocol import Foreign
 from raftnet.server.memory import limit_memory
+from raftnet.server.secretoption import load_security, mark_secured, secret_paths
 from raftnet.server.server import Server
 from raftnet.storage.defaultpaths import (PARENT_NAME, directory_name, installed_parent,
                                           relative_path_warning)
@@ -36,6 +37,9 @@ from raftnet.storage.healing import open_store
 from raftnet.storage.metafile import IDENTITY_NAME
 from raftnet.storage.store import Store
 from raftnet.wire.address import parse_address
+
+if TYPE_CHECKING:
+    from raftnet.server.security import Security
 
 _PROGRAM = NODE_COMMAND.removeprefix("python3 ")
 _SIZE_MIN = 4096
@@ -115,7 +119,7 @@ def _choice(name: str, words: Iterable[str]) -> Callable[[str], str]:
 
 # What reads a setting of --config: the functions of the options.
 _KINDS = {"data": _path, "restore": _path, "bind": _address, "join": _address, "memory": _memory,
-          "snapshot_after": _size, "keep_log": _size, "heartbeat": _heartbeat,
+          "secret": _path, "snapshot_after": _size, "keep_log": _size, "heartbeat": _heartbeat,
           "quorum": _choice("quorum", QUORUM_RULE_NAMES.values()),
           "log_level": _choice("log_level", LEVELS), "log_format": _choice("log_format", FORMATS)}
 
@@ -161,6 +165,8 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--snapshot-after", metavar="SIZE", type=_size, default=64 << 20,
                         help="make a snapshot when the log has grown by this much, and by twice "
                         "the last snapshot (64M, 1.5G; default: 64M)")
+    parser.add_argument("--s", dest="snapshot_after", type=_size, default=argparse.SUPPRESS,
+                        help=argparse.SUPPRESS)     # a released abbreviation; --secret shares it
     parser.add_argument("--keep-log", metavar="SIZE", type=_size, default=16 << 20,
                         help="how much of the log to keep below a snapshot, for slow followers "
                         "(default: 16M)")
@@ -174,9 +180,13 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--no-healing", action="store_true",
                         help="refuse to start when files are damaged, instead of setting "
                         "them aside and rejoining as a new node")
+    parser.add_argument("--secret", metavar="FILE", type=_path, action="append",
+                        help="the cluster's secret file, from `raftnet secret new`: require TLS "
+                        "and a token; twice (new, then old) while the secret is being changed "
+                        "(default: $RAFTNET_SECRET_FILE)")
     parser.add_argument("--insecure", action="store_true",
-                        help="allow an address other than loopback: everybody who can reach it is "
-                        "trusted")
+                        help="trust everybody who can reach this node: allows an address other "
+                        "than loopback without --secret, and connections without TLS with it")
     parser.add_argument("--log-level", type=str.lower, choices=list(LEVELS), default="info",
                         help="(default: %(default)s)")
     parser.add_argument("--log-format", type=str.lower, choices=FORMATS, default=None,
@@ -201,8 +211,10 @@ def _read_config(parser: argparse.ArgumentParser, arguments: argparse.Namespace,
 
     try:
         settings = read_settings(arguments.config, _KINDS, _FLAGS, say)
+        typed_secrets = arguments.secret
         vars(arguments).update(settings)
         parser.parse_args(words, arguments)     # sets the typed options again, and no defaults
+        arguments.secret = typed_secrets or arguments.secret        # not added to the file's
         if arguments.join and arguments.cluster:
             raise MalformedError("either join or cluster")
     except OSError as error:
@@ -279,11 +291,17 @@ def main(argv: list[str] | None = None, installed: bool = False,
     for each in (address, *(arguments.cluster or [])):
         if is_new and _is_everywhere(each):
             parser.error(_NO_MACHINE.format(each))
+    secrets = secret_paths(arguments.secret)
     for each in (address, arguments.bind or address):
-        if not _is_loopback(each) and not arguments.insecure:
-            parser.error(f"{each} is not a loopback address, and nodes do not check who connects: "
+        if not (_is_loopback(each) or arguments.insecure or secrets):
+            parser.error(f"{each} is not a loopback address, so this node needs a secret: run "
+                         "`raftnet secret new FILE` once and add --secret FILE on every node, or "
                          "add --insecure if you trust everybody who can reach it")
-    _run(address, arguments, foreign)
+    try:
+        security = load_security(secrets, arguments.insecure, arguments.data)
+    except RaftnetError as error:
+        sys.exit(f"{_PROGRAM}: {error}")
+    _run(address, arguments, foreign, security)
 
 
 def _open_standard_descriptors() -> None:
@@ -294,7 +312,8 @@ def _open_standard_descriptors() -> None:
     os.close(descriptor)
 
 
-def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None) -> NoReturn:
+def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None,
+         security: "Security | None") -> NoReturn:
     config = Config(raft=_raft_config(arguments.heartbeat),
                     snapshot=SnapshotConfig(log_bytes_min=arguments.snapshot_after,
                                             tail_bytes=arguments.keep_log))
@@ -304,12 +323,16 @@ def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None) -
     actions.say("start", "raftnet %s, data directory %s", VERSION,
                 arguments.data)
     rule = next(r for r, name in QUORUM_RULE_NAMES.items() if name == arguments.quorum)
-    start = Start(address, arguments.cluster or [], arguments.join or "", rule)
+    start = Start(address, arguments.cluster or [], arguments.join or "", rule,
+                  is_secured=security is not None)
     server = None
     try:
         store = _open(Disk(arguments.data), address, arguments, config, actions)
-        _check_original(store, start, config.net)
-        server = Server(config, store, start, actions, arguments.bind or "", foreign)
+        if security is not None:
+            mark_secured(store.disk)
+            _log_security(security, foreign, actions)
+        _check_original(store, start, config.net, security, actions)
+        server = Server(config, store, start, actions, arguments.bind or "", foreign, security)
         if _is_everywhere(address) and not server.is_known_at(address):
             raise RaftnetError(_NO_MACHINE.format(address))
         listening = server.listening()
@@ -352,14 +375,35 @@ def _open(disk: Disk, address: str, arguments: argparse.Namespace, config: Confi
                       config.raft.log_memory_bytes_max, arguments.no_healing)
 
 
-def _check_original(store: Store, start: Start, config: NetConfig) -> None:
+def _log_security(security: "Security", foreign: Foreign | None, actions: ActionLog) -> None:
+    for secret in security.secrets:
+        if secret.warning:
+            actions.say("permissions", "%s", secret.warning, level=WARNING)
+    pins = " and ".join(secret.pin for secret in security.secrets)
+    if security.allows_plain:
+        actions.say("security", "TLS is on (pin %s), but --insecure still lets everybody in "
+                    "without it", pins, level=WARNING)
+    else:
+        actions.say("security", "TLS and a token are required (pin %s)%s", pins,
+                    f"; {foreign.name}'s own protocol has no credentials and needs --insecure"
+                    if foreign else "")
+
+
+def _check_original(store: Store, start: Start, config: NetConfig, security: "Security | None",
+                    actions: ActionLog) -> None:
     """Refuse to run a copy of the directory of a node that runs where it always did."""
     membership = store.membership
     member = membership.member(store.node_id) if membership is not None else None
     if member is None or member.address == start.address:
         return
     for place in dict.fromkeys(filter(None, (member.address, start.join))):
-        if runs_at(place, store.node_id, config.dial_timeout_ms / 1000):
+        try:
+            is_copy = runs_at(place, store.node_id, config.dial_timeout_ms / 1000, security)
+        except PinError as error:
+            actions.say("clone", "cannot check whether this directory is a copy of the one at %s: "
+                        "%s; if it is, stop this node", place, error, level=WARNING)
+            continue
+        if is_copy:
             raise RaftnetError(
                 f"{store.disk.directory} is a copy of the directory of the node at {place}, which "
                 "runs: to add another node, empty this directory and start with --join; to move "

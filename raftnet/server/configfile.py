@@ -37,6 +37,11 @@ def read_settings(path: str, kinds: Mapping[str, Callable[[str], object]], flags
             raise MalformedError(f"{given!r} is there twice")
         if name == "cluster":
             found[name] = _founders(value)
+        elif name == "secret":      # a path, or several
+            paths = value if isinstance(value, list) and value else [value]
+            if not all(isinstance(path, str) for path in paths):
+                raise MalformedError(f"'secret' is the path of a file, not {json.dumps(value)}")
+            found[name] = list(map(kinds[name], paths))
         elif name in flags:
             if not isinstance(value, bool):
                 raise MalformedError(f"{name!r} is true or false, not {value!r}")

@@ -203,11 +203,14 @@ class Connection:
         if self._events != READ or out or self._closing or self._half_closed:
             self._go_on()
 
+    def _is_sending(self) -> bool:
+        return bool(self._out)
+
     def _go_on(self) -> None:
         """Not all is as usual: end, or watch for what is wanted now."""
         if self.closed:
             return
-        if not self._out and (self._closing or self._half_closed and self._owed <= 0):
+        if not self._is_sending() and (self._closing or self._half_closed and self._owed <= 0):
             self.close(self._closing or "closed by the other side")
             return
         self.count_buffers()
@@ -303,7 +306,7 @@ class Connection:
         return holds
 
     def _set_events(self) -> None:
-        events = WRITE if self._out else 0
+        events = WRITE if self._is_sending() else 0
         if not (self._closing or self._half_closed or self.is_paused):
             events |= READ
         if events != self._events:
@@ -352,7 +355,8 @@ class Connection:
             self._on_frames(self, frames)
 
     def _ended(self) -> None:
-        if self._on_half_closed is None or self.identity or not (self._owed > 0 or self._out):
+        if (self._on_half_closed is None or self.identity
+                or not (self._owed > 0 or self._is_sending())):
             self.close("closed by the other side")
             return
         self._half_closed = True

@@ -20,12 +20,15 @@ _PART_KEPT = 4                  # with few slots, members and guests each get a 
 
 
 class ConnectionLimit:
-    """The count of connections. The Listener opens and closes them."""
+    """The count of connections. The Listener opens and closes them. Of the descriptors, up to
+    `strangers_max` are set aside for connections that are not authenticated yet."""
 
-    def __init__(self, config: NetConfig):
+    def __init__(self, config: NetConfig, strangers_max: int = 0):
         self._config = config
         wanted = config.connections_max + config.member_connections + config.guests_max
-        self.total = min(wanted, allow_descriptors(wanted + _OWN_DESCRIPTORS) - _OWN_DESCRIPTORS)
+        allowed = allow_descriptors(wanted + strangers_max + _OWN_DESCRIPTORS) - _OWN_DESCRIPTORS
+        self.strangers_max = min(strangers_max, max(1, allowed // _PART_KEPT))
+        self.total = min(wanted, allowed - self.strangers_max)
         self.guests_max = min(config.guests_max, self.total // _PART_KEPT)
         self.clients_max = (self.total - self.guests_max
                             - min(config.member_connections, self.total // _PART_KEPT))

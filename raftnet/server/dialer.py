@@ -3,19 +3,28 @@
 Each attempt looks the name up anew (resolver.py). It tries the addresses in turn, the one that
 worked last first, each for a limited time. "Refused" says that a process is dead, and counts only
 where every address refused. When to dial again is peers.py's decision.
+
+A node with a secret also completes the TLS handshake here.
 """
 
 import errno
 import socket
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
-from raftnet.errors import MalformedError
-from raftnet.server.loop import WRITE, Loop
+from raftnet.errors import FrameError, MalformedError, PinError
+from raftnet.server.loop import READ, WRITE, Loop
 from raftnet.server.resolver import LookUp, Resolver, Place
-from raftnet.server.sockets import bear_unacknowledged, dialling_socket, is_connected_to_itself
+from raftnet.server.sockets import (
+    bear_unacknowledged, dialling_socket, is_connected_to_itself, send_promptly)
 from raftnet.wire.address import parse_address
 
+if TYPE_CHECKING:
+    from raftnet.security.tls import Tls
+    from raftnet.server.security import Security
+
 TOO_LATE = "no answer in time"
+_HANDSHAKE_READ_BYTES = 16 * 1024
 # This machine has no such network (IPv6 is off): that says nothing about the node.
 _NO_SUCH_NETWORK = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 
@@ -27,12 +36,18 @@ class Dialer:
 
     __slots__ = ("place", "began_ms", "deadline_ms", "_address", "_loop", "_now_ms", "_limit_ms",
                  "_unacknowledged_ms", "_on_connected", "_on_failed", "_look_up", "_port",
-                 "_places", "_sock", "_reasons", "_refused", "_slow", "_good")
+                 "_places", "_sock", "_reasons", "_refused", "_slow", "_good", "_security",
+                 "_plain_at", "tls", "connect_ms", "mismatch")
 
     def __init__(self, address: str, loop: Loop, now_ms: Callable[[], int], limit_ms: int,
                  unacknowledged_ms: int,
                  on_connected: Callable[[socket.socket], None],
-                 on_failed: Callable[[str, bool, bool], None]):
+                 on_failed: Callable[[str, bool, bool], None], security: "Security | None" = None):
+        self.tls: Tls | None = None         # of the connected socket
+        self.connect_ms = 0                 # how long its TCP handshake took
+        self.mismatch: PinError | None = None       # a node answered with another secret, or none
+        self._security = security
+        self._plain_at: Place | None = None         # where TLS was answered without TLS
         self.place: Place | None = None     # being tried, or connected to
         self.began_ms = 0               # when the address that is being tried was dialled
         self.deadline_ms = 0            # of the step under way; the caller's greeting is one
@@ -113,6 +128,43 @@ class Dialer:
         if result:
             self._failed(result)
             return
+        self.connect_ms, self.tls = self._now_ms() - self.began_ms, None
+        if self._security is None or self.place == self._plain_at:
+            self._pass_on()
+            return
+        self.tls = self._security.dial()
+        send_promptly(self._sock)
+        self._loop.forget(self._sock)
+        self._loop.watch(self._sock, READ, lambda events: self._handshake())
+        self._handshake(begins=True)
+
+    def _handshake(self, begins: bool = False) -> None:
+        try:
+            data = b"" if begins else self._sock.recv(_HANDSHAKE_READ_BYTES)
+            if not data and not begins:
+                raise ConnectionError("closed during the TLS handshake")
+            self._sock.sendall(self.tls.handshake(data))    # small: a new socket has room for it
+        except BlockingIOError:
+            return
+        except PinError as error:
+            if error.is_plain and self._security.allows_plain:
+                self.close()
+                self._plain_at = self.place
+                self._places.insert(0, self.place)
+                self._try_next()
+                return
+            self.mismatch = PinError(str(error), error.is_plain)    # no traceback, which is a cycle
+            self.go_on(str(error))
+            return
+        except (OSError, FrameError) as error:
+            self.go_on(getattr(error, "strerror", None) or str(error))
+            return
+        if self.tls.is_established:
+            # The limit is for connecting and the greeting, as without TLS.
+            self.deadline_ms += self._now_ms() - self.began_ms - self.connect_ms
+            self._pass_on()
+
+    def _pass_on(self) -> None:
         sock, self._sock = self._sock, None
         self._loop.forget(sock)
         bear_unacknowledged(sock, self._unacknowledged_ms)

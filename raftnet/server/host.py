@@ -3,9 +3,10 @@
 from typing import Protocol
 
 from raftnet.config import Config
-from raftnet.errors import FrameError
+from raftnet.errors import ErrorCode, FrameError
 from raftnet.node.actionlog import ActionLog
 from raftnet.node.replica import Replica
+from raftnet.server.connection import Connection
 
 
 class Host(Protocol):
@@ -26,6 +27,9 @@ class Host(Protocol):
 
     def dial(self) -> None:
         """Hold the connections that the replica wants now, and greet anew where that is needed."""
+
+    def disconnect(self, client: Connection, code: ErrorCode, text: str) -> None:
+        """Send a last ERROR, and close the connection at once."""
 
     def peer_seen(self, address: str) -> None:
         """A node with that address has dialled this one."""

@@ -6,7 +6,7 @@
 - A peer counts once it has shown this cluster's id. Of a node one process counts at a time, and its
   newest connection.
 
-The connections that this node opens are in peers.py.
+The connections that this node opens are in peers.py. A node with a secret uses securelistener.py.
 """
 
 import errno
@@ -44,7 +44,8 @@ class Listener:
     with output, which the server flushes; `handover`: for those that speak another protocol."""
 
     def __init__(self, server: Host, loop: Loop, listeners: list[socket.socket],
-                 dirty: set[Connection], handover: ForeignProtocol | None = None):
+                 dirty: set[Connection], handover: ForeignProtocol | None = None,
+                 strangers_max: int = 0):
         self._server = server
         self._replica = server.replica
         self._actions = server.actions
@@ -56,9 +57,9 @@ class Listener:
         self._open: set[Connection] = set()
         # Refused, or closed by the other side: when they are closed at the latest.
         self._ends_at: dict[Connection, int] = {}
-        self._places = ConnectionLimit(self._config)
+        self._places = ConnectionLimit(self._config, strangers_max)
         self._buffers: Buffers[Connection] = Buffers(self._config.buffer_bytes_max)
-        self._upkeep = IdleCheck(self._config, self._open, self._buffers, self._refuse_and_end)
+        self._upkeep = IdleCheck(self._config, self._open, self._buffers, self.refuse_and_end)
         self._paused_until_ms = 0       # 0: the listeners are watched
         self._told_no_room = False      # since there was room for all who came
         # By node id: just those that are open and have that `identity`; see `_disown`.
@@ -155,28 +156,33 @@ class Listener:
             if not where:       # macOS: it was reset already
                 sock.close()
                 continue
-            self._take_in(sock, format_address(where[0], where[1]))
-            next_ms = self._next_place_ms()
+            self._accepted(sock, format_address(where[0], where[1]))
+            next_ms = self._next_accept_ms()
             if next_ms > self._server.now_ms():
                 self._pause(next_ms)
                 return False
         return True
 
-    def _take_in(self, sock: socket.socket, name: str) -> None:
-        connection = Connection(sock, name, self._loop, self._config, self._dirty,
-                                self.frames, self._closed, self._other_half_closed,
-                                self._buffers)
-        bear_silence(sock, self._config.vanished_ms)
+    def _accepted(self, sock: socket.socket, name: str) -> None:
+        connection = Connection(*self._connection_arguments(sock, name))
+        self._take_in(connection)
+        if self._handover is not None:
+            self._handover.watch(connection)
+
+    def _connection_arguments(self, sock: socket.socket, name: str) -> tuple:
+        return (sock, name, self._loop, self._config, self._dirty, self.frames, self._closed,
+                self._other_half_closed, self._buffers)
+
+    def _take_in(self, connection: Connection) -> None:
+        bear_silence(connection.sock, self._config.vanished_ms)
         if not self._places.has_place(self._others):
             if self._next_place_ms():
                 self._places.longest_silent().close("a newer connection needs its place")
             self._places.heard(connection, self._server.now_ms())
             connection.tell_frames_to(self._guest_frames)
         self._open.add(connection)
-        if self._handover is not None:
-            self._handover.watch(connection)
         self._replica.gateway.client_opened(connection)
-        self._actions.say("accept", "connection from %s", name)
+        self._actions.say("accept", "connection from %s", connection.name)
 
     @property
     def _others(self) -> int:
@@ -188,6 +194,10 @@ class Listener:
         if self._places.has_place(self._others):
             return 0
         return self._places.next_guest_ms(len(self._open))
+
+    def _next_accept_ms(self) -> int:
+        """Return when `accept` may be called again."""
+        return self._next_place_ms()
 
     def _pause(self, until_ms: int) -> None:
         """Whoever wants in waits for a moment, and this node does not spin."""
@@ -234,6 +244,8 @@ class Listener:
             for kind, request_id, body in frames:
                 if kind >= PEER_KINDS_FROM:
                     if not connection.identity:
+                        if replica.access.refuses(connection, request_id, kind, body):
+                            continue
                         self._refuse(connection, request_id, ErrorCode.GREETING_REQUIRED,
                                      "greet with this cluster's id first")
                         return
@@ -242,6 +254,8 @@ class Listener:
                         spoke = True        # and else it is a sign of life, which answers nothing
                 elif kind != Kind.HELLO:
                     replica.client_frame(connection, request_id, kind, body)
+                elif replica.access.refuses(connection, request_id, kind, body):
+                    continue
                 elif not self._greeted(connection, request_id, requests.decode_hello(body)):
                     return
                 if connection.closed:
@@ -291,7 +305,7 @@ class Listener:
         for request_id in request_ids:
             connection.send(Kind.ERROR, request_id, body)
 
-    def _refuse_and_end(self, connection: Connection, code: ErrorCode, text: str) -> None:
+    def refuse_and_end(self, connection: Connection, code: ErrorCode, text: str) -> None:
         """At once: who does not read would keep all that is held for it for ever."""
         self._refuse(connection, 0, code, text)
         connection.flush()

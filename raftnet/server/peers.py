@@ -16,9 +16,11 @@ nothing overtakes a greeting, which says how to take what follows it, nor does a
 import socket
 from collections import deque
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from raftnet.config import NetConfig
 from raftnet.errors import ErrorCode, MalformedError
+from raftnet.node.actionlog import WARNING
 from raftnet.raft.types import Message
 from raftnet.server.connection import Connection
 from raftnet.server.dialer import TOO_LATE, Dialer
@@ -30,6 +32,9 @@ from raftnet.server.sockets import (
 from raftnet.wire import requests
 from raftnet.wire.frames import HEADER_BYTES, Kind, encode_frame
 from raftnet.wire.raftmessages import encode_message
+
+if TYPE_CHECKING:
+    from raftnet.server.security import Security
 
 _EARLY_BYTES_MAX = 256 * 1024       # of messages that wait for a connection in the making
 _BRIEF_MS = 5_000                   # longer than any back-off
@@ -45,6 +50,11 @@ _OFFSET = slice(HEADER_BYTES + 36, HEADER_BYTES + 44)
 _KIND_AT = 9
 _LARGE = (Kind.APPEND, Kind.SNAPSHOT)
 _ANSWERED = (Kind.APPEND, Kind.HEARTBEAT, Kind.PRE_VOTE)    # whatever the receiver thinks of it
+_GREETINGS = (Kind.HELLO_REPLY, Kind.AUTH_REPLY)
+_NO_SECRET = "it has a secret and this node has none: start this node with --secret FILE"
+_DAMAGED_SECRET = "its secret file differs from this node's: copy the same file to both again"
+_PLAIN_ADVICE = "start it with --secret, or add --insecure here until all nodes have the secret"
+_PIN_ADVICE = "give both nodes the same file with --secret"
 _UNDER_WAY_BYTES = 4_096    # more of it unacknowledged: the path is busy with something large
 
 
@@ -54,7 +64,7 @@ class Peer:
     __slots__ = ("address", "dial", "good", "connection", "greeted_ms", "greeted_with",
                  "unanswered", "ready", "backoff_ms", "retry_ms", "limit_ms", "asked_ms",
                  "measured", "early", "early_bytes", "was_up", "told_down",
-                 "up_ms", "brief", "connect_ms")
+                 "up_ms", "brief", "connect_ms", "told_mismatch")
 
     def __init__(self, address: str, limit_ms: int):
         self.address = address
@@ -74,6 +84,7 @@ class Peer:
         self.early_bytes = 0
         self.was_up = False             # the last connection had been ready
         self.told_down = False          # its failing was logged
+        self.told_mismatch = ""         # the logged line about its secret
         self.up_ms = 0                  # when the greeting of this connection was answered
         self.connect_ms = 0             # how long the TCP handshake of this connection took
         self.brief = 0                  # so many connections in a row ended soon
@@ -83,7 +94,9 @@ class Peers:
     """All dialled connections."""
 
     def __init__(self, node: Host, loop: Loop, config: NetConfig, dirty: set[Connection],
-                 on_frames: Callable[[Peer, Connection, list], None]):
+                 on_frames: Callable[[Peer, Connection, list], None],
+                 security: "Security | None" = None):
+        self._security = security
         self._node = node
         self._loop = loop
         self._config = config
@@ -226,15 +239,22 @@ class Peers:
         peer.dial = Dialer(peer.address, self._loop, self._node.now_ms,
                          max(peer.limit_ms, self._usual_limit_ms), self._unacknowledged_ms,
                          lambda sock: self._connected(peer, sock),
-                         lambda reason, refused, slow: self._failed(peer, reason, refused, slow))
+                         lambda reason, refused, slow: self._failed(peer, reason, refused, slow),
+                         self._security)
         peer.dial.begin(self._names, peer.good, self._config.addresses_max)
 
     def _connected(self, peer: Peer, sock: socket.socket) -> None:
-        peer.connection = Connection(
+        tls, arguments = peer.dial.tls, (
             sock, peer.address, self._loop, self._config, self._dirty,
             lambda connection, frames: self._frames(peer, connection, frames),
             lambda connection, reason: self._closed(peer, connection, reason))
-        peer.connect_ms = self._node.now_ms() - peer.dial.began_ms
+        if tls is None:
+            peer.connection = Connection(*arguments)
+        else:
+            from raftnet.server.secureconnection import SecureConnection
+            peer.connection = SecureConnection(tls, *arguments)
+            peer.connection.send_bytes(self._security.auth_frame(tls))
+        peer.connect_ms = peer.dial.connect_ms
         peer.unanswered.clear()
         peer.measured = None
         peer.asked_ms = 0
@@ -259,6 +279,9 @@ class Peers:
                     if code == ErrorCode.BAD_FRAME:     # damaged on its way, no judgement of us
                         connection.close(text)
                         return
+                    if code == ErrorCode.UNAUTHENTICATED:
+                        self._tell_mismatch(peer, _NO_SECRET if peer.dial.tls is None
+                                            else _DAMAGED_SECRET)
                     self._node.replica.handshake.refused(peer.address, code, text)
                     self._refused(peer, f"{requests.describe_error(code)}: {text}")
                 if connection.closed:
@@ -266,7 +289,7 @@ class Peers:
         except MalformedError as error:
             connection.close(str(error))
             return
-        self._on_frames(peer, connection, [f for f in frames if f[0] != Kind.HELLO_REPLY])
+        self._on_frames(peer, connection, [f for f in frames if f[0] not in _GREETINGS])
         if connection.reader.error is not None:
             connection.close(self._node.describe_damage(connection.reader.error))
 
@@ -286,7 +309,7 @@ class Peers:
         peer.ready = (hello.cluster_id == replica.state.cluster_id == shown_id
                       and any(replica.state.cluster_id))
         self._find_ready()
-        peer.told_down = False
+        peer.told_down, peer.told_mismatch = False, ""
         if peer.dial is not None:
             peer.up_ms = node.now_ms()
             peer.backoff_ms = 0 if peer.brief <= 1 else min(
@@ -317,10 +340,18 @@ class Peers:
                     self._ready[node_id] = peer
 
     def _refused(self, peer: Peer, text: str) -> None:
-        self._node.actions.say("connect", "%s refuses this node: %s", peer.address, text)
+        if not peer.told_mismatch:
+            self._node.actions.say("connect", "%s refuses this node: %s", peer.address, text)
         peer.backoff_ms = self._config.dial_backoff_ms_max // 2
         peer.told_down = True       # that is what there is to tell
         peer.connection.close(text)
+
+    def _tell_mismatch(self, peer: Peer, text: str) -> None:
+        """Log once that the peer's secret does not match this node's."""
+        if text != peer.told_mismatch:
+            self._node.actions.say("secret", "cannot connect to %s: %s", peer.address, text,
+                                   level=WARNING)
+        peer.told_down, peer.told_mismatch = True, text
 
     # --- ends
 
@@ -353,7 +384,11 @@ class Peers:
 
     def _failed(self, peer: Peer, reason: str, refused: bool, slow: bool) -> None:
         """No address of the peer is of any use now."""
-        peer.dial = None
+        mismatch, peer.dial = peer.dial.mismatch, None
+        if mismatch is not None:
+            advice = _PLAIN_ADVICE if mismatch.is_plain else _PIN_ADVICE
+            self._tell_mismatch(peer, f"{mismatch}: {advice}")
+            peer.backoff_ms = self._config.dial_backoff_ms_max // 2
         if refused:
             peer.good = None
             peer.backoff_ms = min(peer.backoff_ms, self._config.redial_ms_max)

@@ -17,6 +17,7 @@ class ServerLinks:
         self.send_frame = peers.send_frame
         self.dial = server.dial
         self.flush = server.flush
+        self.disconnect = server.disconnect
         self.answer = Connection.answer
 
     def tell(self, client: Connection, request_id: int, kind: int, body: bytes) -> None:

@@ -11,6 +11,7 @@ import random
 import signal
 import sys
 import time
+from typing import TYPE_CHECKING
 
 from raftnet.config import Config
 from raftnet.errors import (
@@ -34,6 +35,9 @@ from raftnet.storage.filecheck import FileCheck
 from raftnet.storage.store import Store
 from raftnet.storage.worker import DiskWorker, Progress
 
+if TYPE_CHECKING:
+    from raftnet.server.security import Security
+
 SWITCH_INTERVAL_S = 0.0002      # the disk thread must get the interpreter back at once
 _LATE_MS = 100                  # a turn that comes later than this drains its sockets first
 _WAIT_MS_MAX = 150              # a pause that ends within one wait cannot be noticed
@@ -44,10 +48,12 @@ _LOOK_MS = 1_000                # between two looks whether the files are still 
 
 class Server:
     """One node on a real network and disk. `bind` is where it listens, where that differs;
-    `foreign`: another protocol that is served at its port."""
+    `foreign`: another protocol that is served at its port; `security`: its secrets, if any."""
 
     def __init__(self, config: Config, store: Store, start: Start, actions: ActionLog,
-                 bind: str = "", foreign: Foreign | None = None):
+                 bind: str = "", foreign: Foreign | None = None,
+                 security: "Security | None" = None):
+        assert start.is_secured == (security is not None)
         self.config = config
         self.actions = actions
         self._store = store
@@ -58,7 +64,8 @@ class Server:
         self._stopping = False
         self._hand_over_deadline_ms: int | None = None
         listeners = listen(bind or start.address, config.net.listen_backlog)
-        self._peers = Peers(self, self._loop, config.net, self._dirty, self._dialled_frames)
+        self._peers = Peers(self, self._loop, config.net, self._dirty, self._dialled_frames,
+                            security)
         self._presence = FileCheck(store)
         self._worker = DiskWorker(store, self._loop.wake, self._presence)
         self._snapshots = SnapshotProcess(
@@ -78,7 +85,12 @@ class Server:
         self._handover = None if foreign is None else ForeignProtocol(
             foreign, self._loop, actions, self.now_ms,
             lambda: [*map(reachable_here, self.listening()), start.address])
-        self._listener = Listener(self, self._loop, listeners, self._dirty, self._handover)
+        arguments = (self, self._loop, listeners, self._dirty, self._handover)
+        if security is None:
+            self._listener = Listener(*arguments)
+        else:
+            from raftnet.server.securelistener import SecureListener
+            self._listener = SecureListener(security, *arguments)
         self._look_ms = 0           # when the next look is due
         self._late_ms = 0           # a wait that ends after this shows that the process was paused
         self._election_timeout_ms = 0       # that the connections' patience follows
@@ -298,6 +310,10 @@ class Server:
         """Hold the connections that the replica wants now, and greet anew where that is needed."""
         self._peers.set_targets(self.replica.state.dial_targets())
         self._listener.greet_again()
+
+    def disconnect(self, client: Connection, code: ErrorCode, text: str) -> None:
+        """Send a last ERROR, and close the connection at once."""
+        self._listener.refuse_and_end(client, code, text)
 
     def peer_seen(self, address: str) -> None:
         """A node with that address has dialled this one: it can be dialled."""

@@ -16,6 +16,7 @@ from raftnet.wire.requests import pack_string, unpack_flag, unpack_head, unpack_
 NOT_KNOWN = 2**64 - 1           # in the place of a number
 NUMBERS, LIMITS, PEERS, DURATIONS, QUEUES, ALL_QUEUES = (
     "numbers", "limits", "peers", "durations", "queues", "all_queues")
+OUTDATED_CALLERS = "outdated_callers"
 
 _PAGE = struct.Struct(">IB")
 _U16 = struct.Struct(">H")

@@ -55,7 +55,10 @@ class Figures:
         status = self._reads.status()
         timed = [(b"commit", self._gateway.commits.numbers())]
         if self._ask_server is not None:
-            timed.append((b"disk_sync", self._ask_server().syncs.numbers()))
+            server = self._ask_server()
+            timed.append((b"disk_sync", server.syncs.numbers()))
+            if server.outdated_callers is not None:
+                queues = [*queues, server.outdated_callers()]
         return Statistics(self._state.address, VERSION, [
             Table(NUMBERS, ("value",), [(name.encode(), (number,))
                                         for name, number in self._numbers(status).items()]),
@@ -88,6 +91,7 @@ class Figures:
         if self._ask_server is not None:
             server = self._ask_server()
             numbers |= {"client_connections": server.clients, "peer_connections": server.peers}
+            numbers |= server.security or {}
             if server.disk_free_bytes is not None:
                 numbers["disk_free_bytes"] = server.disk_free_bytes
         refusals = state.refusals + gateway.refusals

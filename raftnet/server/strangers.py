@@ -1,0 +1,227 @@
+"""Strangers: the connections to a node with a secret, from `accept` until they are authenticated.
+
+They have slots of their own, so they never displace a client or a member. Their time and their
+bytes are limited, and they receive only the handshake and at most one ERROR.
+"""
+
+import contextlib
+import socket
+import time
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftnet.errors import ErrorCode, FrameError, MalformedError
+from raftnet.node.actionlog import WARNING
+from raftnet.security.credentials import ROOT_ID, ROOT_NAME
+from raftnet.security.tls import FIRST_BYTE, RECORD_BYTES, Tls
+from raftnet.server.host import Host
+from raftnet.server.idlecheck import ENDS_A_TURN
+from raftnet.server.loop import HEARD_END, READ, Loop
+from raftnet.server.security import Security
+from raftnet.wire.auth import ROOT_GRANT, Grant, decode_auth
+from raftnet.wire.frames import HEADER_BYTES, FrameReader, Kind, encode_frame
+from raftnet.wire.requests import encode_error
+
+_HANDSHAKE_BYTES_MAX = 16 * 1024
+# The record that contains AUTH may be full of the frames that follow it.
+_BYTES_MAX = _HANDSHAKE_BYTES_MAX + RECORD_BYTES + 1024
+_FIRST_FRAME_BYTES_MAX = 1024
+_READ_BYTES = 4096
+_HEARD_HANDSHAKE = 6_000        # as Loop.heard counts: about ten handshakes in a turn
+_NO_TOKEN = ("this cluster needs a token: set RAFTNET_URL to a URL from `raftnet token create`, "
+             "or give --secret FILE (older versions of raftnet have neither: upgrade them)")
+_WRONG_TOKEN = ("the token is not valid for this cluster: check the URL (RAFTNET_URL) for typos, "
+                "or the file of --secret for damage; `raftnet token url NAME` prints a URL again")
+
+
+class Caller(NamedTuple):
+    """An authenticated connection."""
+
+    sock: socket.socket
+    name: str                       # its address
+    tls: Tls | None = None          # None: a plain connection, of which nothing has been read
+    grant: Grant = ROOT_GRANT
+    token_name: str = ROOT_NAME
+    token_id: int = ROOT_ID
+    has_old_secret: bool = False
+    request_id: int = 0             # of its AUTH
+    early: bytes = b""              # decrypted bytes after AUTH
+
+
+class Stranger:
+    """One connection. To the loop it is a busy client, so connected clients are heard first."""
+
+    __slots__ = ("_read", "data", "is_refused", "name", "received_bytes", "since_ms", "sock", "tls")
+    is_free = False
+
+    def __init__(self, sock: socket.socket, name: str, now_ms: int,
+                 read: Callable[["Stranger"], None]) -> None:
+        self.sock, self.name, self.since_ms, self._read = sock, name, now_ms, read
+        self.tls: Tls | None = None
+        self.received_bytes = 0
+        self.data = b""             # the start of its first frame
+        self.is_refused = False     # its input is discarded, because closing could lose the ERROR
+
+    def hear(self, events: int, bytes_max: int = 0) -> None:
+        """Read from the socket once."""
+        self._read(self)
+
+
+class Strangers:
+    """All strangers of a node, at most `count_max`. `admit` receives the authenticated ones."""
+
+    def __init__(self, host: Host, loop: Loop, security: Security, count_max: int,
+                 admit: Callable[[Caller], None]) -> None:
+        self._host, self._loop, self._security = host, loop, security
+        self._config = host.config.net
+        self._count_max = count_max
+        self._admit = admit
+        self.waiting: dict[Stranger, None] = {}     # oldest first
+
+    def next_slot_ms(self) -> int:
+        """Return when another connection may be accepted; 0 if a slot is free."""
+        if len(self.waiting) < self._count_max:
+            return 0
+        return next(iter(self.waiting)).since_ms + self._config.stranger_ms_min
+
+    def add(self, sock: socket.socket, name: str) -> None:
+        """Take a new connection. If all slots are taken, the oldest stranger is closed."""
+        if len(self.waiting) >= self._count_max:
+            self._close(next(iter(self.waiting)), "a newer connection needs its slot")
+        sock.setblocking(False)
+        stranger = Stranger(sock, name, self._host.now_ms(), self._read)
+        self.waiting[stranger] = None
+        self._loop.watch(sock, READ, stranger.hear)
+
+    def tick(self, now_ms: int) -> None:
+        """Close the strangers whose time is over."""
+        for _ in range(ENDS_A_TURN):
+            if now_ms < self.deadline_ms(now_ms):
+                return
+            self._close(next(iter(self.waiting)), "it did not authenticate in time")
+
+    def deadline_ms(self, now_ms: int) -> int:
+        """Return when `tick` has something to do, at the earliest."""
+        since_ms = next(iter(self.waiting)).since_ms if self.waiting else now_ms
+        return since_ms + self._config.stranger_ms_max
+
+    def close(self) -> None:
+        """Close all strangers."""
+        for stranger in list(self.waiting):
+            self._close(stranger, "this node stops")
+
+    def _remove(self, stranger: Stranger) -> None:
+        del self.waiting[stranger]
+        self._loop.forget(stranger.sock)
+
+    def _close(self, stranger: Stranger, reason: str) -> None:
+        self._remove(stranger)
+        stranger.sock.close()
+        if not stranger.is_refused:
+            self._host.actions.say("accept", "unauthenticated connection from %s ended: %s",
+                                   stranger.name, reason)
+
+    # --- reading
+
+    def _read(self, stranger: Stranger) -> None:
+        self._loop.heard += HEARD_END
+        try:
+            caller = self._advance(stranger)
+        except BlockingIOError:
+            return
+        except OSError as error:
+            self._close(stranger, error.strerror or str(error))
+            return
+        except FrameError as error:
+            if not stranger.is_refused:
+                self._count_refusal(stranger, ErrorCode.UNAUTHENTICATED, str(error))
+            self._close(stranger, str(error))
+            return
+        if caller is not None:
+            self._remove(stranger)
+            self._admit(caller)
+
+    def _advance(self, stranger: Stranger) -> Caller | None:
+        """Read once, and return the caller if that authenticates it."""
+        if not stranger.received_bytes:
+            first = stranger.sock.recv(1, socket.MSG_PEEK)
+            if first and first[0] == FIRST_BYTE:
+                stranger.tls = self._security.certificates.accept()
+            elif first and self._security.allows_plain:
+                return Caller(stranger.sock, stranger.name)
+        data, tls = stranger.sock.recv(_READ_BYTES), stranger.tls
+        if not data:
+            raise ConnectionError("closed by the other side")
+        in_handshake = tls is not None and not tls.is_established
+        stranger.received_bytes += len(data)
+        if stranger.received_bytes > (_HANDSHAKE_BYTES_MAX if in_handshake else _BYTES_MAX):
+            raise FrameError(f"it sent {stranger.received_bytes} bytes without authenticating")
+        if stranger.is_refused:
+            return None
+        if tls is not None:
+            if in_handshake:
+                if answer := tls.handshake(data):
+                    self._loop.heard += _HEARD_HANDSHAKE
+                    _send(stranger.sock, answer)
+                if not tls.is_established:
+                    return None
+                data = b""
+            data = tls.decrypt(data)
+        stranger.data += data
+        reader = FrameReader(_FIRST_FRAME_BYTES_MAX)
+        for frame in reader.feed(stranger.data[:_FIRST_FRAME_BYTES_MAX]):
+            return self._authenticate(stranger, *frame)
+        if reader.error is not None:
+            self._refuse(stranger, 0, ErrorCode.UNAUTHENTICATED, _NO_TOKEN)
+        return None
+
+    def _authenticate(self, stranger: Stranger, kind: int, request_id: int,
+                      body: bytes) -> Caller | None:
+        if stranger.tls is None or kind != Kind.AUTH:
+            self._refuse(stranger, request_id, ErrorCode.UNAUTHENTICATED, _NO_TOKEN)
+            return None
+        secret, token = self._security.certificates.secret_of(stranger.tls), None
+        with contextlib.suppress(MalformedError):
+            token = secret.verify(decode_auth(body))
+        if token is None:
+            self._refuse(stranger, request_id, ErrorCode.UNAUTHENTICATED, _WRONG_TOKEN)
+            return None
+        grant = (ROOT_GRANT if token == (ROOT_NAME, ROOT_ID)
+                 else self._host.replica.access.check_token(*token, unix_ms()))
+        if not isinstance(grant, Grant):
+            self._refuse(stranger, request_id, *grant)
+            return None
+        return Caller(stranger.sock, stranger.name, stranger.tls, grant, *token,
+                      secret.pin != self._security.secrets[0].pin, request_id,
+                      stranger.data[HEADER_BYTES + len(body):])
+
+    def _refuse(self, stranger: Stranger, request_id: int, code: ErrorCode, text: str) -> None:
+        self._count_refusal(stranger, code, text)
+        stranger.data = b""
+        # Only the holder of a genuine token gets NOT_LEADER, and with it an address.
+        leader = self._host.replica.state.leader_address if code == ErrorCode.NOT_LEADER else ""
+        frame = encode_frame(Kind.ERROR, request_id, encode_error(code, text, leader))
+        _send(stranger.sock, frame if stranger.tls is None else stranger.tls.encrypt(frame))
+        stranger.sock.shutdown(socket.SHUT_WR)
+
+    def _count_refusal(self, stranger: Stranger, code: ErrorCode, text: str) -> None:
+        stranger.is_refused = True
+        self._host.replica.state.refusals[code] += 1
+        say = self._host.actions.say
+        if code == ErrorCode.NOT_LEADER:
+            say("redirect", "%s is refused: %s: %s", stranger.name, code.name, text)
+        else:
+            say("refusal", "%s is refused: %s: %s", stranger.name, code.name, text, level=WARNING)
+
+
+def unix_ms() -> int:
+    """Return the time by which tokens expire."""
+    return int(time.time() * 1000)
+
+
+def _send(sock: socket.socket, data: bytes) -> None:
+    """Send a few hundred bytes, for which a new socket always has room."""
+    try:
+        sock.sendall(data)
+    except BlockingIOError:
+        raise ConnectionError("it does not read") from None
