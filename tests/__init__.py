@@ -5,6 +5,8 @@ compile the program anew. So theirs is kept in a temporary directory, as long as
 
 In the background of a script SIGINT is ignored, and would be by every process that they start and
 interrupt. So it is not here.
+
+A developer's own cluster and credential in the environment must not reach the tests.
 """
 
 import os
@@ -20,6 +22,11 @@ if sys.dont_write_bytecode and "PYTHONPYCACHEPREFIX" not in os.environ:
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+if not os.environ.get("RAFTNET_TESTS_ENVIRONMENT"):     # a test may set them for its processes
+    for _name in ("RAFTNET_SERVERS", "RAFTNET_URL", "RAFTNET_SECRET_FILE"):
+        os.environ.pop(_name, None)
+    os.environ["RAFTNET_TESTS_ENVIRONMENT"] = "cleared"
 
 
 def load_tests(loader, _, pattern):

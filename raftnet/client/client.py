@@ -12,7 +12,7 @@ from raftnet.client.admin.backup import Backups, HeldSnapshot
 from raftnet.client.admin.changes import Changed, Changes, Progress
 from raftnet.client.blocking.runner import Runner
 from raftnet.client.calls import cluster, execute, keys, leases, queues
-from raftnet.client.core.endpoint import Endpoint, endpoint_of
+from raftnet.client.core.endpoint import Endpoint, SecretFiles, endpoint_of
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume
 from raftnet.client.keymapping import KeyMapping
@@ -60,9 +60,11 @@ class Client(Runner):
     A dequeue is at most once for a consumer that dies after it: the message is gone with it. After
     a lease it is delivered again.
 
-    `servers`: addresses, any of the cluster's nodes; one is enough to find the others. None: those
-        in the environment's RAFTNET_SERVERS, else 127.0.0.1:5001 to 5003. Or the Endpoint of
-        another client (`endpoint`).
+    `servers`: addresses, any of the cluster's nodes; one is enough to find the others. Or a URL
+        with a token, or the Endpoint of another client (`endpoint`). None: the environment's
+        RAFTNET_URL or RAFTNET_SERVERS, else 127.0.0.1:5001 to 5003.
+    `secret`: the path of the cluster's secret file, or several paths, newest first. Without it or
+        a URL, the credential comes from RAFTNET_URL or RAFTNET_SECRET_FILE, if one is set.
     `timeout_s`: for each call; None: 30 s, and up to 120 s where the network is slow.
     `redirect`: False asks the first server only.
     `resume`: (session, sequence, number) of a `resume_token`. The first request then asks for the
@@ -78,9 +80,9 @@ class Client(Runner):
     def __init__(self, servers: list[str] | str | Endpoint | None = None,
                  timeout_s: Time | None = None, redirect: bool = True, resume: Resume | None = None,
                  nobody: Callable[[str], None] | None = None,
-                 redirected: Callable[[str], None] | None = None):
-        super().__init__(Nodes(endpoint_of(servers, redirect), nobody, redirected), timeout_s,
-                         resume)
+                 redirected: Callable[[str], None] | None = None, *, secret: SecretFiles = None):
+        super().__init__(Nodes(endpoint_of(servers, redirect, secret), nobody, redirected),
+                         timeout_s, resume)
 
     def __enter__(self) -> "Client":
         return self

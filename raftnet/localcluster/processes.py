@@ -20,6 +20,7 @@ must be inside one of its hosts too.
 import contextlib
 import ctypes
 import errno
+import itertools
 import os
 import random
 import shlex
@@ -38,7 +39,8 @@ from typing import Any, Protocol
 from raftnet import IS_CHECKOUT, NODE_COMMAND
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.clocks import clock
-from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.endpoint import (SECRET_VARIABLE, URL_VARIABLE, Endpoint, SecretFiles,
+                                          secret_paths, with_secrets)
 from raftnet.errors import RaftnetError
 from raftnet.server.childprocess import python_command
 from raftnet.storage.defaultpaths import PARENT_NAME, directory_name, installed_parent
@@ -156,22 +158,34 @@ def default_directory(addresses: Iterable[str], warn: Callable[[str], None] | No
     return os.path.join(ROOT, PARENT_NAME) if IS_CHECKOUT else installed_parent(addresses, warn)
 
 
+def _secret_arguments(secret: SecretFiles) -> list[str]:
+    return [word for path in secret_paths(secret) for word in ("--secret", os.path.abspath(path))]
+
+
+def _endpoint(addresses: Iterable[str], arguments: list[str]) -> Endpoint:
+    """Return the Endpoint of nodes that were started with these arguments."""
+    paths = [path for option, path in itertools.pairwise(arguments) if option == "--secret"]
+    return with_secrets(Endpoint(tuple(addresses)), paths) if paths else Endpoint(tuple(addresses))
+
+
 class NodeProcess:
     """One node.py and its command line; may be started again and again.
 
     `arguments`: what follows `node.py`, the address included. `log_path`: its output is appended
-    there. `host`: where it runs in an emulated network. A context manager that kills.
+    there. `host`: where it runs in an emulated network. `secret`: see `set_secret`. A context
+    manager that kills.
     """
 
     def __init__(self, address: str, arguments: list[str], log_path: str,
-                 host: Host | None = None):
+                 host: Host | None = None, secret: SecretFiles = None):
         self.address = address
-        self.arguments = arguments
+        self.arguments = [*arguments, *_secret_arguments(secret)]
         self.log_path = log_path
         self.host = host
         self.ask_inside = False         # `status` asks from its own host, whatever the links do
         self.status_s = STATUS_S        # until it answers STATUS
         self._process: subprocess.Popen | None = None
+        self._endpoint: tuple[list[str], Endpoint] | None = None    # and the arguments it is for
         self._log_start = 0             # where the log of the newest start begins
 
     def __enter__(self) -> "NodeProcess":
@@ -185,8 +199,17 @@ class NodeProcess:
 
     @property
     def endpoint(self) -> Endpoint:
-        """How a client connects to this node."""
-        return Endpoint((self.address,))
+        """How a client connects to this node: as root, if its arguments have --secret."""
+        if self._endpoint is None or self._endpoint[0] != self.arguments:
+            self._endpoint = list(self.arguments), _endpoint([self.address], self.arguments)
+        return self._endpoint[1]
+
+    def set_secret(self, secret: SecretFiles, insecure: bool = False) -> None:
+        """Replace --secret and --insecure for the next start. `secret` is a path, several paths
+        with the newest first, or None."""
+        kept = [word for before, word in itertools.pairwise(["", *self.arguments])
+                if "--secret" not in (before, word) and word != "--insecure"]
+        self.arguments = [*kept, *_secret_arguments(secret), *(["--insecure"] if insecure else [])]
 
     @property
     def command(self) -> list[str]:
@@ -225,10 +248,12 @@ class NodeProcess:
         # Elsewhere than in the main thread, the end of that thread would count as the parent's.
         tie = _LIBC is not None and threading.current_thread() is threading.main_thread()
         inside = contextlib.nullcontext() if self.host is None else self.host.inside()
+        environment = {name: value for name, value in os.environ.items()
+                       if name not in (SECRET_VARIABLE, URL_VARIABLE)}
         with open(self.log_path, "ab") as log, inside:
             self._log_start = log.tell()
             self._process = subprocess.Popen(
-                self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment,
                 start_new_session=True, preexec_fn=die_with_parent if tie else None)
         return self
 
@@ -319,13 +344,15 @@ class LocalCluster:
     say then that it leads). `data`: where directories and logs go, `DIR/127.0.0.1-5001` and
     `DIR/5001.log` (`DIR/10.77.0.1-5001.log`); None: a temporary directory, removed by `close`.
     `arguments`: further ones for every node. `status_s`: how long one may take to say its status.
-    With `founders` False the nodes are only those of `add`. A context manager that kills all.
+    With `founders` False the nodes are only those of `add`. `secret`: the secret file (or several)
+    of every node, which replaces `--insecure`; the environment's is ignored. A context manager that
+    kills all.
     """
 
     def __init__(self, count: int = 3, port: int = 0, data: str | None = None,
                  arguments: Iterable[str] = (), founders: bool = True,
                  hosts: Sequence[Host] = (), ask_inside: bool = False,
-                 status_s: float = STATUS_S):
+                 status_s: float = STATUS_S, secret: SecretFiles = None):
         self.addresses = [f"{host.address}:{HOST_PORT}" for host in hosts]
         assert len(self.addresses) in (0, count) and not (hosts and port), (count, port, hosts)
         if not hosts:
@@ -333,7 +360,8 @@ class LocalCluster:
             self.addresses = [f"{HOST}:{each}" for each in ports]
         self._hosts = {address: host for host in (hosts[0].network.hosts if hosts else ())
                        for address in (host.address, host.address6)}
-        self.arguments = [*arguments, *(["--insecure"] if hosts else [])]
+        self.arguments = [*arguments,
+                          *(_secret_arguments(secret) or (["--insecure"] if hosts else []))]
         self.nodes: list[NodeProcess] = []
         self._ask_inside = ask_inside
         self._status_s = status_s
@@ -372,8 +400,8 @@ class LocalCluster:
 
     @property
     def endpoint(self) -> Endpoint:
-        """How a client connects to this cluster."""
-        return Endpoint(tuple(self.addresses))
+        """How a client connects to this cluster: as root, if it was made with a secret."""
+        return _endpoint(self.addresses, self.arguments)
 
     def node(self, address: str) -> NodeProcess:
         """The node with that address."""

@@ -188,6 +188,7 @@ class FakeNode:
         self.cluster = cluster
         self.script: deque = deque()
         self.handlers: dict[int, Callable] = {}
+        self.wrap: Callable = lambda accepted: accepted     # see faketls.py
         self.served = 0                     # frames that a script counts, scripted or not
         self.snapshots: dict[int, bytes] = {}
         self.taken = 0                      # TAKE_SNAPSHOT frames answered
@@ -204,7 +205,7 @@ class FakeNode:
             if self._closed:
                 accepted.close()
                 return
-            connection = _Connection(self, accepted)
+            connection = _Connection(self, self.wrap(accepted))
             self.connections.append(connection)     # before it can answer: a test looks for it then
             connection.start()
 

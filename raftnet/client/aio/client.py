@@ -11,7 +11,7 @@ from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.watching import AsyncWatching
 from raftnet.client.client import Client
-from raftnet.client.core.endpoint import Endpoint, endpoint_of
+from raftnet.client.core.endpoint import Endpoint, SecretFiles, endpoint_of
 from raftnet.client.core.nodes import NO_SERVER, Nodes
 from raftnet.client.core.resume import Resume
 from raftnet.client.values.receipts import AsyncLeasedMessage
@@ -55,9 +55,10 @@ class AsyncClient(AsyncRunner):
     def __init__(self, servers: list[str] | str | Endpoint | None = None,
                  timeout_s: Time | None = None, redirect: bool = True, resume: Resume | None = None,
                  nobody: Callable[[str], None] | None = None,
-                 redirected: Callable[[str], None] | None = None) -> None:
-        super().__init__(Nodes(endpoint_of(servers, redirect), nobody, redirected), timeout_s,
-                         resume)
+                 redirected: Callable[[str], None] | None = None, *,
+                 secret: SecretFiles = None) -> None:
+        super().__init__(Nodes(endpoint_of(servers, redirect, secret), nobody, redirected),
+                         timeout_s, resume)
         if not self.servers:
             raise MalformedError(NO_SERVER)
 

@@ -8,31 +8,38 @@ import contextlib
 import math
 import socket
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from raftnet.client.blocking.connection import new_socket, send_promptly
+from raftnet.client.core import authentication
+from raftnet.client.core.authentication import Frame
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
 from raftnet.client.core.networkerrors import describe_os_error
 from raftnet.client.core.timeouts import greeting_s
-from raftnet.errors import FrameError, MalformedError, NoAnswerError
-from raftnet.wire import greeting
+from raftnet.errors import FrameError, MalformedError, NoAnswerError, PinError
 from raftnet.wire.address import parse_address
+from raftnet.wire.auth import ROOT_GRANT
 from raftnet.wire.frames import FrameReader
 from raftnet.wire.requests import NO_CLUSTER
 
-Frame = tuple[int, int, bytes]          # kind, request id, body
+if TYPE_CHECKING:
+    from raftnet.security.tls import Tls
+
 _IDLE_MAX = 2                           # idle connections per node
 
 
 class AsyncConnection(asyncio.Protocol):
     """A connection, greeted once `dial` returns it. Its public attributes match Connection's."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, tls: "Tls | None" = None) -> None:
         self.address = address
+        self.grant = ROOT_GRANT
         self.cluster_id = NO_CLUSTER
         self.name = ""
         self.round_trip_s = 0.0
+        self._tls = tls
         self._heard_at = 0.0
         self._written_bytes = 0
         self._stalled_at = math.inf     # bytes sent when more were waiting; see active_at
@@ -54,6 +61,8 @@ class AsyncConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Decode the bytes and deliver the complete frames."""
         self._heard_at = clock()
+        if self._tls is not None:
+            data = self._decrypt(self._tls, data)
         reader = self._reader
         frames = reader.feed(data)
         if frames:
@@ -66,6 +75,18 @@ class AsyncConnection(asyncio.Protocol):
         self._ended(error or ConnectionResetError(f"{self.address} closed the connection"))
 
     # --- receiving
+
+    def _decrypt(self, tls: "Tls", data: bytes) -> bytes:
+        """Return the plaintext of these bytes, or continue the handshake with them."""
+        if self._error is None:
+            try:
+                if tls.is_established:
+                    return tls.decrypt(data)
+                self._write_raw(tls.handshake(data))
+                self._wake()
+            except FrameError as error:
+                self._ended(error)
+        return b""
 
     def _keep(self, frames: list[Frame]) -> None:
         self._kept += frames
@@ -90,12 +111,35 @@ class AsyncConnection(asyncio.Protocol):
     async def frames(self) -> list[Frame]:
         """Wait for at least one frame. Raises OSError or FrameError if the connection has ended."""
         while not self._kept:
-            if self._error is not None:
-                raise self._error
-            self._waiter = asyncio.get_running_loop().create_future()
-            await self._waiter
+            await self._changed()
         kept, self._kept = self._kept, []
         return kept
+
+    async def _next_frame(self) -> Frame:
+        first, *self._kept = await self.frames()
+        return first
+
+    async def _changed(self) -> None:
+        if self._error is not None:
+            raise self._error
+        self._waiter = asyncio.get_running_loop().create_future()
+        await self._waiter
+
+    # --- dialling
+
+    async def _handshake(self, tls: "Tls") -> None:
+        self._write_raw(tls.handshake())
+        while not tls.is_established:
+            await self._changed()
+
+    async def _greet(self, endpoint: Endpoint) -> None:
+        if self._tls is None:
+            self.write(endpoint.greeting())
+        else:
+            self.write(authentication.auth_frame(self._tls) + endpoint.greeting())
+            self.grant = authentication.read_grant(self.address, await self._next_frame())
+        node = authentication.read_hello(endpoint, await self._next_frame())
+        self.cluster_id, self.name = node.cluster_id, node.address
 
     def subscribe(self, take: Callable[[list[Frame]], None],
                   on_end: Callable[[Exception], None]) -> None:
@@ -111,6 +155,12 @@ class AsyncConnection(asyncio.Protocol):
 
     def write(self, data: bytes) -> None:
         """Send the data. The transport buffers bytes that cannot be sent yet."""
+        if self._tls is None:
+            self._write_raw(data)
+        elif self._error is None:       # after a damaged record, TLS cannot encrypt any more
+            self._write_raw(self._tls.encrypt(data))
+
+    def _write_raw(self, data: bytes) -> None:
         assert self._transport is not None
         self._written_bytes += len(data)
         self._transport.write(data)
@@ -149,8 +199,9 @@ class AsyncConnection(asyncio.Protocol):
 
 async def dial(endpoint: Endpoint, limit_s: float, dial_s: float = math.inf) -> AsyncConnection:
     """Connect to the endpoint's first node and greet it. Times and errors are as in Connection."""
+    tls = authentication.start_tls(endpoint)
     address, began = endpoint.address, clock()
-    connection = AsyncConnection(address)
+    connection = AsyncConnection(address, tls)
     try:
         sock = await _connect(address, min(limit_s, dial_s))
     except UnicodeError as error:       # the IDNA codec rejects names such as a..b
@@ -158,21 +209,34 @@ async def dial(endpoint: Endpoint, limit_s: float, dial_s: float = math.inf) -> 
     try:
         send_promptly(sock)
         await asyncio.get_running_loop().create_connection(lambda: connection, sock=sock)
+        step_s = greeting_s(dial_s, clock() - began)
+        if tls is not None:
+            async with _within(min(step_s, began + limit_s - clock())):
+                await connection._handshake(tls)
         connected = clock()
-        greet_s = greeting_s(dial_s, connected - began)
-        async with _within(min(greet_s, began + limit_s - connected)):
-            connection.write(endpoint.greeting())
-            first, *rest = await connection.frames()
+        async with _within(min(step_s, began + limit_s - connected)):
+            await connection._greet(endpoint)
         connection.round_trip_s = clock() - connected
-        node = greeting.read_reply(address, first)
     except BaseException:
         connection.close()
         if connection._transport is None:
             sock.close()
         raise
-    connection.cluster_id, connection.name = node.cluster_id, node.address
-    connection._kept[:0] = rest
     return connection
+
+
+async def _dial_patiently(endpoint: Endpoint, deadline: float) -> AsyncConnection:
+    """Dial like `dial_patiently` in blocking/connection.py."""
+    while True:
+        began = clock()
+        try:
+            return await dial(endpoint, deadline - began)
+        except PinError as error:
+            raise authentication.mismatch(endpoint.address, error) from None
+        except authentication.TokenTooNewError:
+            if not authentication.has_time_to_redial(began, clock(), deadline):
+                raise
+        await asyncio.sleep(authentication.REDIAL_S)
 
 
 def _within(seconds: float) -> contextlib.AbstractAsyncContextManager:
@@ -250,7 +314,7 @@ async def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, 
     """Ask the endpoint's first node once, and return the reply's body. The connection is taken
     from `idle` and put back, if that is given. Raises NoAnswerError or RefusedError."""
     address, read = endpoint.address, Read(kind, body, reply_kind, 1)
-    connection = None if idle is None else idle.take(address)
+    connection, deadline = None if idle is None else idle.take(address), clock() + limit_s
     try:
         async with _within(limit_s):
             if connection is not None:
@@ -261,7 +325,7 @@ async def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, 
                     connection.close()
                     connection = None
             if connection is None:
-                connection = await dial(endpoint, limit_s)
+                connection = await _dial_patiently(endpoint, deadline)
                 await _exchange(connection, read)
         if idle is not None:
             idle.keep(connection)
@@ -285,3 +349,6 @@ async def _exchange(connection: AsyncConnection, read: Read) -> None:
             refusal = read.receive(*frame)
             if refusal is not None:
                 raise refused_by(connection.address, refusal)
+            revoked = authentication.revocation(connection.address, frame)
+            if revoked is not None and read.unanswered:
+                raise revoked

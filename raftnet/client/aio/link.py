@@ -11,9 +11,10 @@ import asyncio
 import math
 from collections.abc import Callable
 
-from raftnet.client.aio.connection import AsyncConnection, Frame, dial
+from raftnet.client.aio.connection import AsyncConnection, dial
 from raftnet.client.aio.loopowner import LoopOwner
 from raftnet.client.aio.slots import SLOT_MASK, CallSlot, SlotPool
+from raftnet.client.core.authentication import Frame, revocation
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import Exchange
 from raftnet.client.core.leadersearch import FailureState, LeaderSearch, permanent_error
@@ -164,6 +165,10 @@ class AsyncLink(LoopOwner, SlotPool):
             slot = in_flight.get(request_id & SLOT_MASK)
             if slot is None:
                 if request_id == PROBE_ID:
+                    if revoked := revocation(self.address, (kind, request_id, body)):
+                        self._drop()
+                        self._refuse_all(revoked)
+                        return
                     self._probe_answered(kind, body)
                 continue
             is_answer = True
@@ -292,15 +297,16 @@ class AsyncLink(LoopOwner, SlotPool):
             connection = await dial(self.nodes.endpoint.only(address), math.inf, dial_s)
             stranger = search.stranger(connection)
         except (OSError, FrameError, MalformedError) as error:
+            if refused := search.locked_out(address, error, dial_s):
+                self._refuse_all(refused)
+                return
             latest = max([slot.deadline for slot in self.in_flight.values()], default=0.0)
             self._pause_s = search.not_reached(address, error, dial_s, clock(), latest)
             return
         except RefusedError as error:
             if connection is not None:
                 connection.close()
-            for slot in list(self.in_flight.values()):
-                self.end(slot, permanent_error(slot.exchange, error.code, str(error),
-                                               error.leader))
+            self._refuse_all(error)
             return
         if stranger is not None:
             connection.close()
@@ -308,11 +314,15 @@ class AsyncLink(LoopOwner, SlotPool):
             return
         now = clock()
         search.arrived(connection, now)
-        self._connection, self._write_now = connection, True
+        self._connection, self._write_now, self.nodes.grant = connection, True, connection.grant
         self._liveness.connected(address, now)
         if self._liveness.needs_refresh(now):
             self._probe(now)
         connection.subscribe(self._on_frames, self._on_lost)
+
+    def _refuse_all(self, error: RefusedError) -> None:
+        for slot in list(self.in_flight.values()):
+            self.end(slot, permanent_error(slot.exchange, error.code, str(error), error.leader))
 
     def _on_lost(self, error: Exception) -> None:
         """Handle a connection that ended, delivered damaged data or was silent for too long."""

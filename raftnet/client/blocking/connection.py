@@ -14,20 +14,27 @@ import os
 import select
 import socket
 import sys
+import time
 import weakref
 from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING
 
+from raftnet.client.core import authentication
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.networkerrors import NO_ANSWER, is_foreign
 from raftnet.client.core.timeouts import greeting_s
-from raftnet.errors import MalformedError
-from raftnet.wire import greeting
+from raftnet.errors import MalformedError, PinError
 from raftnet.wire.address import parse_address
+from raftnet.wire.auth import ROOT_GRANT, Role
 from raftnet.wire.frames import FrameReader
 from raftnet.wire.requests import NO_CLUSTER
 
+if TYPE_CHECKING:
+    from raftnet.security.tls import Tls
+
 READ_BYTES = 256 * 1024
+_ENCRYPT_BYTES = 64 * 1024          # a large send is encrypted in pieces of this size
 _TCP_THIN_LINEAR_TIMEOUTS = 16      # linux/tcp.h: what is lost again is not sent ever later
 _POLL_MS_MAX = 2**31 - 1
 
@@ -70,18 +77,27 @@ class Connection:
     `dial_s`, connecting takes no longer than that, and the greeting neither, or as long as some
     times what connecting took: a path of seconds, once it has shown itself, is waited for.
     `round_trip_s`: what the greeting took.
+
+    With a credential, a TLS handshake comes first, and has as much time as the greeting. The errors
+    of core/authentication.py are raised too. Without `greets`, no HELLO is sent.
     """
 
-    def __init__(self, endpoint: Endpoint, deadline: float, dial_s: float | None = None):
+    def __init__(self, endpoint: Endpoint, deadline: float, dial_s: float | None = None,
+                 greets: bool = True):
         self.address = address = endpoint.address
         self.round_trip_s = 0.0
         self.cluster_id = NO_CLUSTER
         self.name = ""                  # how the node calls itself: its address for other nodes
+        self.grant = ROOT_GRANT
+        self.is_revocable = False       # the node may end it because of its token
+        self._tls: Tls | None = None    # set once the handshake is complete
+        self._record_bytes = 0          # received of a TLS record that is not complete
         self._reader = FrameReader()
         # Kept: the memory of a recv of that size would be mapped and unmapped by each.
         self._read_buffer = memoryview(bytearray(READ_BYTES))
         self._early: list[tuple[int, int, bytes]] = []  # frames that came with the greeting
         self._wakes: list[socket.socket] = []           # see `woken_by`
+        tls = authentication.start_tls(endpoint)
         began = clock()
         limit = _remaining(deadline)
         try:
@@ -96,23 +112,41 @@ class Connection:
                 self._poll = self._new_poll()   # not select(): descriptors may be above 1023
                 self._poll.register(self._socket, select.POLLIN)
             send_promptly(self._socket)
+            step_s = math.inf if dial_s is None else greeting_s(dial_s, clock() - began)
+            if tls is not None:
+                self._handshake(tls, min(deadline, clock() + step_s))
             connected = clock()
-            if dial_s is not None:
-                deadline = min(deadline, connected + greeting_s(dial_s, connected - began))
-            self._greet(endpoint, deadline)
+            self._greet(endpoint, greets, min(deadline, connected + step_s))
             self.round_trip_s = clock() - connected
         except BaseException:
             self._socket.close()
             raise
 
-    def _greet(self, endpoint: Endpoint, deadline: float) -> None:
-        self.send(endpoint.greeting(), deadline)
+    def _handshake(self, tls: "Tls", deadline: float) -> None:
+        self.send(tls.handshake(), deadline)
+        while not tls.is_established:
+            if data := self._read(deadline):
+                self.send(tls.handshake(data), deadline)
+        self._tls = tls
+
+    def _greet(self, endpoint: Endpoint, greets: bool, deadline: float) -> None:
+        hello = endpoint.greeting() if greets else b""
+        if self._tls is None:
+            self.send(hello, deadline)
+        else:
+            self.send(authentication.auth_frame(self._tls) + hello, deadline)
+            self.grant = authentication.read_grant(self.address, self._next_frame(deadline))
+            self.is_revocable = self.grant.role != Role.ROOT
+        if greets:
+            node = authentication.read_hello(endpoint, self._next_frame(deadline))
+            self.cluster_id, self.name = node.cluster_id, node.address
+
+    def _next_frame(self, deadline: float) -> tuple[int, int, bytes]:
         received: list[tuple[int, int, bytes]] = []
         while not received:
             received = self.receive(deadline)
-        node = greeting.read_reply(self.address, received[0])
-        self.cluster_id, self.name = node.cluster_id, node.address
         self._early = received[1:]
+        return received[0]
 
     def send(self, data: bytes, deadline: float,
              stall_s: Callable[[str], float] | None = None) -> None:
@@ -120,6 +154,12 @@ class Connection:
         as `stall_s` gives for the address have passed without a single byte taken by the other
         side's system or ours)."""
         left: bytes | memoryview = data
+        if self._tls is not None:
+            if len(data) > _ENCRYPT_BYTES:
+                for start in range(0, len(data), _ENCRYPT_BYTES):
+                    self.send(data[start:start + _ENCRYPT_BYTES], deadline, stall_s)
+                return
+            left = self._tls.encrypt(data)
         while left:
             try:
                 sent = self._socket.send(left)
@@ -143,19 +183,28 @@ class Connection:
             return early
         if self._reader.error is not None:
             raise self._reader.error
+        data = self._read(deadline)
+        received = self._reader.feed(data if self._tls is None else self._decrypt(data))
+        if self._reader.error is not None and not received:
+            raise self._reader.error
+        return received
+
+    def _read(self, deadline: float) -> bytes:
         left = deadline - clock()
         if left <= 0 or not self._is_ready(left):
             raise TimeoutError(NO_ANSWER)
         try:
             size = self._socket.recv_into(self._read_buffer)
         except BlockingIOError:         # what made it ready was no data
-            return []
+            return b""
         if not size:
             raise ConnectionResetError(f"{self.address} closed the connection")
-        received = self._reader.feed(bytes(self._read_buffer[:size]))
-        if self._reader.error is not None and not received:
-            raise self._reader.error
-        return received
+        return bytes(self._read_buffer[:size])
+
+    def _decrypt(self, data: bytes) -> bytes:
+        plain = self._tls.decrypt(data)
+        self._record_bytes = 0 if plain else self._record_bytes + len(data)
+        return plain
 
     def receive_bytes(self, seconds: float) -> bytes:
         """What comes first within that time, for whoever knows it at sight; b"" where that is
@@ -163,9 +212,10 @@ class Connection:
         if self._early or self._reader.held or not self._is_ready(seconds):
             return b""
         try:
-            return bytes(self._read_buffer[:self._socket.recv_into(self._read_buffer)])
+            data = bytes(self._read_buffer[:self._socket.recv_into(self._read_buffer)])
         except BlockingIOError:         # what made it ready was no data
             return b""
+        return data if self._tls is None else self._decrypt(data)
 
     def take_back(self, data: bytes) -> None:
         """Have receive() give it."""
@@ -204,7 +254,7 @@ class Connection:
     @property
     def held(self) -> int:
         """Bytes of a frame that has come in part: they grow on a slow path too."""
-        return self._reader.held
+        return self._reader.held + self._record_bytes
 
     def fileno(self) -> int:
         """The socket's descriptor, for select."""
@@ -213,6 +263,31 @@ class Connection:
     def close(self) -> None:
         """End the connection; what is on its way is lost."""
         self._socket.close()
+
+
+def dial_patiently(endpoint: Endpoint, deadline: float, dial_s: float | None = None,
+                   greets: bool = True) -> Connection:
+    """Return a Connection, for a caller that has no other node to try. A node that does not know
+    the token yet is dialled again, for `dial_s` or else until the deadline. A PinError is raised as
+    a RefusedError."""
+    last_try = deadline if dial_s is None else min(deadline, clock() + dial_s)
+    while True:
+        began = clock()
+        try:
+            return Connection(endpoint, deadline, dial_s, greets)
+        except PinError as error:
+            raise authentication.mismatch(endpoint.address, error) from None
+        except authentication.TokenTooNewError:
+            if not authentication.has_time_to_redial(began, clock(), last_try):
+                raise
+        time.sleep(authentication.REDIAL_S)
+
+
+def open_socket(endpoint: Endpoint, deadline: float) -> "tuple[socket.socket, Tls | None]":
+    """Return a non-blocking socket to the endpoint's first node, and its Tls if the endpoint has a
+    credential. AUTH has been answered, and no HELLO was sent. Raises as `dial_patiently` does."""
+    connection = dial_patiently(endpoint, deadline, greets=False)
+    return connection._socket, connection._tls
 
 
 def _connect(address: str, limit_s: float) -> socket.socket:

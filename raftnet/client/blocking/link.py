@@ -8,8 +8,9 @@ One thread a link, and one process: what a fork copied is refused.
 
 import time
 
-from raftnet.client.blocking.connection import Connection
+from raftnet.client.blocking.connection import Connection, dial_patiently
 from raftnet.client.core import forks
+from raftnet.client.core.authentication import revocation
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
@@ -77,7 +78,7 @@ class Link:
         connection, liveness, now = self.connection, self.liveness, clock()
         if (connection is None or liveness.is_probing or now >= liveness.refresh_at
                 or now >= deadline or liveness.backoff > 1.0 or not self.search.is_healthy
-                or self.forks != forks.count):
+                or self.forks != forks.count or connection.is_revocable and connection.readable):
             session.submit(command)
             return None
         request_id, data = session.encode_single(command)
@@ -119,9 +120,12 @@ class Link:
         connection, liveness = self.connection, self.liveness
         if liveness.is_probing and connection.readable:
             liveness.drop_sample()
-        refusal = None
+        refusal = revoked = None
         try:
-            data = exchange.output(session_clock())
+            # If the token was revoked while the connection was idle, nothing must be sent on it:
+            # the call is then refused, instead of having an unknown outcome.
+            reads_first = connection.is_revocable and exchange.known and connection.readable
+            data = b"" if reads_first else exchange.output(session_clock())
             if exchange.overdue:
                 self._out_of_time(exchange)
             if liveness.needs_refresh(now):         # it leaves before the data, and covers no more
@@ -135,6 +139,7 @@ class Link:
                     liveness.replied(kind, body, clock())
                     if kind == Kind.STATUS_REPLY:
                         self.alive_at = session_clock()
+                    revoked = revocation(connection.address, (kind, request_id, body))
                     continue
                 found = exchange.receive(kind, request_id, body)
                 refusal = found or refusal
@@ -149,7 +154,11 @@ class Link:
         except BaseException:               # Ctrl-C: half a frame may have been sent
             self.close()
             raise
-        if refusal is not None:
+        if revoked is not None:
+            self._drop(exchange)
+            if exchange.unanswered:
+                self._fail(exchange, revoked.code, str(revoked), None)
+        elif refusal is not None:
             self._react(exchange, refusal, deadline)
 
     def _failed(self, exchange, error: Exception, deadline: float) -> None:
@@ -199,6 +208,8 @@ class Link:
         except (OSError, FrameError, MalformedError) as error:
             if is_foreign(error):
                 raise
+            if refused := search.locked_out(address, error, dial_s):
+                self._fail(exchange, refused.code, str(refused), None)
             self._pause(search.not_reached(address, error, dial_s, clock(), deadline), deadline)
             return False
         except RefusedError as error:
@@ -210,7 +221,7 @@ class Link:
             self._pause(search.failed(address, stranger, clock(), deadline), deadline)
             return False
         search.arrived(connection, clock())
-        self.connection, self.address = connection, address
+        self.connection, self.address, self.nodes.grant = connection, address, connection.grant
         self.liveness.connected(address, clock())
         self._refused = 0
         self._waited_s = 0.0
@@ -280,7 +291,7 @@ def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, deadli
     address, read = endpoint.address, Read(kind, body, reply_kind, 1)
     connection, began = None, clock()
     try:
-        connection = Connection(endpoint, deadline, usual_s)
+        connection = dial_patiently(endpoint, deadline, usual_s)
         if usual_s is not None:
             far_s = ROUND_TRIPS * connection.round_trip_s
             deadline = min(deadline, max(began + usual_s, clock() + far_s))
@@ -290,6 +301,8 @@ def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, deadli
                 refusal = read.receive(*received)
                 if refusal is not None:
                     raise refused_by(address, refusal)
+                if read.unanswered and (revoked := revocation(address, received)):
+                    raise revoked
     except (OSError, FrameError, MalformedError) as error:
         if is_foreign(error):
             raise

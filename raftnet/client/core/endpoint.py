@@ -4,15 +4,25 @@ Every connection that a client opens is made from an Endpoint, and every other E
 from the first with `at` or `only`. So a setting that is added here reaches all connections.
 """
 
+import contextlib
 import os
-from collections.abc import Iterable
-from dataclasses import dataclass, replace
-from typing import Self
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Self
 
+from raftnet.client.core import logs
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_addresses
+from raftnet.input.redaction import hide_tokens
+from raftnet.security.credentials import Credential, is_url, read_url
 from raftnet.wire import greeting
 
+if TYPE_CHECKING:
+    from raftnet.security.secret import Secret
+
+SecretFiles = str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
+URL_VARIABLE = "RAFTNET_URL"
+SECRET_VARIABLE = "RAFTNET_SECRET_FILE"
 SERVERS_VARIABLE = "RAFTNET_SERVERS"
 SERVERS_DEFAULT = "127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003"
 
@@ -21,10 +31,14 @@ SERVERS_DEFAULT = "127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003"
 class Endpoint:
     """Where a cluster is, and how to connect to it: Client(other.endpoint) makes a second client.
 
-    It is plain data, and can be pickled. Without `redirect`, only the first server is asked."""
+    It is plain data, and can be pickled. Without `redirect`, only the first server is asked.
+    With `credentials`, every connection uses TLS and sends the token whose pin the node matches.
+    `secret` is the first secret file, if any was given; tokens are derived from it."""
 
     servers: tuple[str, ...]
     redirect: bool = True
+    credentials: tuple[Credential, ...] = ()
+    secret: "Secret | None" = field(default=None, repr=False, compare=False)
 
     @property
     def address(self) -> str:
@@ -40,22 +54,92 @@ class Endpoint:
         return replace(self, servers=(address,), redirect=False)
 
     def greeting(self) -> bytes:
-        """Return the frames with which each connection begins."""
+        """Return the frames with which each connection begins, after AUTH if it has a token."""
         return greeting.FRAME
 
 
-def endpoint_of(servers: Iterable[str] | str | Endpoint | None, redirect: bool = True) -> Endpoint:
-    """Return the Endpoint for the `servers` and `redirect` arguments of a client."""
+def endpoint_of(servers: Iterable[str] | str | Endpoint | None, redirect: bool = True,
+                secret: SecretFiles = None) -> Endpoint:
+    """Return the Endpoint for the arguments of a client. Raises MalformedError.
+
+    The addresses come from the first of: `servers`, RAFTNET_URL, RAFTNET_SERVERS, the default. The
+    credential comes from the first of: `secret`, a URL in `servers`, RAFTNET_URL,
+    RAFTNET_SECRET_FILE, a URL in RAFTNET_SERVERS. The environment never changes an Endpoint."""
+    paths = secret_paths(secret)
     if isinstance(servers, Endpoint):
-        return servers if redirect else replace(servers, redirect=False)
-    if servers is None:
-        servers = default_servers()
-    return Endpoint(tuple(servers.split(",") if isinstance(servers, str) else servers), redirect)
+        endpoint = servers
+    else:
+        endpoint = _from_environment() if servers is None else _from_argument(servers)
+        if not paths and (servers is None or not endpoint.credentials):
+            endpoint = _with_credential_of_environment(endpoint)
+    if paths:
+        endpoint = with_secrets(endpoint, paths)
+    return endpoint if redirect else replace(endpoint, redirect=False)
 
 
 def default_servers() -> list[str]:
     """Return the addresses in the environment, else those of a cluster on this machine."""
+    return list(_from_environment().servers)
+
+
+def secret_paths(secret: SecretFiles) -> list[str]:
+    """Return the paths in a `secret` argument."""
+    if isinstance(secret, str | os.PathLike):
+        return [os.fspath(secret)]
+    return [os.fspath(path) for path in secret or ()]
+
+
+def with_secrets(endpoint: Endpoint, paths: list[str]) -> Endpoint:
+    """Return the endpoint with root's credentials from these files. Raises MalformedError."""
+    from raftnet.security.secret import read_secret  # importing hashlib is slow
     try:
-        return read_addresses(os.environ.get(SERVERS_VARIABLE) or SERVERS_DEFAULT)
+        secrets = [read_secret(path) for path in paths]
+    except MalformedError as error:     # the path may be a URL by mistake
+        raise MalformedError(hide_tokens(str(error))) from None
+    for each in secrets:
+        if each.warning:
+            logs.warn(each.warning)
+    return replace(endpoint, credentials=tuple(each.credential() for each in secrets),
+                   secret=secrets[0])
+
+
+def _from_argument(servers: Iterable[str] | str) -> Endpoint:
+    addresses = tuple(servers.split(",") if isinstance(servers, str) else servers)
+    text = ",".join(addresses)
+    if "@" in text or is_url(text):
+        return _from_url(text)
+    if hide_tokens(text) != text:
+        read_addresses(text)            # unlike later errors, its error hides the token
+    return Endpoint(addresses)
+
+
+def _from_url(text: str) -> Endpoint:
+    addresses, credential = read_url(text)
+    return Endpoint(tuple(addresses), credentials=(credential,))
+
+
+def _from_environment() -> Endpoint:
+    name = URL_VARIABLE if os.environ.get(URL_VARIABLE) else SERVERS_VARIABLE
+    text = os.environ.get(name) or SERVERS_DEFAULT
+    with _naming(name):
+        if name == URL_VARIABLE or is_url(text):
+            return _from_url(text)
+        return Endpoint(tuple(read_addresses(text)))
+
+
+def _with_credential_of_environment(endpoint: Endpoint) -> Endpoint:
+    if not os.environ.get(URL_VARIABLE):
+        if path := os.environ.get(SECRET_VARIABLE):
+            with _naming(SECRET_VARIABLE):
+                return with_secrets(endpoint, [path])
+        if not is_url(os.environ.get(SERVERS_VARIABLE, "")):
+            return endpoint
+    return _from_environment().at(endpoint.servers)
+
+
+@contextlib.contextmanager
+def _naming(variable: str) -> Iterator[None]:
+    try:
+        yield
     except MalformedError as error:
-        raise MalformedError(f"{SERVERS_VARIABLE}: {error}") from error
+        raise MalformedError(f"{variable}: {error}") from error

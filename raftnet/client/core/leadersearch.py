@@ -14,6 +14,7 @@ import random
 from collections import deque
 from typing import NamedTuple, Protocol
 
+from raftnet.client.core.authentication import TokenTooNewError, mismatch
 from raftnet.client.core.exchange import Exchange
 from raftnet.client.core.networkerrors import describe_os_error
 from raftnet.client.core.nodes import AVOID_S, Nodes
@@ -23,6 +24,7 @@ from raftnet.errors import (
     ErrorCode,
     FrameError,
     NoAnswerError,
+    PinError,
     RaftnetError,
     RefusedError,
 )
@@ -57,12 +59,13 @@ class Step(NamedTuple):
 class FailureState:
     """The failures since the last answer."""
 
-    __slots__ = ("disk_full", "problem", "since")
+    __slots__ = ("disk_full", "mismatch", "problem", "since")
 
     def __init__(self) -> None:
         self.since: float | None = None     # when the first one happened
         self.problem = ""                   # the newest, for the text of a NoAnswerError
         self.disk_full = False
+        self.mismatch = ""                  # about a node with another secret; it may be the leader
 
     def note(self, address: str, refusal: Refusal) -> None:
         """Record that the node at `address` refused a request."""
@@ -89,6 +92,7 @@ class FailureState:
     def out_of_time(self, exchange: Exchange) -> RaftnetError:
         """Return the error for an exchange whose time limit is over."""
         last = f"; last: {self.problem}" if self.problem else ""
+        last += f"; {self.mismatch}" if self.mismatch else ""
         if self.disk_full and exchange.known:
             return RefusedError(ErrorCode.DISK_FULL, f"not executed{last}")
         if exchange.known:
@@ -122,6 +126,7 @@ class LeaderSearch:
         self._steps = 0                     # failures and redirects since the last pause
         self._told = False                  # `nobody` was called since the last answer
         self._arrived = 0.0                 # when the connection was made
+        self._failed_dials: dict[str, type[Exception]] = {}     # since a node last let us in
 
     def answered(self) -> None:
         """Reset the failure state after an answer."""
@@ -131,6 +136,7 @@ class LeaderSearch:
         """Make the next attempt count as the first. The last problem is kept for error texts."""
         self.trouble.since = None
         self._steps = 0
+        self._failed_dials.clear()
 
     # --- dialling
 
@@ -150,9 +156,30 @@ class LeaderSearch:
         """Record the start of a dial."""
         self._dials.append(now)
 
+    def locked_out(self, address: str, error: Exception, dial_s: float) -> RefusedError | None:
+        """Take the error of a failed dial. Returns the error to give up with if every known node
+        has been tried in vain, and some node's secret does not match the client's."""
+        failed, known = self._failed_dials, {*self.nodes.servers, *self.nodes.learned}
+        failed[address] = type(error)
+        if isinstance(error, PinError):
+            self.trouble.mismatch = str(mismatch(address, error))
+        mismatches = sum(issubclass(kind, PinError) for kind in failed.values())
+        if not mismatches or not known <= failed.keys() or TokenTooNewError in failed.values():
+            return None
+        if (TimeoutError in failed.values() and 2 * mismatches <= len(known)
+                and not self.nodes.timeouts.is_long(dial_s)):
+            return None                     # the other nodes may only be slow
+        failed.clear()
+        return RefusedError(ErrorCode.UNAUTHENTICATED, self.trouble.mismatch)
+
     def not_reached(self, address: str, error: Exception, dial_s: float, now: float,
                     deadline: float) -> float:
         """Record a failed dial, which had `dial_s` or until `deadline`. Returns the pause."""
+        if isinstance(error, TokenTooNewError):
+            way = self.nodes.way_to(error.leader) if self.redirect else ""
+            if way and not self.nodes.is_avoided(way, now):
+                self.target = way
+            return self.failed(address, error, now, deadline, dialled=False)
         nobody = self.nodes.not_reached(address, describe_os_error(error))
         waited = now < deadline and self.nodes.timeouts.is_long(dial_s)
         if nobody and (waited or not isinstance(error, TimeoutError)):
@@ -187,6 +214,7 @@ class LeaderSearch:
         nodes.timeouts.greeted(met.round_trip_s)
         nodes.reached(met.address, met.name)
         self._arrived = now
+        self._failed_dials.clear()
 
     # --- reacting to failures
 

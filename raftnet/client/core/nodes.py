@@ -14,6 +14,7 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.timeouts import Timeouts
 from raftnet.errors import MalformedError
 from raftnet.wire.address import parse_address
+from raftnet.wire.auth import ROOT_GRANT
 from raftnet.wire.requests import NO_CLUSTER, NodeStatus
 
 NO_SERVER = "no server is given: at least one host:port is needed"
@@ -35,6 +36,7 @@ class Nodes:
         self.redirected = redirected
         self.timeouts = Timeouts()
         self.awaited: Callable[[], str] | None = None       # see Client.awaited
+        self.grant = ROOT_GRANT                 # the rights of the newest connection
         self.learned: list[str] = []            # members that are not among the servers
         self._pinned: dict[str, bytes] = {}     # "cluster" -> the id that was seen first
         self._left: dict[str, float] = {}       # address -> when it last failed or was left

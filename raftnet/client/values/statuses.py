@@ -17,6 +17,8 @@ _STATUS_MEANING = {
     Status.UNKNOWN: (ErrorCode.UNKNOWN_KIND, TOO_OLD_MEANING),
     Status.LIMIT: (ErrorCode.TOO_LARGE, "over a limit"),
     Status.REPLY_FULL: (ErrorCode.TOO_LARGE, "the result is too large: ask for less at once"),
+    Status.FORBIDDEN: (ErrorCode.FORBIDDEN, "the token does not allow this, because a name is "
+                       "outside its prefix or its role is too low: use a token with more rights"),
 }
 
 STALE_MEANING = "that lease has ended, and the message was given back or acknowledged meanwhile"

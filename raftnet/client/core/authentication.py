@@ -1,0 +1,95 @@
+"""The client's side of AUTH, and its errors, without I/O (protocol.md, Authentication)."""
+
+from typing import TYPE_CHECKING
+
+from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE, Endpoint
+from raftnet.errors import ErrorCode, FrameError, MalformedError, PinError, RefusedError
+from raftnet.wire import auth, frames, greeting, requests
+from raftnet.wire.frames import Kind
+
+if TYPE_CHECKING:
+    from raftnet.security.tls import Tls
+
+Frame = tuple[int, int, bytes]          # kind, request id, body
+REDIAL_S = 0.1                          # the pause after a TokenTooNewError, with one node to ask
+
+
+class TokenTooNewError(FrameError):
+    """A node has not executed the token's creation yet. `leader` is an address, or ""."""
+
+    def __init__(self, leader: str) -> None:
+        super().__init__("it does not know the token yet (it is behind, or has no leader)")
+        self.leader = leader
+
+
+class TokenNeededError(PinError):
+    """A node refuses plain connections. As after any PinError, other nodes may still work."""
+
+
+def start_tls(endpoint: Endpoint) -> "Tls | None":
+    """Return the client's end of a new connection, or None if the endpoint has no credential."""
+    if not endpoint.credentials:
+        return None
+    from raftnet.security.tls import Tls  # importing ssl is slow
+    return Tls.client(endpoint.credentials)
+
+
+def auth_frame(tls: "Tls") -> bytes:
+    """Return the AUTH frame with the token that belongs to the node's certificate."""
+    assert tls.credential is not None, "no token is sent before the pin matches"
+    return frames.encode_frame(Kind.AUTH, 0, auth.encode_auth(tls.credential.token))
+
+
+def read_grant(address: str, frame: Frame) -> auth.Grant:
+    """Return the rights in the answer to AUTH. Raises RefusedError, MalformedError, or FrameError,
+    of which TokenTooNewError is temporary."""
+    kind, _, body = frame
+    if kind == Kind.ERROR:
+        code, leader, text = requests.decode_error(body)
+        if code == ErrorCode.NOT_LEADER:
+            raise TokenTooNewError(leader)
+        raise RefusedError(code, f"{address}: {text}", leader or None)
+    if kind != Kind.AUTH_REPLY:
+        raise FrameError(f"{address} answers AUTH with a frame of kind {kind}")
+    return auth.decode_auth_reply(body)
+
+
+def read_hello(endpoint: Endpoint, frame: Frame) -> requests.Hello:
+    """Return the node's HELLO, like greeting.read_reply. Raises TokenNeededError too."""
+    try:
+        return greeting.read_reply(endpoint.address, frame)
+    except RefusedError as error:
+        if error.code != ErrorCode.UNAUTHENTICATED or endpoint.credentials:
+            raise
+        raise TokenNeededError("it needs a token") from None
+
+
+def has_time_to_redial(began: float, now: float, deadline: float) -> bool:
+    """Return whether another dial like the one from `began` to `now` would end in time."""
+    return now + 2 * (REDIAL_S + now - began) < deadline
+
+
+def revocation(address: str, frame: Frame) -> RefusedError | None:
+    """Return the error if this frame ends a connection whose token was revoked or has expired."""
+    kind, request_id, body = frame
+    if kind != Kind.ERROR or request_id:
+        return None
+    try:
+        code, _, text = requests.decode_error(body)
+    except MalformedError:
+        return None
+    return RefusedError(code, f"{address}: {text}") if code == ErrorCode.UNAUTHENTICATED else None
+
+
+def mismatch(address: str, error: PinError) -> RefusedError:
+    """Return the error for a node whose secret, or lack of one, does not match the client's."""
+    if isinstance(error, TokenNeededError):
+        advice = (f"set {URL_VARIABLE} to the URL from `raftnet token create`, or give the secret "
+                  "file (--secret FILE, or secret= in Python)")
+    elif error.is_plain:
+        advice = (f"connect without a URL or secret file (check {URL_VARIABLE} and "
+                  f"{SECRET_VARIABLE}), or start the node with --secret")
+    else:
+        advice = ("check the address, and use the node's secret file or a URL made with it "
+                  "(`raftnet token url NAME --secret FILE`)")
+    return RefusedError(ErrorCode.UNAUTHENTICATED, f"{address}: {error}: {advice}")
