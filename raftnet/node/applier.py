@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 
 from raftnet.machine.dismantle import give_back
 from raftnet.machine.machine import Machine
+from raftnet.node.access import Access
 from raftnet.node.membership.memberrequests import MembershipRequests
 from raftnet.node.ports import Task
 from raftnet.node.progresslog import executed_text
@@ -36,13 +37,14 @@ class Applier:
     """What one node applies to its machine."""
 
     def __init__(self, state: NodeState, gateway: Gateway, watches: Watches,
-                 snapshots: Snapshots, requests: MembershipRequests,
+                 snapshots: Snapshots, requests: MembershipRequests, access: Access,
                  clock: Callable[[], float]):
         self._state = state
         self._gateway = gateway
         self._watches = watches
         self._snapshots = snapshots
         self._requests = requests
+        self._access = access
         self._slice_s = state.config.gateway.apply_slice_ms / 1000
         self._work_max = state.config.gateway.apply_work_max
         # What the background applies, and what it has put into the ring of the watches for that.
@@ -157,6 +159,8 @@ class Applier:
             self._gateway.applied(index, entry.term, applied, state.now_ms)
             if self._gateway.later or self._gateway.costly.waiting:
                 state.due_ms = 0
+        if self._access.rights:
+            self._access.follow_removals()
         if applied.changes:
             self._watches.changed(index, applied.changes, held)
         if kind == _MEMBERSHIP:
@@ -193,3 +197,4 @@ class Applier:
         self._narrated = 0
         self._gateway.reset(machine)
         self._watches.reset(machine)
+        self._access.follow_removals(is_new_machine=True)

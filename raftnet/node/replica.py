@@ -60,18 +60,18 @@ class Replica:
                  background: Background | None = None, ask_server: AskServer | None = None):
         self.state = state = NodeState(config, store, start, randint, actions, links, disk,
                                        background or Foreground())
-        self.access = Access(state)
         self.gateway = Gateway(config.gateway, config.wire, state.machine, state.answers)
         self.watches = Watches(config.gateway, state.machine, self.gateway, links.backlog)
+        self.access = Access(state, self.gateway, self.watches)
         self.snapshots = Snapshots(state, self.gateway)
-        self.reads = Reads(state, self.gateway, self.watches, self.snapshots, clock)
+        self.reads = Reads(state, self.gateway, self.watches, self.snapshots, self.access, clock)
         self.memory = Memory(state, self.gateway, self.snapshots, measure)
         self.figures = Figures(state, self.gateway, self.watches, self.reads, self.memory,
                                ask_server)
         self.questions = Questions(state, self.gateway, self.figures, clock)
         self.member_requests = MembershipRequests(state)
         self.applier = Applier(state, self.gateway, self.watches, self.snapshots,
-                               self.member_requests, clock)
+                               self.member_requests, self.access, clock)
         self.leadership = Leadership(state, self.gateway, self.watches, self.member_requests)
         self.lifecycle = Lifecycle(state, self.applier, self.snapshots, self.reads, self.leadership)
         self.handshake = Handshake(state, self.lifecycle)
@@ -163,7 +163,11 @@ class Replica:
     def client_frame(self, client: object, request_id: int, kind: int, body: bytes,
                      was_held: bool = False) -> None:
         """A frame of a client; a REQUEST is held while nobody may look into the machine."""
-        state = self.state
+        state, rights = self.state, None
+        if self.access.is_required and client not in self.access.roots:
+            rights = self.access.rights_to_send(client, request_id, kind)
+            if rights is None:
+                return
         if kind == Kind.REQUEST:
             if (state.machine.is_lent or self.gateway.held) and not was_held:
                 self.gateway.hold(client, request_id, body)
@@ -174,8 +178,11 @@ class Replica:
             elif state.disk_full:
                 state.refuse(client, request_id, ErrorCode.DISK_FULL,
                              "the leader's disk is full: free space there")
-            elif not self.gateway.request(client, request_id, body):
-                self.reads.confirm_request(client, request_id, body)
+            else:
+                if rights is not None:
+                    body = self.access.checked_request(rights, body)
+                if not self.gateway.request(client, request_id, body):
+                    self.reads.confirm_request(client, request_id, body)
         elif kind in (Kind.INVITE, Kind.JOIN, Kind.CHANGE, Kind.MEMORY, Kind.STATISTICS):
             state.due_ms = 0
             if kind == Kind.MEMORY:
@@ -302,6 +309,8 @@ class Replica:
                 self._heed_news()
         self._answer()
         if ticks or changed:
+            if self.access.ending and not self._owes_answers:
+                self.access.close_some()    # an admin that revokes its own token has its reply
             due_ms = self.next_deadline_ms() if ticks else state.now_ms + _TICK_MS
             if due_ms < state.due_ms:
                 state.due_ms = due_ms
@@ -316,7 +325,7 @@ class Replica:
         if gateway.held and not state.machine.is_lent:
             state.due_ms = 0
             gateway.hear_held(lambda client, request_id, body: self.client_frame(
-                client, request_id, Kind.REQUEST, body, was_held=True))
+                client, request_id, Kind.REQUEST, body, was_held=True), self.access.is_required)
         if self.questions.is_waited_for:
             self.questions.go_on()
             if self.questions.can_go_on:

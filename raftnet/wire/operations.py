@@ -9,6 +9,8 @@ from collections.abc import Callable
 from enum import Enum, IntEnum, auto, unique
 from typing import Any, NamedTuple, Self
 
+from raftnet.wire.auth import Role
+
 # The highest version of the replicated state that this program knows (peers.md, Programs of several
 # versions). An operation is added with a version of its own, and is refused everywhere until the
 # membership says that every member knows that version.
@@ -47,14 +49,43 @@ class Memory(Enum):
     DELETES = auto()    # frees the value of its key
 
 
+class Field(Enum):
+    """An argument of a command, as node/prefixes.py checks it for a token with a prefix."""
+
+    NAME = auto()           # the name of a queue or a key
+    NAME_OR_EMPTY = auto()  # a text that names a second queue unless it is empty
+    PREFIX = auto()         # a text that the listed keys start with
+    RECEIPTS = auto()       # receipts, up to the end of the command
+    SETTINGS = auto()       # the settings of a CONFIGURE, which may name a dead-letter queue
+    TEXT = auto()           # a text that names nothing
+    U64 = auto()            # a number that names nothing
+
+
+class Rule(NamedTuple):
+    """The tokens that may send an operation or a kind of frame (node/rights.py)."""
+
+    role: Role              # the lowest; a REQUEST needs WRITE whatever its commands are
+    # The arguments in order, up to the last that names something. None: forbidden with a prefix.
+    fields: tuple[Field, ...] | None = None
+
+
+def _on(*fields: Field) -> Rule:
+    """Return the rule of an operation on queues or keys."""
+    return Rule(Role.READ, fields)
+
+
+_NAMED = _on(Field.NAME)
+
+
 class Row(NamedTuple):
-    """The facts about one operation. A list has the cost and memory of its commands as well."""
+    """The facts about one operation. A list also has the cost, memory and rules of its commands."""
 
     number: int                 # part of the protocol: never renumber
     since: int                  # the version of the replicated state that introduces it
     display_name: str           # in `request_log`
     cost: Cost
     memory: Memory
+    rule: Rule
     newer_form: int = 0         # the operation with the same arguments and a fuller result
     reads: bool = False         # changes nothing, so it is allowed in a READ
     waits: bool = False         # may wait for messages
@@ -76,45 +107,53 @@ class Operation(IntEnum):
         member._value_, member.row = columns[0], Row(*columns)
         return member
 
-    ENQUEUE = Row(1, 1, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS)
-    DEQUEUE = Row(2, 1, "dequeue", Cost(Per.READY, 25, 100), Memory.NONE,
+    ENQUEUE = Row(1, 1, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
+    DEQUEUE = Row(2, 1, "dequeue", Cost(Per.READY, 25, 100), Memory.NONE, _NAMED,
                   waits=True, takes=True, may_miss=True)
-    EXECUTE = Row(3, 1, "execute", Cost(Per.COMMAND), Memory.NONE, is_list=True)
-    PEEK = Row(4, 1, "peek", Cost(Per.READY, 25, 50), Memory.NONE, reads=True)
-    SIZE = Row(5, 1, "size", Cost(Per.BYTE), Memory.NONE, reads=True)
-    QUEUES = Row(6, 1, "queues", Cost(Per.LISTED), Memory.NONE, reads=True)
-    CLOSE = Row(7, 1, "close", Cost(Per.COMMAND), Memory.NONE, hidden=True)
-    ENQUEUE_WITH = Row(8, 2, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS)
-    LEASE = Row(9, 2, "lease", Cost(Per.READY, 120, 150), Memory.NONE,
+    EXECUTE = Row(3, 1, "execute", Cost(Per.COMMAND), Memory.NONE, _on(), is_list=True)
+    PEEK = Row(4, 1, "peek", Cost(Per.READY, 25, 50), Memory.NONE, _NAMED, reads=True)
+    SIZE = Row(5, 1, "size", Cost(Per.BYTE), Memory.NONE, _NAMED, reads=True)
+    # With a prefix, QUEUES is allowed only in a READ, whose result the node can filter.
+    QUEUES = Row(6, 1, "queues", Cost(Per.LISTED), Memory.NONE, Rule(Role.READ), reads=True)
+    CLOSE = Row(7, 1, "close", Cost(Per.COMMAND), Memory.NONE, _on(), hidden=True)
+    ENQUEUE_WITH = Row(8, 2, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
+    LEASE = Row(9, 2, "lease", Cost(Per.READY, 120, 150), Memory.NONE, _NAMED,
                 newer_form=25, waits=True, takes=True, leases=True, may_miss=True)
-    ACK = Row(10, 2, "ack", Cost(Per.RECEIPT, 100), Memory.ACKS)
-    NACK = Row(11, 2, "nack", Cost(Per.RECEIPT, 250), Memory.NONE)
-    EXTEND = Row(12, 2, "extend", Cost(Per.RECEIPT, 100), Memory.NONE)
-    CONFIGURE = Row(13, 2, "configure", Cost(Per.COMMAND), Memory.NONE)
-    DELETE_QUEUE = Row(14, 2, "delete", Cost(Per.COMMAND), Memory.NONE)
-    PURGE = Row(15, 2, "purge", Cost(Per.HELD, 50, 60), Memory.NONE)
-    REDRIVE = Row(16, 2, "redrive", Cost(Per.MOVED), Memory.NONE)
-    DESCRIBE = Row(17, 2, "describe", Cost(Per.BYTE), Memory.NONE, newer_form=29, reads=True)
-    LEASES = Row(18, 2, "leases", Cost(Per.HELD, 50, 50), Memory.NONE, reads=True)
-    INSPECT = Row(19, 2, "inspect", Cost(Per.READY, 100, 400), Memory.NONE,
+    ACK = Row(10, 2, "ack", Cost(Per.RECEIPT, 100), Memory.ACKS, _on(Field.RECEIPTS))
+    NACK = Row(11, 2, "nack", Cost(Per.RECEIPT, 250), Memory.NONE,
+               _on(Field.U64, Field.TEXT, Field.RECEIPTS))
+    EXTEND = Row(12, 2, "extend", Cost(Per.RECEIPT, 100), Memory.NONE,
+                 _on(Field.U64, Field.RECEIPTS))
+    CONFIGURE = Row(13, 2, "configure", Cost(Per.COMMAND), Memory.NONE,
+                    _on(Field.NAME, Field.SETTINGS))
+    DELETE_QUEUE = Row(14, 2, "delete", Cost(Per.COMMAND), Memory.NONE, _NAMED)
+    PURGE = Row(15, 2, "purge", Cost(Per.HELD, 50, 60), Memory.NONE, _NAMED)
+    REDRIVE = Row(16, 2, "redrive", Cost(Per.MOVED), Memory.NONE,
+                  _on(Field.NAME, Field.NAME_OR_EMPTY))
+    DESCRIBE = Row(17, 2, "describe", Cost(Per.BYTE), Memory.NONE, _NAMED,
+                   newer_form=29, reads=True)
+    LEASES = Row(18, 2, "leases", Cost(Per.HELD, 50, 50), Memory.NONE, _NAMED, reads=True)
+    INSPECT = Row(19, 2, "inspect", Cost(Per.READY, 100, 400), Memory.NONE, _NAMED,
                   newer_form=26, reads=True)
-    KV_GET = Row(20, 2, "kv get", Cost(Per.BYTE), Memory.NONE, reads=True, may_miss=True)
-    KV_PUT = Row(21, 2, "kv put", Cost(Per.BYTE), Memory.PUTS)
-    KV_DELETE = Row(22, 2, "kv delete", Cost(Per.BYTE), Memory.DELETES, may_miss=True)
-    KV_LIST = Row(23, 2, "kv list", Cost(Per.LISTED), Memory.NONE, reads=True)
-    TRANSACT = Row(24, 2, "execute", Cost(Per.COMMAND), Memory.NONE, is_list=True)
-    LEASE_WITH = Row(25, 3, "lease", Cost(Per.READY, 130, 160), Memory.NONE,
+    KV_GET = Row(20, 2, "kv get", Cost(Per.BYTE), Memory.NONE, _NAMED, reads=True, may_miss=True)
+    KV_PUT = Row(21, 2, "kv put", Cost(Per.BYTE), Memory.PUTS, _NAMED)
+    KV_DELETE = Row(22, 2, "kv delete", Cost(Per.BYTE), Memory.DELETES, _NAMED, may_miss=True)
+    KV_LIST = Row(23, 2, "kv list", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX), reads=True)
+    TRANSACT = Row(24, 2, "execute", Cost(Per.COMMAND), Memory.NONE, _on(), is_list=True)
+    LEASE_WITH = Row(25, 3, "lease", Cost(Per.READY, 130, 160), Memory.NONE, _NAMED,
                      waits=True, takes=True, leases=True, may_miss=True)
-    INSPECT_WITH = Row(26, 3, "inspect", Cost(Per.READY, 110, 410), Memory.NONE, reads=True)
-    PURGE_WITH = Row(27, 3, "purge", Cost(Per.HELD, 100, 110), Memory.NONE)
-    REDRIVE_WITH = Row(28, 3, "redrive", Cost(Per.SCANNED), Memory.NONE)
-    DESCRIBE_WITH = Row(29, 3, "describe_with", Cost(Per.BYTE), Memory.NONE, reads=True)
-    TOKEN_PUT = Row(30, 4, "token create", Cost(Per.COMMAND), Memory.NONE)
-    TOKEN_DELETE = Row(31, 4, "token revoke", Cost(Per.COMMAND), Memory.NONE, may_miss=True)
-    CANCEL = Row(32, 1, "cancel", Cost(Per.COMMAND), Memory.NONE, hidden=True)
-    TIME = Row(33, 1, "time", Cost(Per.COMMAND), Memory.NONE, hidden=True)
-    TOKENS = Row(34, 4, "token list", Cost(Per.LISTED), Memory.NONE, reads=True)
-    FORBIDDEN = Row(35, 4, "forbidden", Cost(Per.COMMAND), Memory.NONE)
+    INSPECT_WITH = Row(26, 3, "inspect", Cost(Per.READY, 110, 410), Memory.NONE, _NAMED, reads=True)
+    PURGE_WITH = Row(27, 3, "purge", Cost(Per.HELD, 100, 110), Memory.NONE, _NAMED)
+    REDRIVE_WITH = Row(28, 3, "redrive", Cost(Per.SCANNED), Memory.NONE,
+                       _on(Field.NAME, Field.NAME_OR_EMPTY))
+    DESCRIBE_WITH = Row(29, 3, "describe_with", Cost(Per.BYTE), Memory.NONE, _NAMED, reads=True)
+    TOKEN_PUT = Row(30, 4, "token create", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT))
+    TOKEN_DELETE = Row(31, 4, "token revoke", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ADMIN),
+                       may_miss=True)
+    CANCEL = Row(32, 1, "cancel", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), hidden=True)
+    TIME = Row(33, 1, "time", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), hidden=True)
+    TOKENS = Row(34, 4, "token list", Cost(Per.LISTED), Memory.NONE, Rule(Role.ADMIN), reads=True)
+    FORBIDDEN = Row(35, 4, "forbidden", Cost(Per.COMMAND), Memory.NONE, _on())
 
 
 ROWS = tuple(operation.row for operation in Operation)

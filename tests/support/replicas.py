@@ -6,6 +6,7 @@ that one node dials is greeted as server/peers.py does it. No sockets, no thread
 
 import random
 import unittest
+import weakref
 
 from raftnet.config import Config
 from raftnet.errors import DiskFullError, ErrorCode
@@ -50,6 +51,7 @@ class Ports:
         self.jobs: list = []
         self.orders: list = []              # snapshots to be made
         self.peers_changed = False
+        self.replica = None                 # a weak proxy
 
     def send(self, node_id, message):
         """As in raftnet/node/ports.py, like all that follow."""
@@ -62,6 +64,11 @@ class Ports:
         self.answers.append((client, request_id, kind, body))
 
     tell = answer
+
+    def disconnect(self, client, code, text):
+        self.answer(client, 0, Kind.ERROR, requests.encode_error(code, text))
+        self.replica.access.forget(client)
+        self.replica.client_gone(client)
 
     def backlog(self, client):
         return 0
@@ -112,6 +119,7 @@ class Node:
                            self.config.raft.log_memory_bytes_max)
         self.replica = Replica(self.config, store, self.begin, self.randint, self.lines,
                                self.ports, self.ports, measure=lambda near: self.memory_bytes)
+        self.ports.replica = weakref.proxy(self.replica)
         self.targets: list[str] = []        # where it holds connections, as of its last change
 
     @property
@@ -255,6 +263,7 @@ class Nodes:
                 self.at(address).replica.peer_frame(node.state.node_id, kind, body)
         for address, kind, body in ports.take("frames"):
             if address in node.up and self.reaches(sender, address):
+                self.at(address).replica.access.admit(("node", sender, address))
                 self.at(address).replica.client_frame(("node", sender, address), 1, kind, body)
         self.disk(node)
         for order in ports.take("orders"):

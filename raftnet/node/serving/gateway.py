@@ -7,7 +7,7 @@ executed, LEADERSHIP_LOST means unknown. A client is any hashable token of its c
 
 import struct
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import islice
 
 from raftnet.config import MIB, GatewayConfig, WireConfig
@@ -120,6 +120,21 @@ class Gateway:
                 self._cancel(*key)
             yield
 
+    def dismiss(self, clients: Collection[object]) -> None:
+        """As `client_gone` of each, but all their waits are cancelled before any request that comes
+        later. That includes waits that are admitted and have not begun yet."""
+        if any(waiter.client in clients for (_, waiter, _), *_ in self.costly.waiting):
+            self._add_to_batch(self.costly.take_all())
+        waiters = [*self._waits.values(), *[waiter for _, waiter, _ in self._bodies],
+                   *[waiter for _, some, _ in self._proposed.values() for waiter in some]]
+        cancels = [commands.encode_cancel(waiter.session, waiter.first_sequence)
+                   for waiter in waiters if waiter.client in clients]
+        for at in range(0, len(cancels), self._config.steps_turn_max):
+            self._internal(*cancels[at:at + self._config.steps_turn_max], is_urgent=True)
+        for client in clients:
+            self._live.discard(client)
+            self._waits_of.pop(client, None)
+
     # --- what is done for very many at once
 
     def _do(self, steps: Iterator[None]) -> None:
@@ -149,12 +164,14 @@ class Gateway:
         self.has_more = True
         self._held_bytes += len(body)
 
-    def hear_held(self, hear: Callable[[object, int, bytes], None]) -> None:
+    def hear_held(self, hear: Callable[[object, int, bytes], None], is_checked: bool) -> None:
         """Hear as many of them as a turn may, of one client after the other. Those of a client that
-        asked for much meanwhile count as costly: who asked for little goes first."""
+        asked for much meanwhile count as costly: who asked for little goes first.
+        `is_checked`: `hear` checks rights, which takes time for every byte."""
         held = self.held
         taken = []
-        while held and len(taken) < self._config.held_turn_max:
+        left_bytes = self._held_bytes - self._wire.request_bytes_max if is_checked else -1
+        while held and len(taken) < self._config.held_turn_max and self._held_bytes > left_bytes:
             client, requests = held.popitem(last=False)
             request_id, body = requests.popleft()
             taken.append((client, request_id, body))
@@ -322,16 +339,17 @@ class Gateway:
                     del self._waits_of[waiter.client]
         return waiter
 
-    def _internal(self, command: bytes) -> None:
-        body = encode_request(INTERNAL_SESSION, 1, 0, [command])
+    def _internal(self, *own: bytes, is_urgent: bool = False) -> None:
+        body = encode_request(INTERNAL_SESSION, 1, 0, list(own))
         size = len(body)
+        costs = size + _INTERNAL_WORK * len(own)
         waiter = Waiter(None, 0, INTERNAL_SESSION, 1)
         self.waiting_bytes += size
-        if self.later:          # one of very many: clients go first
-            self._put_off(body, waiter, size + _INTERNAL_WORK)
+        if self.later and not is_urgent:        # one of very many: clients go first
+            self._put_off(body, waiter, costs)
             return
-        self._bodies.append((body, waiter, size + _INTERNAL_WORK))
-        self._waiting_cost += size + _INTERNAL_WORK
+        self._bodies.append((body, waiter, costs))
+        self._waiting_cost += costs
 
     def _cancel(self, session: bytes, sequence: int) -> None:
         self._internal(commands.encode_cancel(session, sequence))
@@ -378,11 +396,14 @@ class Gateway:
         be applied; whether it does."""
         if self._bodies or self._machine.is_lent:
             return False
-        self._bodies += self.costly.take(now_ms)
-        for body, _, cost in self._bodies:
+        self._add_to_batch(self.costly.take(now_ms))
+        return bool(self._bodies)
+
+    def _add_to_batch(self, costly: list[tuple[bytes, Waiter, int]]) -> None:
+        self._bodies += costly
+        for body, _, cost in costly:
             self._costly_bytes -= len(body)
             self._waiting_cost += cost
-        return bool(self._bodies)
 
     def take_batch(self) -> tuple[list[bytes], list[Waiter]]:
         """The next requests, in order of arrival, up to a batch's bounds."""

@@ -14,8 +14,11 @@ from raftnet import VERSION
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.machine import cost
 from raftnet.machine.machine import Machine
+from raftnet.node.access import Access
 from raftnet.node.ports import Task
+from raftnet.node.prefixes import read_within
 from raftnet.node.raftevents import timing_text
+from raftnet.node.rights import ForbiddenError
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
 from raftnet.node.snapshots.snapshots import Snapshots
@@ -41,11 +44,12 @@ class Reads:
     """The questions under way at one node."""
 
     def __init__(self, state: NodeState, gateway: Gateway, watches: Watches,
-                 snapshots: Snapshots, clock: Callable[[], float]):
+                 snapshots: Snapshots, access: Access, clock: Callable[[], float]):
         self._state = state
         self._gateway = gateway
         self._watches = watches
         self._snapshots = snapshots
+        self._access = access
         self._token = 0
         # By token: (client, request id, kind, what to read), until the round is confirmed.
         self._asked: dict[int, tuple] = {}
@@ -76,12 +80,18 @@ class Reads:
             handler(client, request_id, body)
         except MalformedError as error:
             self._state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error))
+        except ForbiddenError as error:
+            self._state.refuse(client, request_id, ErrorCode.FORBIDDEN, str(error))
 
     def _read(self, client, request_id: int, body: bytes) -> None:
         local, command = requests.decode_read(body)
         if len(command) > _READ_BYTES_MAX:
             raise MalformedError(f"a READ of {len(command)} bytes cannot be")
-        self._ask(local, (client, request_id, Kind.READ, command))
+        prefix = b""
+        if client in self._access.rights:
+            rights = self._access.rights[client]
+            command, prefix = rights.checked_read(command), rights.prefix
+        self._ask(local, (client, request_id, Kind.READ, (command, prefix)))
 
     def _log(self, client, request_id: int, body: bytes) -> None:
         local, from_index, limit = requests.decode_log(body)
@@ -97,6 +107,8 @@ class Reads:
 
     def _watch(self, client, request_id: int, body: bytes) -> None:
         asked = decode_watch(body)
+        if client in self._access.rights:
+            asked = self._access.rights[client].checked_watch(asked)
         if (client, request_id) in self._beginning:
             raise MalformedError("a watch with this request id is about to begin")
         question = (client, request_id, Kind.WATCH, asked)
@@ -212,7 +224,7 @@ class Reads:
         state = self._state
         machine, found = state.machine, []
         machine.is_lent = True
-        task = state.background.run(lambda: found.append(machine.read(question[3])))
+        task = state.background.run(lambda: found.append(read_within(machine, *question[3])))
         self.beside = machine, found, task, question
         self.end_beside()
 
@@ -231,12 +243,15 @@ class Reads:
         client, request_id, kind, what = question
         state = self._state
         if kind == Kind.READ:
-            machine = state.machine
-            if cost.of_read(what, machine.executor) > state.config.gateway.apply_work_max:
+            machine, (command, prefix) = state.machine, what
+            if cost.of_read(command, machine.executor) > state.config.gateway.apply_work_max:
                 self._read_beside(question)
                 return 0
-            return self._answer_read(question, machine, *machine.read(what))
+            found = read_within(machine, command, prefix) if prefix else machine.read(command)
+            return self._answer_read(question, machine, *found)
         if kind == Kind.REQUEST:
+            if self._access.has_ended(client):
+                return 0
             before = len(state.answers)
             self._gateway.request(client, request_id, what, confirmed=True)
             return sum([len(body) for _, _, _, body in state.answers[before:]])

@@ -1,0 +1,179 @@
+"""Rights: which frames and commands a token may send (docs/security.md).
+
+KINDS has the rule for each kind of frame, and wire/operations.py the rule for each operation.
+Anything without a rule is forbidden. Root is never checked.
+"""
+
+from functools import cache
+
+from raftnet.errors import MalformedError
+from raftnet.node.prefixes import FindLease, confine, confine_condition, narrowed
+from raftnet.wire import commands, requests, transactions
+from raftnet.wire.auth import Grant, Role
+from raftnet.wire.describevalues import describe_name
+from raftnet.wire.fields import encode_counted
+from raftnet.wire.frames import Kind
+from raftnet.wire.operations import LISTS, ROWS, Field, Operation, Rule, select
+from raftnet.wire.requests import (
+    INTERNAL_SESSION,
+    NO_SESSION,
+    REQUEST_HEAD_BYTES,
+    SESSION_BYTES,
+)
+from raftnet.wire.tokens import encode_forbidden
+from raftnet.wire.watches import Watch, WatchWhat
+
+# `fields` is () if a token with a prefix may send the kind. Rights checks the bodies.
+KINDS: dict[int, Rule] = {
+    **dict.fromkeys((Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH),
+                    Rule(Role.READ, ())),
+    **dict.fromkeys((Kind.LOG, Kind.STATISTICS, Kind.MEMORY), Rule(Role.READ)),
+    Kind.REQUEST: Rule(Role.WRITE, ()),
+    **dict.fromkeys((Kind.CHANGE, Kind.TAKE_SNAPSHOT, Kind.READ_SNAPSHOT), Rule(Role.ADMIN)),
+    **dict.fromkeys((Kind.JOIN, Kind.INVITE, Kind.PRE_VOTE, Kind.PRE_VOTE_REPLY, Kind.VOTE,
+                     Kind.VOTE_REPLY, Kind.APPEND, Kind.APPEND_REPLY, Kind.HEARTBEAT,
+                     Kind.HEARTBEAT_REPLY, Kind.TIMEOUT_NOW, Kind.SNAPSHOT, Kind.SNAPSHOT_REPLY),
+                    Rule(Role.ROOT)),
+    # A node accepts these from nobody: a second AUTH, and its own answers.
+    **dict.fromkeys((Kind.AUTH, Kind.AUTH_REPLY, Kind.HELLO_REPLY, Kind.ERROR, Kind.REPLY,
+                     Kind.READ_REPLY, Kind.LOG_REPLY, Kind.STATUS_REPLY, Kind.SNAPSHOT_TAKEN,
+                     Kind.SNAPSHOT_PART, Kind.WATCH_EVENT, Kind.JOIN_REPLY, Kind.INVITE_REPLY,
+                     Kind.CHANGE_REPLY, Kind.MEMORY_REPLY, Kind.STATISTICS_REPLY),
+                    Rule(Role.ROOT)),
+}
+_OPERATIONS = {row.number: row.rule for row in ROWS}
+_READS = select(lambda row: row.reads)
+_FORBIDDEN = encode_forbidden()
+
+
+class ForbiddenError(Exception):
+    """The refusal of a READ or a WATCH. Its text is for the client."""
+
+
+@cache
+def _allowed(role: Role, has_prefix: bool) -> tuple[frozenset[int], dict[int, tuple[Field, ...]]]:
+    """Return the kinds that such a token may send, and the fields to check by operation."""
+    def allows(rule: Rule) -> bool:
+        return role >= rule.role and not (has_prefix and rule.fields is None)
+
+    return (frozenset(kind for kind, rule in KINDS.items() if allows(rule)),
+            {number: rule.fields if has_prefix and rule.fields else ()
+             for number, rule in _OPERATIONS.items() if allows(rule)})
+
+
+class Rights:
+    """The rights of one token other than root."""
+
+    __slots__ = ("_fields", "_session_hash", "expires_ms", "id", "kinds", "name", "prefix", "role")
+
+    def __init__(self, name: str, token_id: int, grant: Grant) -> None:
+        import hashlib  # a node without a secret does not load it
+
+        self.name = name
+        self.id = token_id
+        self.role, self.expires_ms, self.prefix = grant
+        self.kinds, self._fields = _allowed(grant.role, bool(grant.prefix))
+        self._session_hash = hashlib.blake2s(key=token_id.to_bytes(8, "big"),
+                                             digest_size=SESSION_BYTES)
+
+    def why_not_kind(self, kind: int) -> str:
+        """Return the text that refuses a kind of frame that is not in `kinds`."""
+        return self._why_not(Kind(kind).name if kind in KINDS else f"kind {kind}", KINDS.get(kind))
+
+    def _why_not(self, what: str, rule: Rule | None) -> str:
+        if rule is None:
+            return f"{what} is unknown to this node, so no token may send it: upgrade the cluster"
+        if rule.role == Role.ROOT:
+            return f"the token {self.name} may not send {what}: use the secret file (--secret)"
+        if rule.role > self.role:
+            return (f"the token {self.name} has the role {self.role.name.lower()} and may not send "
+                    f"{what}: use a token with the role {rule.role.name.lower()}")
+        return f"the token {self.name} may not send {what}: use a token without a prefix"
+
+    def _outside(self) -> ForbiddenError:
+        return ForbiddenError(f"the token {self.name} allows only names that start with "
+                              f"{describe_name(self.prefix)}: use such a name, or another token")
+
+    def checked_watch(self, asked: Watch) -> Watch:
+        """Return the watch to begin instead. Raises ForbiddenError."""
+        name = narrowed(asked.name, self.prefix)
+        if name is None or (name != asked.name and asked.what != WatchWhat.PREFIX):
+            raise self._outside()
+        return asked._replace(name=name)
+
+    def checked_read(self, framed: bytes) -> bytes:
+        """Return the command for `prefixes.read_within`; both start with their length. Does not
+        use the machine, which may be lent. Raises ForbiddenError and MalformedError."""
+        pieces = commands.split_commands(framed, 0)
+        if len(pieces) != 1 or not pieces[0]:
+            raise MalformedError("a READ has exactly one command")
+        command = pieces[0]
+        operation = command[0]
+        if operation not in _READS:
+            raise ForbiddenError(f"operation {operation} is not allowed in a READ: send a REQUEST")
+        if operation == Operation.QUEUES:
+            commands.decode_queues(command)     # `read_within` relies on its layout
+            return framed
+        if operation not in self._fields:
+            raise ForbiddenError(self._why_not(Operation(operation).name, _OPERATIONS[operation]))
+        checked = confine(command, self._fields[operation], self.prefix, lambda _: None)
+        if checked is None:
+            raise self._outside()
+        return encode_counted(checked)
+
+    def checked_request(self, body: bytes, find_lease: FindLease) -> tuple[bytes, int]:
+        """Return the REQUEST to execute instead, and the number of its forbidden commands.
+
+        Each of those becomes the operation FORBIDDEN, so that it fails alone. The session is
+        replaced by one that no other token can name. `body` has at least a whole head.
+        """
+        session = body[:SESSION_BYTES]
+        if session != NO_SESSION and session != INTERNAL_SESSION:
+            hashed = self._session_hash.copy()
+            hashed.update(session)
+            session = hashed.digest()
+        head = session + body[SESSION_BYTES:REQUEST_HEAD_BYTES]
+        try:
+            pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
+        except MalformedError:
+            pieces = []
+        if len(pieces) != requests.REQUEST.unpack(head)[3]:
+            return head, 0      # the machine uses up its sequences and answers BAD_REQUEST
+        checked = [self._checked(piece, find_lease) for piece in pieces]
+        if checked == pieces:
+            return head + body[REQUEST_HEAD_BYTES:], 0
+        parts = [_FORBIDDEN if piece is None else encode_counted(piece) for piece in checked]
+        return head + b"".join(parts), checked.count(None)
+
+    def _checked(self, command: bytes, find_lease: FindLease) -> bytes | None:
+        """Return the command to execute instead, or None if it is forbidden or unreadable."""
+        fields = self._fields.get(command[0]) if command else None
+        if fields is None:
+            return None
+        try:
+            if command[0] in LISTS:
+                return self._checked_list(command, find_lease)
+            return confine(command, fields, self.prefix, find_lease) if fields else command
+        except MalformedError:
+            return None
+
+    def _checked_list(self, command: bytes, find_lease: FindLease) -> bytes | None:
+        conditions, pieces = transactions.decode_list(command)
+        new_conditions, new_pieces = [], []
+        for condition in conditions:
+            confined = confine_condition(condition, self.prefix, find_lease) if self.prefix else (
+                condition)
+            if confined is None:
+                return None
+            new_conditions.append(confined)
+        for piece in pieces:
+            # The machine refuses a list in a list, and following it could exhaust the stack.
+            checked = self._checked(piece, find_lease) if piece and piece[0] not in LISTS else None
+            if checked is None:
+                return None
+            new_pieces.append(checked)
+        if new_pieces == pieces and new_conditions == conditions:
+            return command
+        # An EXECUTE has the same result as a TRANSACT without conditions.
+        framed = transactions.encode_transact(new_conditions, list(map(encode_counted, new_pieces)))
+        return commands.split_commands(framed, 0)[0]
