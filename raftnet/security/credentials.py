@@ -14,6 +14,7 @@ ROOT_NAME, ROOT_ID = "root", 0
 _SCHEME = "raftnet://"
 _TOKEN = re.compile(r"([a-z0-9][a-z0-9_-]{0,62})\.([0-9a-f]{16})[0-9a-f]{32}")
 _PIN = re.compile(r"[0-9a-f]{32}")
+_TOKEN_OR_PIN = re.compile(r"@|\d/\w")
 _AROUND = QUOTES + INVISIBLE + " \t\r\n"
 _ADVICE = "copy the whole URL again; `raftnet token url NAME --secret FILE` prints it"
 
@@ -38,7 +39,7 @@ def is_url(text: str) -> bool:
     """Return whether the text is meant as a URL. Without a token or a pin, raftnet://HOST:PORT is
     an ordinary address."""
     text = text.strip(_AROUND).lower()
-    return text.startswith(_SCHEME) and any(map(text[len(_SCHEME):].rstrip("/").count, "@/"))
+    return text.startswith(_SCHEME) and _TOKEN_OR_PIN.search(text) is not None
 
 
 def read_url(text: str) -> tuple[list[str], Credential]:

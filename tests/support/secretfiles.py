@@ -11,9 +11,13 @@ from raftnet.security.generating import create_secret
 from raftnet.security.secret import read_secret
 
 
-@functools.cache
 def secret_file(name="cluster"):
     """Return the path of a secret file. Each name is another secret. Do not change the file."""
+    return _make(name)
+
+
+@functools.cache
+def _make(name):
     if shutil.which("openssl") is None:
         raise unittest.SkipTest("the program openssl is missing")
     folder, maker = tempfile.mkdtemp(prefix="raftnet-secret-"), os.getpid()
