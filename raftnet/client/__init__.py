@@ -16,6 +16,7 @@ help of its own:
     keys            KeyItem (a KvItem), KeyMapping, Condition, ConditionKind, NO_CONDITION
     one at a time   Lock, Leadership; to be told of changes: Watching
     the cluster     Endpoint, NodeStatus, MemberStatus, Changed, HeldSnapshot, Entry, EntryKind
+    access          Grant, Role, TokenRow, Credential
     numbers         Statistics, Limit, PeerStatistics, QueueStatistics, Table
 
 For asyncio: AsyncClient and AsyncQueue, with the same methods. These give AsyncLeasedMessage,
@@ -51,6 +52,8 @@ from raftnet.client.watching import Watching
 from raftnet.errors import (DiskFullError, ErrorCode, LockError, MalformedError, NoAnswerError,
                             RaftnetError, RefusedError, StateRefusedError, StorageError)
 from raftnet.raft.entry import Entry, EntryKind
+from raftnet.security.credentials import Credential
+from raftnet.wire.auth import Grant, Role
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
@@ -58,6 +61,7 @@ from raftnet.wire.queueresults import (Description, Event, Inspected, LeaseUnder
                                        Reason)
 from raftnet.wire.requests import MemberStatus, NodeStatus
 from raftnet.wire.statistics import Limit, PeerStatistics, QueueStatistics, Statistics, Table
+from raftnet.wire.tokens import TokenRow
 
 if TYPE_CHECKING:
     from raftnet.client.aio.client import AsyncClient
@@ -69,14 +73,14 @@ if TYPE_CHECKING:
 __all__ = [
     "AsyncClient", "AsyncConsumer", "AsyncLeadership", "AsyncLeasedMessage", "AsyncLock",
     "AsyncQueue", "AsyncWatching", "Changed", "Client", "Condition", "ConditionKind", "Consumer",
-    "Description", "DiskFullError", "Endpoint", "Enqueued", "Entry", "EntryKind", "ErrorCode",
-    "Event", "Expired", "HeldSnapshot", "Inspected", "KeyItem", "KeyMapping", "KvItem",
-    "Leadership", "LeaseUnderWay",
+    "Credential", "Description", "DiskFullError", "Endpoint", "Enqueued", "Entry", "EntryKind",
+    "ErrorCode", "Event", "Expired", "Grant", "HeldSnapshot", "Inspected", "KeyItem", "KeyMapping",
+    "KvItem", "Leadership", "LeaseUnderWay",
     "LeasedMessage", "Limit", "Lock", "LockError", "MalformedError",
     "MemberStatus", "Message", "Moved", "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome",
     "Overflow", "PeerStatistics", "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError",
-    "Reason", "Receipt", "RefusedError", "Setting", "StateRefusedError", "Statistics", "Status",
-    "StorageError", "Table", "Watching"]
+    "Reason", "Receipt", "RefusedError", "Role", "Setting", "StateRefusedError", "Statistics",
+    "Status", "StorageError", "Table", "TokenRow", "Watching"]
 
 # Pickles of released versions, and their running worker pools, name these modules.
 sys.modules.update({f"{__name__}.{old}": sys.modules[moved.__module__] for old, moved in (

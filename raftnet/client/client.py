@@ -5,13 +5,15 @@ blocking/runner.py performs it. Loops, locks and pools have files of their own.
 """
 
 import math
+import os
+import time
 from collections.abc import Callable, Iterator
 
 from raftnet.client import watching
 from raftnet.client.admin.backup import Backups, HeldSnapshot
 from raftnet.client.admin.changes import Changed, Changes, Progress
 from raftnet.client.blocking.runner import Runner
-from raftnet.client.calls import cluster, execute, keys, leases, queues
+from raftnet.client.calls import cluster, execute, keys, leases, queues, tokens
 from raftnet.client.core.endpoint import Endpoint, SecretFiles, endpoint_of
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume
@@ -24,10 +26,12 @@ from raftnet.client.values.receipts import Receipts
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.client.watching import Watching
 from raftnet.raft.entry import Entry
+from raftnet.wire.auth import Grant, Role
 from raftnet.wire.kvcommands import NO_CONDITION, Condition
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.requests import MemberStatus, NodeStatus
 from raftnet.wire.statistics import QueueStatistics, Statistics
+from raftnet.wire.tokens import TokenRow
 
 CLOSE_S = 1.0               # spent at most on telling the leader that the sessions are done
 
@@ -48,6 +52,7 @@ class Client(Runner):
     all or nothing      execute
     the cluster         members, leader_status, status, statistics, log
     to operate it       add, remove, transfer, set_members, snapshot, backup
+    access              rights, tokens, create_token, token_url, revoke_token
     after no answer     resume_token, keep_replies, forget_token
 
     Any number of threads may share a client, and processes that a fork makes. Each call is done
@@ -187,7 +192,7 @@ class Client(Runner):
         does, or that is not known. This writes to the log. `timeout_s` can shorten the limit."""
         wait_s = min(0.0, to_seconds(timeout_s, "timeout_s") - self._timeout_s)
         return self._perform(keys.time_left_ms(key, item.expires_ms if item else 0,
-                                               self.read_index or 0, wait_s))
+                                               self.read_index or 0, wait_s, self._nodes.grant))
 
     @property
     def kv(self) -> KeyMapping:
@@ -289,6 +294,36 @@ class Client(Runner):
 
     def _changes(self) -> Changes:
         return Changes(self._exchange, self._request_ids, self._timeout_s, self._nodes)
+
+    # --- access (security.md)
+
+    def rights(self) -> Grant:
+        """Ask a node for this client's role, expiry and prefix. A client with the secret file, or
+        of a cluster without a secret, is root. Raises RefusedError if the token is not valid."""
+        return self._perform(tokens.rights())
+
+    def tokens(self) -> list[TokenRow]:
+        """Return the name, ID, role, prefix and expiry of every token, including expired ones.
+        Needs the role admin."""
+        return self._perform(tokens.listing())
+
+    def create_token(self, name: str, role: str | Role = "write", prefix: str | bytes = "",
+                     expires: Time | None = None) -> str:
+        """Create a token and return its URL. Needs the secret file. `role` is "read", "write" or
+        "admin". `prefix` limits the token to the queues, keys and locks whose names begin with it.
+        `expires` is its lifetime. Raises StateRefusedError if the name is taken."""
+        return self._perform(tokens.create(self.endpoint, name, role, prefix, expires, time.time(),
+                                           int.from_bytes(os.urandom(4))))
+
+    def token_url(self, name: str) -> str:
+        """Return the URL of an existing token, derived from this client's first secret file.
+        Raises StateRefusedError if no token has that name."""
+        return self._perform(tokens.url(self.endpoint, name))
+
+    def revoke_token(self, name: str) -> bool:
+        """Delete a token and end its connections. Returns whether it existed. Needs the role
+        admin."""
+        return self._perform(tokens.revoke(name))
 
     # --- snapshots
 

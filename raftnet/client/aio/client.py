@@ -33,6 +33,7 @@ class AsyncClient(AsyncRunner):
     all or nothing      execute
     the cluster         members, leader_status, status, statistics, log
     to operate it       add, remove, transfer, set_members, snapshot, backup
+    access              rights, tokens, create_token, token_url, revoke_token
     after no answer     resume_token, keep_replies, forget_token
 
     It has the methods, arguments and guarantees of Client, which help(Client) explains. What
@@ -172,6 +173,12 @@ class AsyncClient(AsyncRunner):
     async def members(self) -> list[MemberStatus]:
         """All members as the leader sees them."""
         return (await self.leader_status()).members
+
+    rights = awaited(Client.rights)
+    tokens = awaited(Client.tokens)
+    create_token = awaited(Client.create_token)
+    token_url = awaited(Client.token_url)
+    revoke_token = awaited(Client.revoke_token)
 
     add = in_thread(Client.add)
     remove = in_thread(Client.remove)

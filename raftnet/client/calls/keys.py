@@ -12,8 +12,10 @@ from raftnet.client.values.checks import (
 )
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.times import Time
+from raftnet.errors import ErrorCode, RefusedError
 from raftnet.raft.entry import EntryKind
 from raftnet.wire import kvcommands, requests
+from raftnet.wire.auth import Grant, Role
 from raftnet.wire.commands import Status, batch_stamp
 from raftnet.wire.frames import Kind
 from raftnet.wire.kvcommands import Condition, ConditionKind
@@ -69,14 +71,21 @@ def page(prefix: str | bytes, after: str | bytes, limit: int,
                                           check_count(limit)), _read_page, local)
 
 
-def time_left_ms(key: str | bytes, expires_ms: int, index: int, wait_s: float) -> Steps[int | None]:
+def time_left_ms(key: str | bytes, expires_ms: int, index: int, wait_s: float,
+                 grant: Grant) -> Steps[int | None]:
     """Return the remaining life of a key that was read at `index`. Reads do not advance the time of
-    an idle cluster, so this sends a request and takes its timestamp from the log."""
-    if not expires_ms:
+    an idle cluster, so this sends a request and takes its timestamp from the log. Returns None for a
+    token that may not do both."""
+    if not expires_ms or grant.prefix or grant.role == Role.READ:
         return None
-    yield Command(kvcommands.encode_kv_get(key_name(key)), lambda status, _: status, wait_s)
-    _, _, entries = yield Question(Kind.LOG, requests.encode_log(False, index + 1, _LOG_PAGE),
-                                   Kind.LOG_REPLY, read_log, wait_s=wait_s)
+    try:
+        yield Command(kvcommands.encode_kv_get(key_name(key)), lambda status, _: status, wait_s)
+        _, _, entries = yield Question(Kind.LOG, requests.encode_log(False, index + 1, _LOG_PAGE),
+                                       Kind.LOG_REPLY, read_log, wait_s=wait_s)
+    except RefusedError as error:       # after a local read, the grant may not have been known
+        if error.code != ErrorCode.FORBIDDEN:
+            raise
+        return None
     stamps = [batch_stamp(entry.payload) for entry in entries if entry.kind == EntryKind.BATCH]
     return max(expires_ms - stamps[-1], 0) if stamps else None
 

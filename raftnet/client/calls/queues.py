@@ -18,6 +18,7 @@ from raftnet.errors import (
     StateRefusedError,
 )
 from raftnet.wire import commands, queuecommands, queueresults
+from raftnet.wire.auth import Role
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Description, Inspected, LeaseUnderWay
 
@@ -146,14 +147,19 @@ def _read_inspected(status: int, payload: bytes) -> tuple[int, Sequence[Inspecte
 def _read_with_time(caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple],
                     local: str | None) -> Steps[tuple]:
     """Run a read command whose result includes the time. Unless `local` is given it is sent as a
-    log entry, because a READ only sees the time of the last entry."""
-    if local is not None:
-        return (yield from in_newest_form(caller, command, lambda form: read(form, result, local)))
-    try:
-        return (yield from in_newest_form(caller, command, lambda form: Command(form, result)))
-    except NoAnswerError as error:      # executed or not, it changed nothing
-        caller.newest = None
-        raise NoAnswerError(f"{error}; nothing was changed: ask again", True) from error
+    log entry, because a READ only sees the time of the last entry. A read token may send only the
+    READ."""
+    nodes = caller.client_state.nodes
+    if local is None and nodes.grant.role != Role.READ:
+        try:
+            return (yield from in_newest_form(caller, command, lambda form: Command(form, result)))
+        except NoAnswerError as error:      # executed or not, it changed nothing
+            caller.newest = None
+            raise NoAnswerError(f"{error}; nothing was changed: ask again", True) from error
+        except RefusedError as error:       # the role is not known before the first connection
+            if error.code != ErrorCode.FORBIDDEN or nodes.grant.role != Role.READ:
+                raise
+    return (yield from in_newest_form(caller, command, lambda form: read(form, result, local)))
 
 
 # --- settings

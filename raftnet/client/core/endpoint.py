@@ -8,7 +8,7 @@ import contextlib
 import os
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from raftnet.client.core import logs
 from raftnet.errors import MalformedError
@@ -16,9 +16,6 @@ from raftnet.input.addresses import read_addresses
 from raftnet.input.redaction import hide_tokens
 from raftnet.security.credentials import Credential, is_url, read_url
 from raftnet.wire import greeting
-
-if TYPE_CHECKING:
-    from raftnet.security.secret import Secret
 
 SecretFiles = str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
 URL_VARIABLE = "RAFTNET_URL"
@@ -33,12 +30,12 @@ class Endpoint:
 
     It is plain data, and can be pickled. Without `redirect`, only the first server is asked.
     With `credentials`, every connection uses TLS and sends the token whose pin the node matches.
-    `secret` is the first secret file, if any was given; tokens are derived from it."""
+    `secret_key` is that of the first secret file, if one was given; tokens are derived from it."""
 
     servers: tuple[str, ...]
     redirect: bool = True
     credentials: tuple[Credential, ...] = ()
-    secret: "Secret | None" = field(default=None, repr=False, compare=False)
+    secret_key: bytes = field(default=b"", repr=False, compare=False)
 
     @property
     def address(self) -> str:
@@ -100,7 +97,7 @@ def with_secrets(endpoint: Endpoint, paths: list[str]) -> Endpoint:
         if each.warning:
             logs.warn(each.warning)
     return replace(endpoint, credentials=tuple(each.credential() for each in secrets),
-                   secret=secrets[0])
+                   secret_key=secrets[0].key)
 
 
 def _from_argument(servers: Iterable[str] | str) -> Endpoint:

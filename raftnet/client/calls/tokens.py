@@ -1,0 +1,106 @@
+"""Operations on tokens. The cluster stores only a token's ID; the client derives the token."""
+
+from typing import TYPE_CHECKING, Any
+
+from raftnet.client.calls.cluster import leader_status
+from raftnet.client.calls.steps import Command, Question, Request, Steps, read
+from raftnet.client.core.endpoint import SECRET_VARIABLE, Endpoint
+from raftnet.client.values.checks import milliseconds, short_text
+from raftnet.client.values.times import Time
+from raftnet.errors import ErrorCode, MalformedError, RefusedError, StateRefusedError
+from raftnet.input.redaction import hide_tokens
+from raftnet.security.credentials import format_url
+from raftnet.wire import tokens
+from raftnet.wire.auth import Grant, Role
+from raftnet.wire.commands import Status
+from raftnet.wire.frames import Kind
+from raftnet.wire.tokens import TokenRow
+
+if TYPE_CHECKING:
+    from raftnet.security.secret import Secret
+
+
+def rights() -> Question[Grant]:
+    """Return the rights of a connection on which a node has just answered."""
+    return Question(Kind.STATUS, b"", Kind.STATUS_REPLY,
+                    lambda caller, _: caller.client_state.nodes.grant)
+
+
+def listing() -> Steps[list[TokenRow]]:
+    """Return all tokens, sorted by name."""
+    rows: list[TokenRow] = []
+    more = True
+    while more:
+        more, page = yield from _send(read(tokens.encode_tokens(rows[-1].name if rows else ""),
+                                           lambda _, data: tokens.decode_tokens_result(data)))
+        rows += page
+    return rows
+
+
+def create(endpoint: Endpoint, name: str, role: str | Role, prefix: str | bytes,
+           expires: Time | None, now_s: float, random: int) -> Steps[str]:
+    """Create a token and return its URL. `now_s` is Unix time, and `random` a u32."""
+    secret, its_prefix = _secret_of(endpoint), short_text(prefix, "prefix")
+    its_role = role if isinstance(role, Role) else Role.__members__.get(str(role).upper())
+    if its_role is None:
+        raise MalformedError(f"role: read, write or admin is needed, not {role!r}")
+    _check(name, its_role, its_prefix)
+    life_ms = 0 if expires is None else milliseconds(expires, "expires")
+    if expires is not None and not life_ms:
+        raise MalformedError(f"expires: a time above 0 is needed, not {expires!r}; omit it for a "
+                             "token that never expires")
+    members = (yield leader_status()).members
+    expires_ms = life_ms and round(now_s * 1000) + life_ms
+    try:
+        token_id = yield from _send(Command(
+            tokens.encode_token_put(name, its_role, its_prefix, expires_ms, random),
+            lambda _, payload: tokens.decode_token_put_result(payload),
+            marked=tokens.encode_token_put(name, its_role, its_prefix, life_ms, 0)))
+    except RefusedError as error:
+        if error.status != Status.IN_USE:
+            raise
+        raise StateRefusedError(Status.IN_USE, f"a token named {name} exists: revoke it, choose "
+                                "another name, or print its URL with `token url`") from None
+    return format_url([member.address for member in members], secret.credential(name, token_id))
+
+
+def url(endpoint: Endpoint, name: str) -> Steps[str]:
+    """Return the URL of an existing token."""
+    secret = _secret_of(endpoint)
+    _check(name)
+    row = next((row for row in (yield from listing()) if row.name == name), None)
+    if row is None:
+        raise StateRefusedError(Status.EMPTY, f"no token is named {name}: `token list` shows the "
+                                "names")
+    members = (yield leader_status()).members
+    return format_url([member.address for member in members], secret.credential(name, row.id))
+
+
+def revoke(name: str) -> Steps[bool]:
+    """Delete a token, and return whether it existed."""
+    _check(name)
+    return _send(Command(tokens.encode_token_delete(name), lambda status, _: status == Status.OK))
+
+
+def _check(name: str, role: Role = Role.WRITE, prefix: bytes = b"") -> None:
+    if rule := tokens.why_invalid(name if isinstance(name, str) else "", role, prefix):
+        raise MalformedError(hide_tokens(f"token {name!r}: {rule}"))
+
+
+def _secret_of(endpoint: Endpoint) -> "Secret":
+    if not endpoint.secret_key:
+        raise MalformedError("a token's URL is derived from the cluster's secret file: give it "
+                             f"with --secret FILE, secret= in Python, or {SECRET_VARIABLE}")
+    from raftnet.security.secret import Secret  # importing hashlib is slow
+    return Secret("", endpoint.credentials[0].pin, endpoint.secret_key)
+
+
+def _send(request: Request) -> Steps[Any]:
+    try:
+        return (yield request)
+    except RefusedError as error:
+        if error.code != ErrorCode.UNKNOWN_KIND:
+            raise
+        raise RefusedError(error.code, "tokens need state version 4, and some node is too old for "
+                           "it: upgrade raftnet on all nodes (`status` shows their versions)",
+                           status=error.status) from error
