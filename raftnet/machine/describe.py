@@ -2,8 +2,8 @@
 
 Rules: changes nothing; always printable lines, however large or strange what is in it is; what is
 left out is counted. Queues come by name, in each what is ready in the order of delivery, then what
-is leased, delayed and known again; then keys, waits as they asked, sessions. How a queue holds what
-is ready is no state, and not told.
+is leased, delayed and known again; then keys, tokens, waits as they asked, sessions. How a queue
+holds what is ready is no state, and not told.
 """
 
 from collections.abc import Iterable, Iterator
@@ -16,7 +16,7 @@ from raftnet.machine.message import Message
 from raftnet.machine.queue import Queue
 from raftnet.machine.sessions import Session
 from raftnet.machine.waits import Wait
-from raftnet.wire.describeresults import describe_event
+from raftnet.wire.describeresults import describe_event, describe_token
 from raftnet.wire.describevalues import describe_bytes, describe_name, describe_settings
 
 MESSAGES_SHOWN = 10
@@ -42,6 +42,10 @@ def describe_state(machine: Machine, shown: int | None = MESSAGES_SHOWN) -> Iter
     for name in filled:
         yield from _queue_lines(name, queues[name], executor.leases, shown)
     yield from _key_lines(executor.kv, many)
+    if serial := executor.tokens.serial:
+        count = len(executor.tokens.by_name)
+        yield f"{_count(count, 'token')}, last serial {serial}"
+        yield from _some(map(describe_token, executor.tokens.rows()), count, many)
     yield _count(len(waits), "waiting dequeue")
     yield from _some((_wait_line(wait) for wait in waits.values()), len(waits), many)
     closed = f"{len(sessions.closed)} closed ones, " if sessions.closed else ""

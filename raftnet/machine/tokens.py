@@ -4,6 +4,7 @@ A node's loop reads `by_name`, `serial` and `removals` while another thread may 
 counter therefore changes after the table: a reader that sees a serial also sees its row.
 """
 
+from collections.abc import Iterator
 from typing import Protocol
 
 from raftnet.machine.handlers import (
@@ -12,6 +13,7 @@ from raftnet.machine.handlers import (
     IN_USE,
     LIMIT,
     OK,
+    UNKNOWN,
     Prepared,
     Result,
     handles,
@@ -22,28 +24,30 @@ from raftnet.wire.auth import Role
 from raftnet.wire.operations import Operation
 from raftnet.wire.tokens import SERIAL_MAX, TOKENS_MAX, TokenRow
 
-_NOT_ALONE = b"a change of tokens is alone in its request, and not in a list"
-
 
 class Tokens:
     """The tokens that exist, including expired ones. A row never changes."""
 
     def __init__(self) -> None:
         self.by_name: dict[str, TokenRow] = {}
-        self.names = SortedSet()
+        self._names = SortedSet()
         self.serial = 0         # the highest that was given to a token
         self.removals = 0       # not replicated: starts at 0 in a machine loaded from a snapshot
 
     def add(self, row: TokenRow) -> None:
         """Add a row whose name is free."""
         self.by_name[row.name] = row
-        self.names.add(row.name.encode())
+        self._names.add(row.name.encode())
 
     def remove(self, name: str) -> None:
         """Delete a row that exists."""
         del self.by_name[name]
-        self.names.discard(name.encode())
+        self._names.discard(name.encode())
         self.removals += 1
+
+    def rows(self, after: str = "") -> Iterator[TokenRow]:
+        """Return the rows whose names sort after `after`, in that order."""
+        return (self.by_name[name.decode()] for name in self._names.after(after.encode()))
 
 
 class _Executor(Protocol):
@@ -87,14 +91,19 @@ class TokenOperations:
     def _refuse(self, command: bytes) -> Prepared:
         return FORBIDDEN, b""
 
-    def _may_change(self) -> bool:
-        return self._executor.is_alone and self._executor.journal is None
+    def _refuse_unless_alone(self) -> Result | None:
+        executor = self._executor
+        if executor.journal is not None:        # in a list
+            return UNKNOWN, b""
+        if not executor.is_alone:
+            return executor.text(LIMIT, b"a change of tokens is alone in its request")
+        return None
 
     def _put(self, name: str, what: tuple[Role, bytes, int, int]) -> Result:
         executor, table = self._executor, self._executor.tokens
         role, prefix, expires_ms, random = what
-        if not self._may_change():
-            return executor.text(LIMIT, _NOT_ALONE)
+        if refusal := self._refuse_unless_alone():
+            return refusal
         if name in table.by_name:
             return executor.text(IN_USE, b"a token has this name: revoke it, or choose another")
         if len(table.by_name) >= TOKENS_MAX:
@@ -108,20 +117,19 @@ class TokenOperations:
 
     def _delete(self, name: str, _: None) -> Result:
         table = self._executor.tokens
-        if not self._may_change():
-            return self._executor.text(LIMIT, _NOT_ALONE)
+        if refusal := self._refuse_unless_alone():
+            return refusal
         if name not in table.by_name:
             return EMPTY, b""
         table.remove(name)
         return OK, b""
 
     def _list(self, after: str, limit: int) -> Result:
-        executor, table = self._executor, self._executor.tokens
+        executor = self._executor
         room = executor.room - tokens.PAGE_HEAD_BYTES
         found: list[bytes] = []
         more = False
-        for name in table.names.after(after.encode("latin-1")):
-            row = tokens.encode_row(table.by_name[name.decode()])
+        for row in map(tokens.encode_row, executor.tokens.rows(after)):
             more = len(row) > room or len(found) == limit
             if more:
                 break

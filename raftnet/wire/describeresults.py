@@ -179,6 +179,10 @@ def token_id(payload: bytes) -> str:
 
 def token_list(payload: bytes) -> str:
     more, rows = tokens.decode_tokens_result(payload)
-    shown = (f"{row.name} (id {row.id:016x} "
-             f"{describe_rights(row.role, row.prefix, row.expires_ms)})" for row in rows)
-    return describe_list(shown, len(rows)) + (" and more tokens" if more else "")
+    return describe_list(map(describe_token, rows), len(rows)) + (
+        " and more tokens" if more else "")
+
+
+def describe_token(row: tokens.TokenRow) -> str:
+    """Return a token's name, ID and rights."""
+    return f"{row.name} (id {row.id:016x} {describe_rights(row.role, row.prefix, row.expires_ms)})"

@@ -9,7 +9,7 @@ from raftnet.cli.display.readablelog import ReadableLog, heading
 from raftnet.cli.display.replayed import Replay
 from raftnet.raft.entry import Entry, EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, QuorumRule, encode_membership
-from raftnet.wire import commands, kvcommands, queuecommands, requests
+from raftnet.wire import commands, kvcommands, queuecommands, requests, tokens
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import STATE_VERSION
 from tests.cli.commandlines import CommandLineCase
@@ -50,6 +50,16 @@ class Log:
 class Lines(unittest.TestCase):
     def setUp(self) -> None:
         self.log = Log()
+
+    def test_tokens(self) -> None:
+        log = self.log
+        log.members(A, founded=True, state_version=STATE_VERSION)
+        revoke = tokens.encode_token_delete("shop")
+        pieces = (tokens.encode_token_put("shop", 2, b"shop.", 0, 0xABC), revoke, revoke,
+                  tokens.encode_forbidden())
+        self.assertEqual([log.request(first, piece) for first, piece in enumerate(pieces, 1)], [
+            ["token create shop role write prefix shop. -> id 0000000100000abc"],
+            ["token revoke shop"], ["token revoke shop -> nothing"], ["forbidden -> FORBIDDEN"]])
 
     def test_a_membership_is_what_it_changes(self) -> None:
         log, rule = self.log, {"quorum_rule": QuorumRule.HALF_ROUNDED_UP_PLUS_ONE}

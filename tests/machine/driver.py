@@ -78,7 +78,7 @@ def contents_of(machine: Machine) -> tuple:
     return (queues, sorted((key, item.value, item.version, item.expires_ms)
                            for key, item in kv.by_key.items()), kv.version,
             executor.next_message_id, executor.leases.next_delivery, executor.configured,
-            executor.dedup_count)
+            executor.dedup_count, sorted(executor.tokens.by_name.items()), executor.tokens.serial)
 
 
 class MachineCase(unittest.TestCase):

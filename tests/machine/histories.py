@@ -4,7 +4,7 @@ import random
 from typing import NamedTuple
 
 from raftnet.machine.machine import Machine
-from raftnet.wire import commands, kvcommands, queuecommands, requests, transactions
+from raftnet.wire import commands, kvcommands, queuecommands, requests, tokens, transactions
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.transactions import KeyCondition, LeasedCondition, QueueCondition
 from tests.machine.driver import MachineCase
@@ -159,6 +159,20 @@ class Work:
         return transactions.encode_transact(conditions, operations)
 
 
+def token_commands(chance: random.Random) -> list[bytes]:
+    """Return the commands of a request on tokens, which may break their rules."""
+    choose = chance.choice
+
+    def command() -> bytes:
+        name = choose(("a", "b", "c", "d" * 63, "root", "No"))
+        put = tokens.encode_token_put(name, choose((1, 2, 2, 3, 4)), choose((b"", b"a.")),
+                                      choose((0, 50)), chance.getrandbits(32))
+        return choose((put, put, put, tokens.encode_token_delete(name), tokens.encode_forbidden(),
+                       tokens.encode_tokens(choose(("", "a")), choose((0, 1, 9, 9)))))
+    pieces = [command() for _ in range(choose((1, 1, 1, 2)))]
+    return [commands.encode_execute(pieces)] if chance.random() < 0.15 else pieces
+
+
 class HistoryCase(MachineCase):
     """Random work, an entry a step."""
 
@@ -169,6 +183,7 @@ class HistoryCase(MachineCase):
         self.start(result_bytes_max=result_bytes_max, message_bytes_max=29 + seed % 3, **LIMITS)
         self.sessions = 0
         self.closing = random.Random(seed)
+        self.operator = random.Random(f"tokens {seed}")     # leaves the other draws unchanged
         return Work(seed, lambda: seen_in(self.machine))
 
     def step(self, work: Work) -> None:
@@ -188,6 +203,9 @@ class HistoryCase(MachineCase):
                     if not session.waiting]
         if answered and self.closing.random() < 0.1:
             bodies.append(requests.encode_request(answered[0], 2, 1, [commands.encode_close()]))
+        if self.operator.random() < 0.2:
+            bodies.append(requests.encode_request(requests.NO_SESSION, 1, 0,
+                                                  token_commands(self.operator)))
         self.apply(*bodies, at=self.machine.time_ms + chance.choice((0, 0, 1, 3, 10, 40)))
 
     def ready(self, name: bytes) -> int:

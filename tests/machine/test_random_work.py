@@ -46,7 +46,8 @@ def contents_of_model(model: Reference) -> tuple:
                            for key, item in state.keys.items()), state.version,
             state.next_number, state.next_delivery,
             sum(queue.settings is not None for queue in state.queues.values()),
-            sum(len(queue.dedup) for queue in state.queues.values()))
+            sum(len(queue.dedup) for queue in state.queues.values()),
+            sorted(state.tokens.items()), state.token_serial)
 
 
 def deadline_of(model: Reference) -> int | None:

@@ -60,7 +60,7 @@ class HistoryTest(HistoryCase):
                         self.compare(pieces=work.random.random() < 0.3)
                 self.compare(pieces=True)
                 self.let_all_end()
-        self.assertEqual(sorted(seen), [*range(1, 14), 255])
+        self.assertEqual(sorted(seen), [*range(1, 15), 255])
         self.assertGreater(min(seen.values()), 3 * seeds // 4, seen)
 
     def check_loaded(self, copy: Machine) -> None:

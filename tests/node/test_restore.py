@@ -20,6 +20,8 @@ from raftnet.storage.disk import Disk
 from raftnet.storage.snapshot import write_snapshot
 from raftnet.web.streams.source import Topic
 from raftnet.web.streams.streams import Streams, read_place
+from raftnet.wire.auth import Role
+from raftnet.wire.tokens import TokenRow
 from tests.support import forks
 from tests.web.nodes import NodesCase
 from tools.processes import HOST, LocalCluster, free_ports
@@ -47,7 +49,7 @@ class ClockTest(unittest.TestCase):
         self.folder = self.enterContext(tempfile.TemporaryDirectory())
         self.lines = []
 
-    def backup(self, counters=(5, 3, 7, 20), written_s=NOW_S, state_version=3) -> str:
+    def backup(self, counters=(5, 3, 7, 20), written_s=NOW_S, state_version=3, token=None) -> str:
         """Write a backup with these counters and return its path."""
         config = Config()
         machine = Machine(config.machine, config.wire)
@@ -55,6 +57,9 @@ class ClockTest(unittest.TestCase):
         (executor.next_message_id, executor.leases.next_delivery, executor.kv.version,
          machine.applied_index) = counters
         machine.state_version = state_version
+        if token:
+            executor.tokens.add(token)
+            executor.tokens.serial = token.id >> 32
         members = Membership(bytes(16), (Member(1, ADDRESS, True),), QuorumRule.MAJORITY, True,
                              state_version=state_version)
         disk = Disk(tempfile.mkdtemp(dir=self.folder))
@@ -74,8 +79,14 @@ class ClockTest(unittest.TestCase):
         rebuilt = rebuild(disk, Config())
         machine, executor = rebuilt.machine, rebuilt.machine.executor
         self.assertEqual(rebuilt.membership.state_version, machine.state_version)
+        self.tokens = executor.tokens
         return (executor.next_message_id, executor.leases.next_delivery, executor.kv.version,
                 machine.applied_index)
+
+    def test_tokens_come_back(self):
+        token = TokenRow("shop", 0x3_0000_0007, Role.WRITE, b"shop.", 9)
+        self.restore(self.backup(state_version=4, token=token), NOW_S)
+        self.assertEqual((self.tokens.by_name, self.tokens.serial), ({"shop": token}, 3))
 
     def assert_above(self, higher: tuple, lower: tuple) -> None:
         self.assertTrue(all(a > b for a, b in zip(higher, lower, strict=True)), (higher, lower))

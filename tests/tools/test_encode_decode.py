@@ -12,8 +12,8 @@ from types import ModuleType
 from raftnet.errors import ErrorCode, FrameError
 from raftnet.raft import types
 from raftnet.raft.entry import EntryKind, encode_entry
-from raftnet.wire import (commands, joining, kvcommands, queuecommands, queueresults, requests,
-                          snapshots, statistics, transactions, watches)
+from raftnet.wire import (auth, commands, joining, kvcommands, queuecommands, queueresults,
+                          requests, snapshots, statistics, tokens, transactions, watches)
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.raftmessages import encode_message
@@ -26,6 +26,7 @@ from tools.processes import ROOT
 setUpModule = forks.instead_of_starts
 
 SESSION = "00112233445566778899aabbccddeeff"
+TOKEN_ID, MAC = "000000075be1c0de", "93f04a7d22c8b6e15a0d7c3948f1e2ab"
 
 
 def decode(data: bytes) -> list[str]:
@@ -228,6 +229,9 @@ class Kinds(unittest.TestCase):
             Kind.HELLO_REPLY: (hello, "state version 2 founders 00000005"),
             Kind.ERROR: (requests.encode_error(ErrorCode.NOT_LEADER, "ask there", "h:2"),
                          'NOT_LEADER "ask there"'),
+            Kind.AUTH: (auth.encode_auth(f"shop.{TOKEN_ID}{MAC}"), f"token shop id {TOKEN_ID}"),
+            Kind.AUTH_REPLY: (auth.encode_auth_reply(auth.Grant(auth.Role.WRITE, 9, b"shop.")),
+                              "role write prefix shop. expires 9 ms"),
             Kind.REQUEST: (requests.encode_request(b"s" * 16, 2, 1, [commands.encode_close()]),
                            "sequence 2 acknowledged 1 commands 1: close"),
             Kind.REPLY: (requests.encode_reply_enqueued(2, 3, 9), "enqueued from id 9 on"),
@@ -298,6 +302,21 @@ class Kinds(unittest.TestCase):
                 line, = decode(encode_frame(kind, 1, b"\xff\xff\xff"))
                 self.assertIn("malformed", line)
         self.assertEqual(decode(encode_frame(15, 1, b"\1\2")), ["0 unknown kind 15 id 1: 0102"])
+
+    def test_the_mac_of_a_token_is_never_shown(self):
+        token = f"shop.{TOKEN_ID}{MAC}"
+        for body in (*map(auth.encode_auth, (token, token[:-1], token + "0", MAC, f"{MAC}.{MAC}")),
+                     token.encode(), auth.encode_auth(token) + b"\0"):
+            line, = decode(encode_frame(Kind.AUTH, 1, body))
+            self.assertNotIn(MAC[4:12], line)
+            self.assertNotIn(MAC[4:12].encode().hex(), line)
+
+    def test_a_list_of_tokens(self):
+        row = tokens.encode_row(tokens.TokenRow("shop", int(TOKEN_ID, 16), 1, b"shop.", 0))
+        line, = decode(encode_frame(Kind.READ_REPLY, 1, requests.encode_read_reply(
+            8, 0, tokens.encode_tokens_result(True, [row]))))
+        self.assertEqual(line, f"0 READ_REPLY id 1: applied 8: OK shop (id {TOKEN_ID} role read "
+                               "prefix shop.) and more tokens")
 
     def test_results_show_by_their_layout(self):
         results = [(0, commands.encode_messages([(4, b"a"), (5, b"b")])), (1, b""),

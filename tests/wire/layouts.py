@@ -22,6 +22,7 @@ from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import (Layout, of_command, of_message, of_object, of_tuple, prefixed)
 from tests.wire.newerlayouts import KEY_LAYOUTS, QUEUE_LAYOUTS, TWO
 from tests.wire.statelayouts import ITEM_LAYOUTS, machine_above_all
+from tests.wire.tokenlayouts import TOKEN_LAYOUTS
 from tools.simulation.disk import SimulatedDisk
 
 
@@ -368,6 +369,7 @@ LAYOUTS = {
     **WATCH_LAYOUTS,
     **STATISTICS_LAYOUTS,
     **KEY_LAYOUTS,
+    **TOKEN_LAYOUTS,
     ("CANCEL",): of_command(commands.decode_cancel, commands.encode_cancel, "session sequence"),
     ("ENQUEUE result",): of_tuple(lambda data: (commands.decode_enqueue_result(data),),
                                   commands.encode_enqueue_result, "first_message_id"),

@@ -4,7 +4,7 @@ import random
 import unittest
 
 from raftnet.wire import (commands, kvcommands, queuecommands, queueresults, requests,
-                          transactions)
+                          tokens, transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import (describe_batch, describe_command,
                                    describe_result)
@@ -76,6 +76,12 @@ class DescribeTest(unittest.TestCase):
             (commands.encode_dequeue(b"q", 2), "dequeue q 2"),
             (commands.encode_dequeue(b"q", 1, 500), "dequeue q 1 wait 500 ms"),
             (commands.encode_peek(b"q", 3), "peek q 3"),
+            (tokens.encode_token_put("shop", 2, b"a b", 9, 7),
+             'token_put shop role write prefix "a b" expires 9 ms'),
+            (tokens.encode_token_put("\n", 9, b"", 0, 7), 'token_put "\\n" role 9'),
+            (tokens.encode_token_delete("shop"), "token_delete shop"),
+            (tokens.encode_tokens("a", 5), "tokens after a limit 5"),
+            (tokens.encode_forbidden(), "forbidden"),
             (commands.encode_size(b"q"), "size q"),
             (commands.encode_queues(), "queues limit 1000"),
             (commands.encode_queues(b"q", 5), "queues after q limit 5"),

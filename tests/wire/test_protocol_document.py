@@ -30,8 +30,8 @@ from raftnet.raft.entry import PAYLOAD_BYTES_MAX, EntryKind, decode_entry, encod
 from raftnet.raft.entry import HEADER_BYTES as ENTRY_HEADER_BYTES
 from raftnet.raft.membership import QuorumRule, decode_membership, quorum
 from raftnet.storage import metafile, records, snapshot
-from raftnet.wire import (address, commands, durations, frames, joining, kvcommands, limits,
-                          queuecommands, queueresults, requests, snapshots, statistics,
+from raftnet.wire import (address, auth, commands, durations, frames, joining, kvcommands, limits,
+                          queuecommands, queueresults, requests, snapshots, statistics, tokens,
                           transactions, watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
@@ -50,6 +50,7 @@ NUMBERS = {
     ("Roles",): {role: number for number, role in enumerate(requests.ROLES)},
     ("Operations", "Commands of the leader"): Operation.__members__,
     ("Statuses",): Status.__members__,
+    ("Roles of tokens",): auth.Role.__members__,
     ("Outcomes",): queueresults.Outcome.__members__,
     ("Settings",): queuecommands.Setting.__members__,
     ("Overflow",): queuecommands.Overflow.__members__,
@@ -120,6 +121,8 @@ SENTENCES = [
     f"1: as a learner that stays one; 2: returning; both: "
     f"{joining.JOIN_STAYS | joining.JOIN_RETURNING}; other bits are 0",
     f"| flags | {joining.JOIN_STAYS}: as a learner that stays one; other bits are 0 |",
+    f"a version of its own, now {STATE_VERSION}:",
+    f"A cluster has at most {tokens.TOKENS_MAX:,} tokens",
     f"It is {STATE_VERSION} now, and stands in every membership",
     f"`meta` is {metafile.META_BYTES} bytes long",
     f"at the bytes {metafile.SLOT_OFFSETS[0]} and {metafile.SLOT_OFFSETS[1]};",
@@ -291,6 +294,10 @@ class TablesTest(unittest.TestCase):
             Operation.KV_PUT: kvcommands.encode_kv_put(b"k", b"v"),
             Operation.KV_DELETE: kvcommands.encode_kv_delete(b"k"),
             Operation.KV_LIST: kvcommands.encode_kv_list(),
+            Operation.TOKEN_PUT: tokens.encode_token_put("t", 1, b"", 0, 0),
+            Operation.TOKEN_DELETE: tokens.encode_token_delete("t"),
+            Operation.TOKENS: tokens.encode_tokens(),
+            Operation.FORBIDDEN: tokens.encode_forbidden(),
             Operation.TRANSACT: transactions.encode_transact([], [])}
         for older in (Operation.LEASE, Operation.INSPECT, Operation.DESCRIBE):
             newest = queuecommands.newest_form(samples[older])
@@ -381,7 +388,7 @@ class ExamplesTest(unittest.TestCase):
 
     def test_every_kind_and_operation_has_an_example(self):
         shown = {example.label or Kind(example.data[9]).name for example in DOCUMENT.examples}
-        operations = set(Operation.__members__) - {"CANCEL", "TIME"}
+        operations = set(Operation.__members__) - {"CANCEL", "TIME", "FORBIDDEN"}
         self.assertLessEqual(set(Kind.__members__) | operations, shown)
 
     def test_the_tables_take_each_apart(self):
@@ -448,10 +455,11 @@ class ExamplesTest(unittest.TestCase):
                 elif kind == Kind.READ:
                     expected = machine.read(requests.decode_read(body)[1])
                 elif label in Operation.__members__:
+                    pieces = [data] if label.startswith("TOKEN_") else [data, NO_COMMAND]
                     reply = run(machine, requests.encode_request(
-                        EXAMPLES_SESSION, sequence, sequence - 1, [data, NO_COMMAND]))
+                        EXAMPLES_SESSION, sequence, sequence - 1, pieces))
                     expected = reply.results[0]
-                    sequence += 2
+                    sequence += len(pieces)
                 elif kind == Kind.REPLY:
                     self.assertEqual(requests.decode_reply(body), expected)
                     pairs += 1

@@ -6,9 +6,9 @@ import struct
 import unittest
 
 from raftnet.errors import MalformedError
-from raftnet.wire import commands, kvcommands, queuecommands, queueresults, transactions
+from raftnet.wire import commands, kvcommands, queuecommands, queueresults, tokens, transactions
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
-from raftnet.wire.operations import OPERATION_SINCE
+from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.queueresults import (Description, Event, Inspected, Leased, LeaseUnderWay,
                                        Outcome)
 from raftnet.wire.transactions import KeyCondition, LeasedCondition, QueueCondition
@@ -24,6 +24,10 @@ SETTINGS = {1: b"dead", 2: 5, 3: U64, 4: 1, 5: 2, 6: 1, 7: 3, 8: 4, 9: 5}     # 
 ALL_SETTINGS = SETTINGS | {10: 1}
 # (encoded with its length, decoder, what it must give)
 COMMANDS = [
+    (tokens.encode_token_put("shop", 2, LONGEST, U64, 7), tokens.decode_token_put,
+     ("shop", 2, LONGEST, U64, 7)),
+    (tokens.encode_token_delete("shop"), tokens.decode_token_delete, "shop"),
+    (tokens.encode_tokens("a", 5), tokens.decode_tokens, ("a", 5)),
     (queuecommands.encode_enqueue_with(b"q", [b"a", b"", b"ccc"], 7, 1, U64),
      queuecommands.decode_enqueue_with,
      (b"q", 7, 1, U64, [b"", b"", b""], [b"a", b"", b"ccc"])),
@@ -81,7 +85,11 @@ INSPECTED = [Inspected(1, 2, 3, 4, b"from", (EVENT, EVENT), b"message"),
              Inspected(2, 0, 0, 0, b"", (), b"")]
 LEASED = [Leased(1, 2, 3, b"one"), Leased(U64, U64, 2 ** 32 - 1, b"")]
 ITEMS = [(b"a", 1, b""), (LONGEST, U64, b"value")]
+TOKEN = tokens.TokenRow("shop", U64, 2, LONGEST, 9)
 RESULTS = [
+    (tokens.encode_token_put_result(U64), tokens.decode_token_put_result, U64),
+    (tokens.encode_tokens_result(True, [tokens.encode_row(TOKEN)]), tokens.decode_tokens_result,
+     (True, [TOKEN])),
     (queueresults.encode_enqueue_with_result([5, U64], [0, 1]),
      queueresults.decode_enqueue_with_result, [(5, False), (U64, True)]),
     (queueresults.encode_lease_result(LEASED), queueresults.decode_lease_result, LEASED),
@@ -126,7 +134,7 @@ class CodecsTest(unittest.TestCase):
 
     def test_every_operation_is_there(self):
         since = {operation for operation, version in OPERATION_SINCE.items()
-                 if version >= 2}
+                 if version >= 2} - {Operation.FORBIDDEN}       # has no arguments to decode
         self.assertEqual({encoded[4] for encoded, _, _ in COMMANDS}, since)
 
     def test_every_truncation_and_a_tail_are_refused(self):

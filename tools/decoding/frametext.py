@@ -11,12 +11,13 @@ from raftnet.raft.describe import describe_entries
 from raftnet.raft.entry import Entry, decode_entries
 from raftnet.raft.membership import QUORUM_RULE_NAMES
 from raftnet.report.entries import entry_lines
-from raftnet.wire import (commands, joining, kvcommands, memory, queuecommands, queueresults,
-                          requests, snapshots, statistics, watches)
+from raftnet.security.credentials import read_token
+from raftnet.wire import (auth, commands, joining, kvcommands, memory, queuecommands, queueresults,
+                          requests, snapshots, statistics, tokens, watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import describe_command, describe_result
 from raftnet.wire.describeresults import describe_status
-from raftnet.wire.describevalues import describe_bytes, describe_name
+from raftnet.wire.describevalues import describe_bytes, describe_name, describe_rights
 from raftnet.wire.frames import HEADER_BYTES, PEER_KINDS_FROM, FrameReader, Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.raftmessages import decode_message
@@ -108,6 +109,21 @@ def _hello(body: bytes) -> str:
             f"{hello.start_log_term} "
             f"cluster {_cluster(hello.cluster_id)} {versions} state version {hello.state_version}"
             + (f" founders {hello.founders_checksum:08x}" if hello.founders_checksum else ""))
+
+
+def _auth(body: bytes) -> str:
+    """Return the token's name and ID, but never its MAC or any part of a mistyped token."""
+    token = auth.decode_auth(body)
+    try:
+        name, token_id = read_token(token)
+    except MalformedError:
+        return f"malformed token of {len(token)} characters"
+    return f"token {name} id {token_id:016x}"
+
+
+def _auth_reply(body: bytes) -> str:
+    grant = auth.decode_auth_reply(body)
+    return describe_rights(grant.role, grant.prefix, grant.expires_ms)
 
 
 def _cluster(cluster_id: bytes) -> str:
@@ -213,6 +229,7 @@ _LAYOUTS = [
     (Operation.DESCRIBE, queueresults.decode_describe_result),
     (Operation.LEASES, queueresults.decode_leases_result),
     (Operation.INSPECT, queueresults.decode_inspect_result),
+    (Operation.TOKENS, tokens.decode_tokens_result),
     (Operation.KV_LIST, kvcommands.decode_kv_list_result),
     (Operation.KV_GET, _kv_item),
     (Operation.REDRIVE_WITH, queueresults.decode_redrive_with_result),
@@ -398,6 +415,8 @@ _BODIES = {
     Kind.HELLO: _hello,
     Kind.HELLO_REPLY: _hello,
     Kind.ERROR: _error,
+    Kind.AUTH: _auth,
+    Kind.AUTH_REPLY: _auth_reply,
     Kind.REQUEST: _request,
     Kind.REPLY: _reply,
     Kind.READ: _read,

@@ -30,7 +30,7 @@ _FAILS = (Status.MALFORMED, Status.UNKNOWN, Status.LIMIT, Status.REPLY_FULL)
 _ABORTS = (Status.STALE, Status.FULL, Status.CONFLICT, Status.IN_USE)
 _READS = (Operation.PEEK, Operation.SIZE, Operation.QUEUES, Operation.DESCRIBE, Operation.LEASES,
           Operation.INSPECT, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH, Operation.KV_GET,
-          Operation.KV_LIST)
+          Operation.KV_LIST, Operation.TOKENS)
 _WAITING = (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH)
 
 
@@ -234,6 +234,7 @@ class Reference:
 
     def _perform_all(self, pieces: list[bytes]) -> list[Result]:
         results = []
+        self.state.is_alone = len(pieces) == 1
         for piece in pieces:
             if self._operation(piece) == Operation.CLOSE and len(piece) == 1:
                 results.append((int(Status.OK), b""))

@@ -18,6 +18,7 @@ from raftnet.wire.transactions import KeyCondition, QueueCondition, TransactCond
 from tools.simulation.referencekeys import ReferenceKeys
 from tools.simulation.referencequeues import (
     LEASED_BYTES, RETURNED_BYTES, TOLD_BYTES, Lease, Message, Queue, ReferenceQueues, Result, Wait)
+from tools.simulation.referencetokens import ReferenceTokens
 
 Prepared = tuple[int, Callable[[], Result] | bytes]
 _OK, _EMPTY, _REPLY_FULL = int(Status.OK), (int(Status.EMPTY), b""), (int(Status.REPLY_FULL), b"")
@@ -33,12 +34,13 @@ def _limit(text: bytes) -> Result:
     return int(Status.LIMIT), text
 
 
-class State(ReferenceKeys, ReferenceQueues):
-    """Queues and keys."""
+class State(ReferenceKeys, ReferenceQueues, ReferenceTokens):
+    """Queues, keys and tokens."""
 
     def __init__(self, config: MachineConfig, wire: WireConfig):
         ReferenceQueues.__init__(self, config, wire)
         ReferenceKeys.__init__(self)
+        ReferenceTokens.__init__(self)
 
     def copy(self) -> "State":
         """All of it, to come back to."""
@@ -48,6 +50,7 @@ class State(ReferenceKeys, ReferenceQueues):
         other.leases = {delivery: copy(lease) for delivery, lease in self.leases.items()}
         other.keys, other.changes = dict(self.keys), list(self.changes)
         other.waits, other.ended = list(self.waits), list(self.ended)
+        other.tokens = dict(self.tokens)
         other.touched = list(self.touched)
         other.gone, other.came = dict(self.gone), dict(self.came)
         return other
@@ -105,7 +108,11 @@ class State(ReferenceKeys, ReferenceQueues):
             Operation.KV_GET: self.prepare_get,
             Operation.KV_PUT: self.prepare_put,
             Operation.KV_DELETE: self.prepare_delete,
-            Operation.KV_LIST: self.prepare_list}.get(operation)
+            Operation.KV_LIST: self.prepare_list,
+            Operation.TOKEN_PUT: self.prepare_token_put,
+            Operation.TOKEN_DELETE: self.prepare_token_delete,
+            Operation.TOKENS: self.prepare_tokens,
+            Operation.FORBIDDEN: lambda _: (int(Status.FORBIDDEN), b"")}.get(operation)
         return (int(Status.UNKNOWN), b"") if prepare is None else prepare(command)
 
     # --- messages in

@@ -19,8 +19,7 @@ def token_items(machine: Machine) -> Iterator[bytes]:
     table = machine.executor.tokens
     if table.serial:
         yield _SERIAL.pack(table.serial)
-    for name in table.names.after(b""):
-        yield encode_row(table.by_name[name.decode()])
+    yield from map(encode_row, table.rows())
 
 
 class TokenLoader:
