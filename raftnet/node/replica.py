@@ -308,9 +308,9 @@ class Replica:
             if raft.news:
                 self._heed_news()
         self._answer()
+        if self.access.ending and not self._owes_answers:
+            self.access.close_some()        # an admin that revokes its own token has its reply
         if ticks or changed:
-            if self.access.ending and not self._owes_answers:
-                self.access.close_some()    # an admin that revokes its own token has its reply
             due_ms = self.next_deadline_ms() if ticks else state.now_ms + _TICK_MS
             if due_ms < state.due_ms:
                 state.due_ms = due_ms
