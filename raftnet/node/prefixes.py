@@ -18,7 +18,9 @@ from raftnet.wire.transactions import LeasedCondition, TransactCondition
 
 FindLease = Callable[[int], Lease | None]       # by the number of its delivery
 
-_NAME = Field.NAME          # looking a member up in an enum class is slow
+# Looking a member up in an enum class is slow.
+_NAME, _NAME_OR_EMPTY, _PREFIX = Field.NAME, Field.NAME_OR_EMPTY, Field.PREFIX
+_RECEIPTS, _SETTINGS, _TEXT, _U64 = Field.RECEIPTS, Field.SETTINGS, Field.TEXT, Field.U64
 _NO_DELIVERY = 0            # never given, so a receipt with it is STALE
 _LENGTH_BYTES = 4           # before a command
 
@@ -39,24 +41,23 @@ def confine(command: bytes, fields: tuple[Field, ...], prefix: bytes,
             name, offset = take_name(command, offset)
             if not name.startswith(prefix):
                 return None
-        elif field is Field.RECEIPTS:
+        elif field is _RECEIPTS:
             receipts = [(message_id, _own_delivery(delivery, prefix, find_lease))
                         for message_id, delivery in queuecommands.take_receipts(command, offset)]
             return command[:offset] + queuecommands.encode_receipts(receipts)
-        elif field is Field.U64:
+        elif field is _U64:
             offset += 8
-        elif field is Field.TEXT:
+        elif field is _TEXT:
             _, offset = take_text(command, offset)
-        elif field is Field.NAME_OR_EMPTY:
+        elif field is _NAME_OR_EMPTY:
             name, offset = take_text(command, offset)
             if name and not name.startswith(prefix):
                 return None
-        elif field is Field.SETTINGS:
-            values = queuecommands.decode_configure(command)[1].values()
-            names = [value for value in values if isinstance(value, bytes) and value]
-            if not all(name.startswith(prefix) for name in names):
-                return None
-        elif field is Field.PREFIX:
+        elif field is _SETTINGS:
+            for value in queuecommands.decode_configure(command)[1].values():
+                if isinstance(value, bytes) and value and not value.startswith(prefix):
+                    return None
+        elif field is _PREFIX:
             asked, end = take_text(command, offset)
             if (listed := narrowed(asked, prefix)) is None:
                 return None
