@@ -17,7 +17,12 @@ import threading
 import unittest
 
 from raftnet.client import Client
+from raftnet.client.calls.steps import Command
+from raftnet.config import Config
 from raftnet.localcluster.rollingrestart import Rolling
+from raftnet.node.snapshots.restore import restore
+from raftnet.storage.disk import Disk
+from raftnet.wire import tokens
 from tests.crash.history import History
 from tests.crash.run import CLIENTS, Worker, check
 from tests.documents import blocks
@@ -136,29 +141,56 @@ class SnapshotsTest(MixedCase):
 
 
 class RestoredTest(MixedCase):
-    """A restored node has today's state version, so only the last release can join it."""
+    """A directory that today's program restored. It has the state version of its backup until a
+    node of today runs alone on it."""
 
     release = programs.RELEASES[-1]
 
-    def test_an_old_node_joins_and_leads(self):
+    def test_an_old_node_leads_and_todays_node_joins(self):
         with LocalCluster(1, status_s=WAIT_S) as cluster:
+            with programs.nodes_of(self.folder(OLD)):
+                cluster.start()
             backup = os.path.join(cluster.directory, "backup")
-            with Client(cluster.start().addresses) as client:
+            with Client(cluster.addresses) as client:
                 kept = client.queue("jobs").enqueue("kept")
                 client.backup(backup)
                 lost = client.queue("jobs").enqueue("lost")
             cluster.kill()
             first, second = (f"{HOST}:{port}" for port in free_ports(2))
-            cluster.add(first, [first, "--restore", backup]).start().wait_ready(WAIT_S)
+            disk = Disk(cluster.data_of(first))
+            restore(disk, backup, first, lambda: 9, Config(), lambda line: None)
+            disk.close_all()
             with programs.nodes_of(self.folder(OLD)):
-                cluster.add(second, [second, "--join", first]).start()
+                cluster.add(first, [first]).start().wait_ready(WAIT_S)
+            cluster.add(second, [second, "--join", first]).start()
             with Client(first, WAIT_S) as client:
                 wait_until(lambda: [m.voter for m in client.members()] == [True] * 2, WAIT_S,
-                           "the old node is a voter")
-                client.transfer(second)
+                           "today's node is a voter")
                 new = client.queue("jobs").enqueue("new")
                 self.assertGreater(new, lost)
+                client.transfer(second)
                 self.assertEqual([m.id for m in client.queue("jobs").dequeue_many(3)], [kept, new])
+
+
+class NewerEntriesTest(MixedCase):
+    """An old client, and a log with operations that it does not know."""
+
+    release = programs.RELEASES[1]      # the first with `request_log`
+
+    def test_its_commands_work(self):
+        with LocalCluster(1, status_s=WAIT_S) as cluster, Client(cluster.addresses) as client:
+            cluster.start()
+            client._perform(Command(tokens.encode_token_put("shop", 2, b"", 0, 7), lambda *_: None))
+            self.assertTrue(client.revoke_token("shop"))
+            for words, expected in ((["enqueue", "after"], "1"), (["dequeue"], "after"),
+                                    (["status"], "leader"), (["why"], ""),
+                                    (["log"], "unknown command 30"),
+                                    (["request_log"], 'enqueue default "after"')):
+                done = subprocess.run(
+                    [sys.executable, "mqclient.py", "-s", cluster.addresses[0], *words], text=True,
+                    cwd=self.folder(OLD), capture_output=True, check=False)
+                self.assertEqual(done.returncode, 0, done.stderr)
+                self.assertIn(expected, done.stdout)
 
 
 @programs.for_each_release
