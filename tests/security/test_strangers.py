@@ -155,7 +155,8 @@ class AuthTest(StrangersCase):
         for kind in {*Kind, 200} - {Kind.AUTH}:
             for credential in (None, self.root):
                 with self.subTest(kind=kind, tls=bool(credential)):
-                    caller = Caller(self, credential).send(encode_frame(kind, 5, b""), STATUS)
+                    first = encode_frame(kind, 5, encode_auth(self.root.token))
+                    caller = Caller(self, credential).send(first, STATUS)
                     self.assert_refused(caller, "RAFTNET_URL", "--secret", request_id=5)
                     caller.sock.close()
         self.assertEqual(self.server.replica.state.refusals[ErrorCode.UNAUTHENTICATED],
