@@ -87,5 +87,7 @@ class _LeaseKeeper:
             self._thread.end()
             return
         for command in self._held.extensions():
-            with contextlib.suppress(RaftnetError):     # retried in the next round
+            try:
                 self._client._perform(command)
+            except RaftnetError as error:
+                self._held.extension_failed(error)

@@ -11,6 +11,7 @@ from typing import Any
 from raftnet.client import watching
 from raftnet.client.calls.locks import LockClaim
 from raftnet.client.core import forks
+from raftnet.client.core.authentication import is_unauthenticated
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.messages import KeyItem
@@ -38,6 +39,7 @@ class LockState:
         self._renewing: Any = None          # the renewing thread or task; has `end`
         self._forks = forks.count
         self._holder = ""                   # the owner that was seen last
+        self._refusal = ""                  # why the token could not renew the lock
 
     def _new_claim(self) -> LockClaim:
         return LockClaim(self._key, f"{default_consumer()} {os.urandom(8).hex()}", self._ttl_s)
@@ -78,6 +80,7 @@ class LockState:
 
     def _note_acquired(self, claim: LockClaim) -> None:
         self._claim, self.number, self._forks = claim, claim.number, forks.count
+        self._refusal = ""
         self.lost.clear()
 
     def _timeout_error(self) -> LockError:
@@ -88,14 +91,19 @@ class LockState:
 
     def _note_renewal(self, claim: LockClaim, error: RaftnetError | None) -> None:
         """Set `lost` if the renewal was refused, or if the lock's time has run out."""
-        is_lost = isinstance(error, StateRefusedError) or clock() >= claim.sure_until
+        refusal = str(error) if is_unauthenticated(error) else ""
+        is_lost = refusal or isinstance(error, StateRefusedError) or clock() >= claim.sure_until
         if is_lost and claim is self._claim and self._renewing is not None:
+            self._refusal = refusal
             self.lost.set()
             self._renewing.end()
 
     # --- releasing
 
     def _report_loss(self) -> None:
+        if self._refusal:
+            raise LockError(f"the lock {self._name} was lost before its block ended: "
+                            f"{self._refusal}")
         raise LockError(f"the lock {self._name} was lost before its block ended, and others may "
                         f"have had it meanwhile: was this program, or the network, held up for "
                         f"{self._ttl_s:g} s?")

@@ -6,6 +6,7 @@ of zatt catch. Any number of threads may call.
 """
 
 import atexit
+import contextlib
 import errno
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
@@ -13,7 +14,7 @@ from typing import Any, TypeVar
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
-from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.endpoint import Endpoint, endpoint_of
 from raftnet.errors import (
     ErrorCode,
     MalformedError,
@@ -21,9 +22,10 @@ from raftnet.errors import (
     RefusedError,
     StateRefusedError,
 )
+from raftnet.input.redaction import hide_tokens
 from raftnet.wire.address import format_address, parse_address
 from raftnet.wire.frames import Kind
-from raftnet.wire.requests import NO_CLUSTER, decode_status
+from raftnet.wire.requests import NO_CLUSTER, NodeStatus, decode_status
 from raftnet.zatt.diagnostic import Diagnostic, Node, describe, members_of
 
 _CONNECT_S, _CONNECT_S_MAX = 1.0, 10.0      # on a usual network, and on a slow one
@@ -36,7 +38,32 @@ _WAS_ELSEWHERE: dict[int, str] = {ErrorCode.REMOVED: "was removed from its clust
 Result = TypeVar("Result")
 Place = tuple[str, int]     # (address, port), as programs have it
 
-_clients: dict[str, tuple[bytes, Client]] = {}      # by the address given; cluster id, client
+# By the address or URL that was given: the cluster id, and the client.
+_clients: dict[str | Endpoint, tuple[bytes, Client]] = {}
+
+
+class UrlPlace(tuple[str, int]):
+    """The first address of a URL. The rest is in `endpoint`, so printing it shows no token."""
+
+    endpoint: Endpoint
+
+
+def place_of(addr: str, port: int | None) -> Place:
+    """Return the place for a host and a port, or for a URL alone. Raises MalformedError."""
+    if "@" not in str(addr):
+        if port is None:
+            raise MalformedError(hide_tokens(f"{addr!r} is not a URL: give a port too"))
+        return addr, port
+    if port is not None:
+        raise MalformedError(f"a URL contains its ports: leave out the port {port!r}")
+    endpoint = endpoint_of(addr)
+    place = UrlPlace(parse_address(endpoint.address))
+    place.endpoint = endpoint
+    return place
+
+
+def _key_of(place: Place) -> str | Endpoint:
+    return place.endpoint if isinstance(place, UrlPlace) else address_of(place)
 
 
 def address_of(place: Place) -> str:
@@ -53,27 +80,35 @@ def _refuse(text: str) -> None:
 
 def connect(place: Place) -> Client:
     """The client for the cluster of the node there, which answers."""
-    address = address_of(place)
-    endpoint = Endpoint((address,))
-    try:
-        status = decode_status(ask_node(endpoint, Kind.STATUS, b"", Kind.STATUS_REPLY,
-                                        clock() + _CONNECT_S_MAX, _CONNECT_S))
-    except NoAnswerError as error:
-        raise ConnectionRefusedError(errno.ECONNREFUSED, str(error)) from error
-    known, client = _clients.get(address, (NO_CLUSTER, None))
+    key = _key_of(place)
+    endpoint = endpoint_of(key)
+    status = _first_status(endpoint)
+    known, client = _clients.get(key, (NO_CLUSTER, None))
     if client is None or status.cluster_id not in (known, NO_CLUSTER):
         # A client keeps to the cluster that it met first, and this may be a new one.
         old, client = client, Client(endpoint, nobody=_refuse)
-        _clients[address] = status.cluster_id, client
+        _clients[key] = status.cluster_id, client
         if old is not None:
             old.close()
     client.learn(status)
     return client
 
 
+def _first_status(endpoint: Endpoint) -> NodeStatus:
+    """Return the status of the first server that answers, or raise the last one's error."""
+    for address in endpoint.servers[:-1]:
+        with contextlib.suppress(ConnectionRefusedError, RefusedError):
+            return _first_status(endpoint.only(address))
+    try:
+        return decode_status(ask_node(endpoint.only(endpoint.servers[-1]), Kind.STATUS, b"",
+                                      Kind.STATUS_REPLY, clock() + _CONNECT_S_MAX, _CONNECT_S))
+    except NoAnswerError as error:
+        raise ConnectionRefusedError(errno.ECONNREFUSED, str(error)) from error
+
+
 def call(place: Place, ask: Callable[[Client], Result]) -> Result:
     """What the cluster of that node gives."""
-    found = _clients.get(address_of(place))
+    found = _clients.get(_key_of(place))
     try:
         return ask(connect(place) if found is None else found[1])
     except RefusedError as error:

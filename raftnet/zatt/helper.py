@@ -33,6 +33,7 @@ class Helper:
     """`said`: when each line was written last."""
 
     def __init__(self, addresses: list[str]) -> None:
+        # zatt's protocol has no credentials. An Endpoint takes none from the environment either.
         self._answers = Answers(Endpoint(tuple(dict.fromkeys(addresses))), self.say)
         self._under_way: set[asyncio.Task[None]] = set()
         self._said: dict[str, float] = {}

@@ -7,11 +7,13 @@ patch applied before raftnet is imported, and after.
 """
 
 import collections
+import os
 import subprocess
 import sys
 import unittest
 
 from raftnet.client import Client
+from tests.support.secretfiles import secret_file
 from tools.processes import LocalCluster
 
 THREADS, EACH = 20, 50
@@ -51,18 +53,19 @@ assert Client(servers).queue("done").size().messages == {THREADS}
 
 
 class GreenThreadsTest(unittest.TestCase):
-    def check(self, *first_lines):
-        with LocalCluster(3) as cluster:
+    def check(self, *first_lines, secret=None):
+        with LocalCluster(3, secret=secret) as cluster:
             leader = cluster.start().leader()
             servers = sorted(cluster.addresses, key=lambda address: address != leader.address)
             program = "\n".join((*first_lines, PROGRAM))
             ended = subprocess.run(
                 [sys.executable, "-c", program, ",".join(servers), str(leader.pid)],
-                capture_output=True, text=True, timeout=300, check=False)
+                capture_output=True, text=True, timeout=300, check=False,
+                env=os.environ | {"RAFTNET_SECRET_FILE": secret or ""})
             self.assertEqual(ended.returncode, 0, ended.stderr)
             self.assertNotIn("Traceback", ended.stderr)
             self.assertNotEqual(cluster.leader().address, leader.address)
-            with Client(servers) as client:
+            with Client(servers, secret=secret) as client:
                 found = [message.text for message in client.queue("jobs").dequeue_many(10_000)]
         self.assertEqual(collections.Counter(found), collections.Counter(
             f"{number}.{count}" for number in range(THREADS) for count in range(EACH)))
@@ -78,6 +81,11 @@ class GreenThreadsTest(unittest.TestCase):
 
     def test_eventlet_patched_after_the_import(self):
         self.check(IMPORT, PATCHES["eventlet"])
+
+    def test_tls(self):
+        for name, patch in PATCHES.items():
+            with self.subTest(name):
+                self.check(IMPORT, patch, secret=secret_file())
 
 
 if __name__ == "__main__":

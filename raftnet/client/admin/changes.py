@@ -119,7 +119,7 @@ class Changes:
         address = node.address      # the members know it by its own word
         member = _member(leader, node.node_id)
         if member is None:
-            _check_empty(address, node, leader, stays)
+            _check_empty(asked.only(address), node, leader, stays)
             node_id = _invite(asked, leader, stays, deadline)
             if not wait:
                 return Changed(f"{address} (node {node_id:016x}) is joining now; "
@@ -197,7 +197,8 @@ class Changes:
                                    f"members meanwhile: {', '.join(status.target)}")
             return not status.target
         status = self._wait_for(
-            is_done, lambda s: target_text(s) or "the last change is not committed yet",
+            is_done, lambda s: (target_text(s, bool(self._endpoint.credentials))
+                                or "the last change is not committed yet"),
             lambda member: member.address in wanted, progress,
             f"the members are not {names} yet; the leader goes on by itself (to give up: `members "
             "--set` with the present ones)")
@@ -303,19 +304,21 @@ def _ask_newcomer(node: Endpoint, leader: NodeStatus, stays: bool, deadline: flo
         if any(member.address == address for member in leader.members):
             way = f"it is a member already, so start it {AS_BEFORE}"
         else:       # with --join, a permanent learner would become a voter
-            command = new_node_command(address, leader.address, joins=not stays)
+            command = new_node_command(address, leader.address, joins=not stays,
+                                       is_secured=bool(node.credentials))
             way = (f"start it there with: {command}; then add it again" if stays else
                    f"start it there with this, and it joins by itself: {command}")
         raise RefusedError(ErrorCode.NOT_READY, f"no node runs there ({error}): {way}") from error
 
 
-def _check_empty(address: str, node: NodeStatus, leader: NodeStatus, stays: bool) -> None:
+def _check_empty(asked: Endpoint, node: NodeStatus, leader: NodeStatus, stays: bool) -> None:
     """Raises RefusedError for a node that surely holds something, with what to do."""
+    address = asked.address
     if node.cluster_id == leader.cluster_id or node.role == "removed":
         if node.role == "removed":
             raise RefusedError(ErrorCode.REMOVED, f"{address} was removed from its cluster, and a "
                                f"removed node does not come back: "
-                               + _replace_it(address, leader, stays))
+                               + _replace_it(asked, leader, stays))
         return          # on its way in, or its INVITE is answered with why not
     if node.role in _EMPTY_ROLES or node.cluster_id == NO_CLUSTER or len(node.members) <= 1:
         return          # whether a lone founder has acknowledged anything is its own to say
@@ -325,11 +328,13 @@ def _check_empty(address: str, node: NodeStatus, leader: NodeStatus, stays: bool
                        "node at another address, or remove this one from that cluster first")
 
 
-def _replace_it(address: str, leader: NodeStatus, stays: bool) -> str:
+def _replace_it(node: Endpoint, leader: NodeStatus, stays: bool) -> str:
     """Return the advice for a node whose data keeps it from joining. Its files are kept."""
+    address = node.address
     if any(member.address == address for member in leader.members):
         return f"a member has this address, so stop this node and start the member {AS_BEFORE}"
-    command = new_node_command(address, leader.address, joins=not stays, has_data=True)
+    command = new_node_command(address, leader.address, joins=not stays, has_data=True,
+                               is_secured=bool(node.credentials))
     return f"stop it, and start a new node there: {command}" + "; then add it again" * stays
 
 
@@ -359,7 +364,7 @@ def _invite(node: Endpoint, leader: NodeStatus, stays: bool, deadline: float) ->
                 continue
             if error.code != ErrorCode.NOT_EMPTY:
                 raise
-            raise RefusedError(error.code, f"{error}: {_replace_it(node.address, leader, stays)}"
+            raise RefusedError(error.code, f"{error}: {_replace_it(node, leader, stays)}"
                                ) from error
         except NoAnswerError as error:
             if clock() + LOOK_S_MAX >= deadline:

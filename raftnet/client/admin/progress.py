@@ -30,7 +30,7 @@ def held_text(member: MemberStatus, leader: NodeStatus) -> str:
     return text if member.reachable else f"{text}, and is not reachable"
 
 
-def target_text(leader: NodeStatus) -> str:
+def target_text(leader: NodeStatus, is_secured: bool = False) -> str:
     """How far `members --set` is; "" where it is reached, or nothing was asked for."""
     if not leader.target:
         return ""
@@ -39,7 +39,7 @@ def target_text(leader: NodeStatus) -> str:
         members = [member for member in leader.members if member.address == address]
         if not members:
             parts.append(f"{address} has not joined yet (if it does not run: "
-                         f"{new_node_command(address, leader.address)})")
+                         f"{new_node_command(address, leader.address, is_secured=is_secured)})")
         elif not any(member.voter for member in members):
             parts.append(f"{address}: learner, {held_text(members[0], leader)}")
     leaving = [m.address for m in leader.members if m.address not in leader.target]

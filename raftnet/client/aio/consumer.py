@@ -179,8 +179,10 @@ class _LeaseKeeper:
             if self._client._cancelled is not self.cancelled:   # the client was closed
                 return
             for command in self._held.extensions():
-                with contextlib.suppress(RaftnetError):     # retried in the next round
+                try:
                     await self.cancelled.run_internal(command)
+                except RaftnetError as error:
+                    self._held.extension_failed(error)
 
     async def wait_for_change(self) -> None:
         """Wait until a message is settled, for FULL_WAIT_S at most."""

@@ -10,8 +10,10 @@ from collections.abc import Callable
 
 from raftnet.client.calls import leases
 from raftnet.client.calls.steps import Command
+from raftnet.client.core.authentication import is_unauthenticated
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.config import MachineConfig
+from raftnet.errors import RaftnetError
 from raftnet.wire.queueresults import Outcome
 
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
@@ -68,6 +70,14 @@ class HeldLeases:
         messages, stale_before, self._stale = self.messages(), self._stale, set()
         return [self._extension(messages[at:at + _RECEIPTS_MAX], stale_before)
                 for at in range(0, len(messages), _RECEIPTS_MAX)]
+
+    def extension_failed(self, error: RaftnetError) -> None:
+        """Stop extending if the token is no longer valid. After other errors the next round tries
+        again. The loop's own next request raises the error."""
+        if is_unauthenticated(error) and (messages := self.messages()):
+            self._say(f"leases are no longer extended: {error}")
+            for message in messages:
+                self.drop(message)
 
     def _drop_abandoned(self) -> None:
         """Let a lease end if the program's ack or nack got no answer: nobody will send another."""

@@ -74,8 +74,8 @@ def page(prefix: str | bytes, after: str | bytes, limit: int,
 def time_left_ms(key: str | bytes, expires_ms: int, index: int, wait_s: float,
                  grant: Grant) -> Steps[int | None]:
     """Return the remaining life of a key that was read at `index`. Reads do not advance the time of
-    an idle cluster, so this sends a request and takes its timestamp from the log. Returns None for a
-    token that may not do both."""
+    an idle cluster, so this sends a request and takes its timestamp from the log. Returns None for
+    a token that may not do both."""
     if not expires_ms or grant.prefix or grant.role == Role.READ:
         return None
     try:

@@ -81,6 +81,11 @@ def revocation(address: str, frame: Frame) -> RefusedError | None:
     return RefusedError(code, f"{address}: {text}") if code == ErrorCode.UNAUTHENTICATED else None
 
 
+def is_unauthenticated(error: Exception | None) -> bool:
+    """Return whether the cluster refused the client's credential, so that a retry is pointless."""
+    return isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED
+
+
 def mismatch(address: str, error: PinError) -> RefusedError:
     """Return the error for a node whose secret, or lack of one, does not match the client's."""
     if isinstance(error, TokenNeededError):

@@ -17,6 +17,7 @@ from raftnet.wire.address import parse_address
 AS_BEFORE = "the way it was started, with its data directory"
 NEW_ADDRESS = "NEW-ADDRESS"         # placeholders, which the operator replaces
 NEW_DIRECTORY = "NEW-DIRECTORY"
+SECRET_FILE = "SECRET-FILE"
 _CLIENT = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND
 _PROGRAMS = "|".join(map(re.escape, (NODE_COMMAND, CLUSTER_COMMAND, _CLIENT)))
 # A command in a finding's advice follows a colon, and ends at a semicolon or with the text.
@@ -25,15 +26,17 @@ _FOUNDERS_MIN = 3                   # a shorter server list probably omits some 
 
 
 def new_node_command(address: str, contact: str, *, joins: bool = True,
-                     has_data: bool = False) -> str:
+                     has_data: bool = False, is_secured: bool = False) -> str:
     """Return the command that starts a node at an address that no member has.
 
     `contact` is a member. Without `joins`, the node waits to be added. With `has_data`, another
-    node's files are on that machine, and the command leaves them untouched."""
+    node's files are on that machine, and the command leaves them untouched. `is_secured`: the
+    cluster has a secret."""
     words = [address, *(["--join", contact] if joins else []),
              *(["--data", NEW_DIRECTORY] if has_data else [])]
     own = contact if address == NEW_ADDRESS else address
-    return f"{NODE_COMMAND} {shlex.join(words + _insecure([own]))}"
+    words += ["--secret", SECRET_FILE] if is_secured else _insecure([own])
+    return f"{NODE_COMMAND} {shlex.join(words)}"
 
 
 def new_cluster_command(servers: list[str]) -> str:

@@ -25,7 +25,7 @@ from raftnet.client.workers.process import (
     WorkerKilledError,
     WorkerProcess,
 )
-from raftnet.errors import MalformedError, RaftnetError
+from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 from raftnet.wire.queueresults import Outcome
 
 Ending = Callable[[LeasedMessage], Operation[list[Outcome]]]
@@ -33,6 +33,7 @@ READY = "ready"
 _PAUSE_S_MIN = 0.5          # back-off after a transient error; it doubles
 _PAUSE_S_MAX = 30.0
 _STARTS_MAX = 5             # attempts, if the first process is killed each time
+_FINAL = (ErrorCode.UNAUTHENTICATED, ErrorCode.FORBIDDEN)       # these end the pool
 
 
 class WorkerThread:
@@ -89,6 +90,8 @@ class WorkerThread:
                         break                   # the message is given back
                     self._call(message)
             except RaftnetError as error:       # too many leases, a full disk
+                if isinstance(error, RefusedError) and error.code in _FINAL:
+                    raise
                 warn(f"{error}; trying again")
                 self._pause()
 

@@ -64,8 +64,8 @@ class WorkerPool:
         self._events.put(_STOPPED)
 
     def run(self) -> None:
-        """Until the end; once. Raises RaftnetError where no node answers at first, and where the
-        function cannot be had in a worker process."""
+        """Until the end; once. Raises RaftnetError if no node answers at first, if a worker process
+        cannot load the function, and if the cluster refuses the token."""
         if getattr(multiprocessing.current_process(), "_inheriting", False):
             raise RaftnetError(f"a worker process came to work() itself: {_GUARD}")
         self._queue.size()              # fail before starting any process

@@ -51,12 +51,14 @@ class DistributedDict(UserDict[Any, Any]):
     under way just then may have been done. So does this call where the node at `addr` and `port`
     does not answer.
 
+    For a cluster with a secret, set RAFTNET_URL, or give the URL as `addr` and no `port`.
+
     `copy()` and `|` give a plain dict. `clear` and `popitem` leave the key `cluster` alone.
     """
 
-    def __init__(self, addr: str, port: int, append_retry_attempts: int = 3,
+    def __init__(self, addr: str, port: int | None = None, append_retry_attempts: int = 3,
                  refresh_policy: Any = RefreshPolicyAlways()) -> None:      # noqa: B008
-        self.server_address: Place = (addr, port)
+        self.server_address: Place = cluster.place_of(addr, port)
         self.append_retry_attempts = append_retry_attempts
         self.refresh_policy = refresh_policy
         self._copy: dict[Any, Any] | None = None    # as read last; answers where the policy says so
