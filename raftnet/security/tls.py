@@ -4,6 +4,7 @@ Nodes, both clients and the web process use it. The sockets of `ssl` and of asyn
 half-close, and asyncio's take 280 KiB each. Half-close by TCP alone.
 """
 
+import contextlib
 import functools
 import ssl
 from collections.abc import Sequence
@@ -106,6 +107,12 @@ class Tls:
         except ssl.SSLError as error:
             raise FrameError(f"a TLS record is damaged: {_reason(error)}") from None
         return b"".join(plain)
+
+    def close(self) -> bytes:
+        """Return the last bytes to send: close_notify, or after a FrameError the alert."""
+        with contextlib.suppress(ssl.SSLError):     # the other end's close_notify is not awaited
+            self._ssl.unwrap()
+        return self._outgoing.read()
 
 
 def _reason(error: ssl.SSLError) -> str:

@@ -1,13 +1,14 @@
 """`raftnet web`: the HTTP API and the page of a cluster, in a process of its own, until Ctrl-C.
 
-Exit status: 0 stopped; 1 cannot listen, with one line; 2 wrong arguments. It says where it is on
-stdout; after that only what is wrong with itself, on stderr.
+Exit status: 0 stopped; 1 cannot listen or use the certificate, with one line; 2 wrong arguments. It
+says where it is on stdout; after that only what is wrong with itself, on stderr.
 """
 
 import argparse
 import asyncio
 import contextlib
 import errno
+import functools
 import logging
 import os
 import re
@@ -20,26 +21,32 @@ from typing import NoReturn
 from raftnet import IS_CHECKOUT, VERSION, WEB_COMMAND
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.core.endpoint import (
+    SECRET_VARIABLE,
     SERVERS_DEFAULT,
     SERVERS_VARIABLE,
+    URL_VARIABLE,
     Endpoint,
     endpoint_of,
 )
-from raftnet.errors import MalformedError
+from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.addresses import is_loopback, read_address, read_addresses
 from raftnet.input.paths import read_path
+from raftnet.input.redaction import hide_tokens
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
 from raftnet.input.words import meant_words, names_of
+from raftnet.security.credentials import is_url
 from raftnet.web.api.api import Api
 from raftnet.web.api.call import Service
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
+from raftnet.web.callers import CALLERS_MAX, Callers
+from raftnet.web.gate import Gate
 from raftnet.web.guards import ALLOW, Guard
 from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Request, Work
-from raftnet.web.http.server import HttpServer
-from raftnet.web.page.rings import default_path
+from raftnet.web.http.server import HttpServer, Wrap
+from raftnet.web.page.rings import default_folder, default_path
 from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
 from raftnet.web.page.stream import Stream
 from raftnet.wire.address import format_address, parse_address
@@ -48,6 +55,7 @@ _PROGRAM = WEB_COMMAND.removeprefix("python3 tools/")
 _HOST, _HOST_6, _PORT = "127.0.0.1", "::1", 8080
 _THREADS_MAX = 1_000            # a look-up of a name may take one of them for half a minute
 _OWN_DESCRIPTORS = 100          # of the client, the log, and clients that are refused
+_CALLER_DESCRIPTORS = 6 * CALLERS_MAX       # one for each of five nodes, and a client
 _EPILOG = """\
 try it, where it says that it listens at 127.0.0.1:8080:
   curl -d hello localhost:8080/queues/jobs            a message in
@@ -61,48 +69,74 @@ def main(argv: list[str]) -> int:
     parser = _parser()
     arguments = parser.parse_args(meant_words(argv, lambda: names_of(parser)))
     host, port = arguments.listen
-    if not is_loopback(host) and not arguments.insecure:
-        parser.error(f"{format_address(host, port)} is not a loopback address, and this does not "
-                     "check who connects: add --insecure if you trust everybody who can reach it")
+    logging.basicConfig(format=f"{_PROGRAM}: %(asctime)s %(levelname)s %(message)s")
     try:
-        endpoint = endpoint_of(arguments.servers or None)
+        endpoint = endpoint_of(arguments.servers or None, secret=arguments.secret)
     except MalformedError as error:
         parser.error(str(error))
-    logging.basicConfig(format=f"{_PROGRAM}: %(asctime)s %(levelname)s %(message)s")
-    return asyncio.run(_serve(endpoint, host, port, arguments))
+    is_open = not is_loopback(host) and not endpoint.credentials
+    if is_open and not arguments.insecure:
+        parser.error(f"{format_address(host, port)} is not a loopback address, and without "
+                     "--secret or a URL this does not check who connects: give one of them, or add "
+                     "--insecure if you trust everybody who can reach it")
+    if arguments.read_only is None:
+        arguments.read_only = is_open
+    try:
+        wrap = _https(arguments, endpoint)
+    except RaftnetError as error:
+        print(f"{_PROGRAM}: {hide_tokens(str(error))}", file=sys.stderr)
+        return 1
+    return asyncio.run(_serve(endpoint, arguments, wrap))
 
 
-async def _serve(endpoint: Endpoint, host: str, port: int, arguments: argparse.Namespace) -> int:
+def _https(arguments: argparse.Namespace, endpoint: Endpoint) -> Wrap | None:
+    """Return the TLS layer of connections, or None for plain HTTP. Raises RaftnetError."""
+    (host, port), folder = arguments.listen, arguments.https
+    if folder is None:
+        if is_loopback(host) or arguments.insecure:
+            return None
+        parent = (os.path.dirname(arguments.plots) if arguments.plots
+                  else default_folder(endpoint.servers))
+        folder = os.path.join(parent, f"web-{port}.https")
+    from raftnet.web import certificates, https  # Python may be built without ssl
+    return functools.partial(https.TlsLayer, certificates.load_context(
+        folder, host, arguments.allowed_host,
+        lambda text: print(f"{_PROGRAM}: {text}", file=sys.stderr)))
+
+
+async def _serve(endpoint: Endpoint, arguments: argparse.Namespace, wrap: Wrap | None) -> int:
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
     loop.set_default_executor(ThreadPoolExecutor(_THREADS_MAX))
     for number in (signal.SIGINT, signal.SIGTERM):
         # not loop.add_signal_handler, which Windows lacks
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(stopped.set))
-    is_read_only = arguments.read_only
-    if is_read_only is None:
-        is_read_only = not is_loopback(host)
-    async with AsyncClient(endpoint) as client:
-        service = Service(client)
-        api = Api(service, Router((*ROUTES, *PAGE_ROUTES)))
-        guard = Guard(is_loopback(host), arguments.allowed_host, is_read_only)
+    (host, port), has_tokens = arguments.listen, bool(endpoint.credentials)
+    async with AsyncClient(endpoint) as client, contextlib.AsyncExitStack() as stack:
+        service, router = Service(client), Router((*ROUTES, *PAGE_ROUTES))
+        api = (Gate(await stack.enter_async_context(Callers(service, router)), service)
+               if has_tokens else Api(service, router))
+        guard = Guard(is_loopback(host), arguments.allowed_host, arguments.read_only, has_tokens)
 
-        def begin(head: Request) -> Work:
+        def begin(head: Request) -> Work | asyncio.Future[Work]:
             guard.check(head)
             return api.begin(head)
-        limits = Limits(connections_max=_connections_max())
-        server = HttpServer(begin, limits)
+        limits = Limits(connections_max=_connections_max(has_tokens))
+        server = HttpServer(begin, limits, wrap)
         try:
             found = await server.listen(host, port)
         except OSError as error:
             print(f"{_PROGRAM}: {_reason(error, format_address(host, port))}", file=sys.stderr)
             return 1
+        # Before the next `await`, because a token's Service keeps the page that it finds.
+        plots = arguments.plots or default_path(client.servers, port)
+        service.page = Stream(service.observer, plots, arguments.read_only, has_tokens)
         if host == _HOST:       # localhost may be both, and some clients try only the first one
             with contextlib.suppress(OSError):
                 await server.listen(_HOST_6, found[1])
-        plots = arguments.plots or default_path(client.servers, port)
-        async with Stream(client, service.observer, plots, is_read_only) as service.page:
+        async with service.page:
             with contextlib.suppress(OSError):      # nobody reads it, and nothing depends on that
-                print(f"raftnet web: open http://{format_address(*_openable(*found))}/", flush=True)
+                print(f"raftnet web: open {'https' if wrap else 'http'}://"
+                      f"{format_address(*_openable(*found))}/", flush=True)
             await stopped.wait()
             await server.close()
             await service.acks.settled(limits.stop_s)
@@ -118,14 +152,16 @@ def _reason(error: OSError, place: str) -> str:
     return f"cannot listen at {place}: {os.strerror(error.errno or 0)}"
 
 
-def _connections_max() -> int:
+def _connections_max(has_tokens: bool) -> int:
     """As many as there may be sockets."""
     wanted = Limits().connections_max
     try:
         from raftnet.server.descriptors import allow_descriptors
     except ModuleNotFoundError:             # Windows, which has no such limit
         return wanted
-    return max(1, allow_descriptors(wanted + _OWN_DESCRIPTORS) - _OWN_DESCRIPTORS)
+    of_callers = _CALLER_DESCRIPTORS if has_tokens else 0
+    free = allow_descriptors(wanted + of_callers + _OWN_DESCRIPTORS) - _OWN_DESCRIPTORS
+    return max(1, free * wanted // (wanted + of_callers))
 
 
 def _openable(host: str, port: int) -> tuple[str, int]:
@@ -148,20 +184,28 @@ def _parser() -> argparse.ArgumentParser:
         "curl and any language, and a page that shows the cluster.",
         epilog=_EPILOG, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("-s", "--servers", metavar="ADDRESS,...", type=_servers,
-                        help="nodes of the cluster, host:port each (default: "
-                        f"${SERVERS_VARIABLE}, else {SERVERS_DEFAULT})")
+                        help="nodes of the cluster, host:port each, or a raftnet:// URL (default: "
+                        f"${URL_VARIABLE}, ${SERVERS_VARIABLE}, else {SERVERS_DEFAULT})")
+    parser.add_argument("--secret", metavar="FILE", type=read_path, action="append",
+                        help=f"the cluster's secret file (default: ${SECRET_VARIABLE}); give the "
+                        "new and the old one while it is changed. With this or a URL, every "
+                        "request but /healthz needs a token")
     parser.add_argument("--listen", metavar="ADDRESS", type=_place, default=(_HOST, _PORT),
                         help="where to serve, host:port or a port alone; port 0 is a free one "
                         f"(default: {_HOST}:{_PORT})")
+    parser.add_argument("--https", metavar="DIR", type=read_path,
+                        help="serve HTTPS with DIR/cert.pem and DIR/key.pem; if neither exists, "
+                        "make a self-signed pair (default, with tokens on an address other than "
+                        "loopback: web-PORT.https beside the plots)")
     parser.add_argument(ALLOW, metavar="NAME", action="append", default=[],
                         help="a name under which a proxy makes this known, as queue.example.com; "
                         "may be given several times")
     parser.add_argument("--insecure", action="store_true",
-                        help="allow an address other than loopback: everybody who can reach it is "
-                        "trusted")
+                        help="allow plain HTTP on an address other than loopback; without --secret "
+                        "or a URL, everybody who can reach it is trusted")
     parser.add_argument("--read-only", action=argparse.BooleanOptionalAction,
                         help="refuse all that changes something, from curl too (default: only "
-                        "where --listen is no loopback address)")
+                        "on an address other than loopback, and without --secret or a URL)")
     parser.add_argument("--plots", metavar="FILE", type=read_path,
                         help="where the plots of the last hours outlive this process: 3 MB "
                         "(default: web-PORT.plots "
@@ -171,9 +215,9 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _servers(text: str) -> list[str]:
+def _servers(text: str) -> list[str] | str:
     try:
-        return read_addresses(text)
+        return text if is_url(text) else read_addresses(text)
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
 

@@ -3,6 +3,10 @@
 Any page may send a form to any address that its reader can reach, and a name under its own control
 may lead to this machine. Browsers say whose page asks, and which name it used. Rule: names are
 compared, never ports or schemes, as `docker -p`, `ssh -L` and proxies change those.
+
+With tokens the rules are stricter, because a browser adds its login to the requests of any page.
+Only the dashboard may use that login. A page of another origin must send a token itself, and may
+change something only if its name is allowed.
 """
 
 import re
@@ -10,6 +14,7 @@ from collections.abc import Iterable
 
 from raftnet.input.addresses import is_loopback
 from raftnet.web.api import cors
+from raftnet.web.authorization import is_basic
 from raftnet.web.http.messages import Problem, Request
 
 _KNOWN_MAX = 100
@@ -21,10 +26,12 @@ ALLOW = "--allowed-host"
 
 class Guard:
     """`listens_here`: only on loopback, so that any other name is a foreign one. `allowed`: names
-    that are not. `is_read_only`: nobody may change anything here."""
+    that are not. `is_read_only`: nobody may change anything here. `has_tokens`: callers need a
+    token."""
 
     def __init__(self, listens_here: bool, allowed: Iterable[str] = (),
-                 is_read_only: bool = False) -> None:
+                 is_read_only: bool = False, has_tokens: bool = False) -> None:
+        self._has_tokens = has_tokens
         self._is_read_only = is_read_only
         self._listens_here = listens_here
         self._allowed = {name_of(each) for each in allowed}
@@ -36,16 +43,27 @@ class Guard:
         host = headers.get("host", "")
         if host not in self._known:
             self._check_host(host)
-        if "origin" in headers:
-            self._check_origin(headers["origin"], name_of(host))
-        if headers.get("sec-fetch-site") == "cross-site" and not (
-                head.method == "GET" and headers.get("sec-fetch-mode") == "navigate"):
-            raise Problem(403, "the page of another site must not ask for this: follow a link, or "
-                          "type the address", cors.headers_for(head))
+        is_allowed = "origin" in headers and self._check_origin(headers["origin"], name_of(host))
+        if not (is_allowed and self._has_tokens and not is_basic(head)):
+            self._check_site(head)
         if self._is_read_only and head.method not in _READING:
             raise Problem(403, f"this web process only shows, and refuses {head.method}: start it "
                           "with --no-read-only if everybody who reaches it may change things",
                           cors.headers_for(head))
+
+    def _check_site(self, head: Request) -> None:
+        headers = head.headers
+        site = headers.get("sec-fetch-site")
+        if head.method == "GET" and headers.get("sec-fetch-mode") == "navigate":
+            return
+        if self._has_tokens and _is_of_other_origin(head) and (
+                is_basic(head) or head.method not in _READING):
+            raise Problem(403, "a page of another origin must not ask for this: let it send "
+                          f"`Authorization: Bearer TOKEN`, and name its host with {ALLOW}",
+                          cors.headers_for(head))
+        if site == "cross-site":
+            raise Problem(403, "the page of another site must not ask for this: follow a link, or "
+                          "type the address", cors.headers_for(head))
 
     def _check_host(self, host: str) -> None:
         name = name_of(host)
@@ -56,17 +74,28 @@ class Guard:
         if len(self._known) < _KNOWN_MAX:
             self._known.add(host)
 
-    def _check_origin(self, origin: str, host: str) -> None:
+    def _check_origin(self, origin: str, host: str) -> bool:
+        """Return whether the origin's name is an allowed one. Raises Problem if it is foreign."""
         match = _ORIGIN.fullmatch(origin)
         if match is None:           # "null" too, which browsers send for files and sandboxed frames
             raise Problem(403, f"a page of unknown origin must not ask for this: {origin[:80]!a} "
                           "is not SCHEME://HOST[:PORT]; open it from a web server, not from a file")
         name = name_of(match[1])
         if name in self._allowed or is_loopback(name) and (self._listens_here or is_loopback(host)):
-            return
+            return name in self._allowed
         if not name or self._listens_here or name != host:
             raise Problem(403, f"a page of {name} must not ask for this: start the web process "
                           f"with {ALLOW} {name} if that page is yours and of the same site")
+        return False
+
+
+def _is_of_other_origin(head: Request) -> bool:
+    headers = head.headers
+    if "sec-fetch-site" in headers:
+        return headers["sec-fetch-site"] != "same-origin"
+    # Browsers omit that header over plain HTTP, except to localhost.
+    return "origin" in headers and (
+        headers["origin"].partition("://")[2].lower() != headers.get("host", "").lower())
 
 
 def name_of(host: str) -> str:

@@ -70,26 +70,31 @@ def read_key(text: str) -> str:
     return key
 
 
-def session_of(method: str, path: str, key: str) -> bytes:
+def session_of(method: str, path: str, key: str, scope: str = "") -> bytes:
     """The session of that request: the same in every process, and in every version."""
     parts = [quote_from_bytes(unquote_to_bytes(part), safe="") for part in path.split("/")]
-    return sha256(" ".join((method, "/".join(parts), key)).encode()).digest()[:SESSION_BYTES]
+    text = " ".join((method, "/".join(parts), key))
+    return sha256((f"{scope} {text}" if scope else text).encode()).digest()[:SESSION_BYTES]
 
 
 class Once:
-    """Those of one web process, whose calls without a key `client` performs."""
+    """Those of one web process or of one token, whose calls without a key `client` performs.
 
-    def __init__(self, client: AsyncClient) -> None:
+    A token's `scope` keeps its sessions apart from all others. It shares only the limits of the
+    process's `parent`, never a request or a reply."""
+
+    def __init__(self, client: AsyncClient, scope: str = "", parent: "Once | None" = None) -> None:
         self._client = client
-        self._room = _Room(client)
+        self._scope = scope
+        self._room: _Room = parent._room if parent else _Room(client)
         self._under_way: dict[bytes, asyncio.Task[Reply]] = {}      # by session
         self._under_way_bytes = 0
-        # By session, the oldest first: from when on it is only asked for, by the sessions' clock.
-        self._seen: dict[bytes, float] = {}
+        self._seen = self._room.seen
 
     def client_of(self, request: Request) -> IdempotentClient:
         """A client for what this request does. Raises Problem."""
-        session = session_of(request.method, request.path, read_key(request.headers[HEADER]))
+        session = session_of(request.method, request.path, read_key(request.headers[HEADER]),
+                             self._scope)
         return IdempotentClient(self._client, functools.partial(self._perform, session))
 
     async def _perform(self, session: bytes, command: Command[Any]) -> Any:
@@ -161,6 +166,8 @@ class _Room:
     def __init__(self, client: AsyncClient) -> None:
         self.sessions = 0
         self.kept_bytes = 0
+        # By session, the oldest first: from when on it is only asked for, by the sessions' clock.
+        self.seen: dict[bytes, float] = {}
         self._client = client
         self._limits: Iterable[Limit] = ()
         self._looked_at = -math.inf

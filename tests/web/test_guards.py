@@ -70,6 +70,30 @@ class Guards(unittest.TestCase):
                     self.assertEqual(allowed, self.allows(
                         guard, method, host="localhost", sec_fetch_site=site, sec_fetch_mode=mode))
 
+    def test_with_tokens_only_the_dashboard_may_use_the_login(self):
+        guard = Guard(False, ["app.example.org"], has_tokens=True)
+        own, port, app = "https://queue:8080", "https://queue:9000", "https://app.example.org"
+        for method, scheme, origin, site, allowed in (
+                ("POST", "Basic", own, "same-origin", True), ("POST", "Basic", own, None, True),
+                ("POST", "Basic", None, None, True), ("POST", "Bearer", None, None, True),
+                ("POST", "Basic", port, "same-site", False), ("POST", "Basic", port, None, False),
+                ("GET", "Basic", port, "same-site", False), ("GET", "bAsIc", port, None, False),
+                ("GET", "Basic", None, "same-site", False), ("POST", "Basic", None, "none", False),
+                ("GET", "Basic", app, "cross-site", False), ("PUT", "Basic", app, None, False),
+                ("POST", "Bearer", port, "same-site", False),
+                ("POST", "Bearer", None, "cross-site", False),
+                ("GET", "Bearer", port, "same-site", True),
+                ("POST", "Bearer", app, "cross-site", True),
+                ("OPTIONS", None, app, "cross-site", True),
+                ("GET", "Bearer", "https://example.com", "cross-site", False)):
+            headers = {"authorization": scheme and f"{scheme} x", "origin": origin,
+                       "sec_fetch_site": site}
+            with self.subTest(method=method, **headers):
+                self.assertEqual(allowed, self.allows(guard, method, host="queue:8080", **{
+                    name: value for name, value in headers.items() if value}))
+        self.assertTrue(self.allows(guard, "GET", host="queue", authorization="Basic x",
+                                    sec_fetch_site="cross-site", sec_fetch_mode="navigate"))
+
 
 if __name__ == "__main__":
     unittest.main()

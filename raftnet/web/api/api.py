@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from raftnet.config import WireConfig
 from raftnet.errors import RaftnetError
 from raftnet.web import once
-from raftnet.web.api import cors
+from raftnet.web.api import cors, rights
 from raftnet.web.api.call import Call, Service
 from raftnet.web.api.problems import problem_of
 from raftnet.web.api.routes import Found, Router, read_query
@@ -14,7 +14,7 @@ from raftnet.web.http.messages import Problem, Request, Response, Work
 from raftnet.wire.commands import Status
 
 # Browsers must not treat stored bytes as HTML, and caches must not keep responses.
-_ALWAYS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store", "Vary": "Origin"}
+ALWAYS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store", "Vary": "Origin"}
 _LIMITS = {WireConfig().message_bytes_max: "message_bytes_max"}     # limit names for errors
 _KEPT, _KEPT_BYTES_MAX = 256, 1024      # number of cached URLs, and their maximum length
 
@@ -33,7 +33,6 @@ class Api:
     def __init__(self, service: Service, router: Router) -> None:
         self._service = service
         self._router = router
-        self._read_again = functools.lru_cache(_KEPT)(self._read)
 
     def begin(self, head: Request) -> Work:
         """Route a request that the Guard has admitted. Raises Problem."""
@@ -48,10 +47,12 @@ class Api:
         if cors.is_preflight(head):
             return Work(cors.preflight, headers=cors.headers_for(head))
         path, query = head.path, head.query
-        read = self._read_again if len(path) + len(query) <= _KEPT_BYTES_MAX else self._read
-        found, given, body_bytes_max = read(head.method, path, query)
-        _check_length(head, body_bytes_max)
+        read = _read_again if len(path) + len(query) <= _KEPT_BYTES_MAX else _read
+        found, given, body_bytes_max = read(self._router, head.method, path, query)
         route = found.route
+        if self._service.grant is not None:
+            rights.check(self._service.grant, route.method, route.path)
+        _check_length(head, body_bytes_max)
 
         async def answer(request: Request) -> Response:
             name = f"{route.method} {route.path}"
@@ -65,15 +66,6 @@ class Api:
         # A half-close cancels a waiting request; a quick request is still answered, for `nc -N`.
         return Work(answer, body_bytes_max, route.ends_with_client or bool(given.get("wait")),
                     cors.headers_for(head))
-
-    def _read(self, method: str, path: str, query: str) -> _Reading:
-        """Find the route and parse the query. Raises Problem."""
-        found = self._router.find(Request(method, path))
-        route = found.route
-        given = read_query(route, query)
-        body_bytes_max = max([route.body_bytes_max, *(
-            parameter.body_bytes_max for parameter in route.parameters if parameter.name in given)])
-        return _Reading(found, given, body_bytes_max)
 
     async def _answer(self, found: Found, given: dict[str, object], request: Request) -> Response:
         route = found.route
@@ -94,8 +86,21 @@ class Api:
             response = problem.response()
         except RaftnetError as error:
             response = problem_of(error, call.has_key).response()
-        response.headers = _ALWAYS | response.headers
+        response.headers = ALWAYS | response.headers
         return response
+
+
+def _read(router: Router, method: str, path: str, query: str) -> _Reading:
+    """Find the route and parse the query. Raises Problem."""
+    found = router.find(Request(method, path))
+    route = found.route
+    given = read_query(route, query)
+    body_bytes_max = max([route.body_bytes_max, *(
+        parameter.body_bytes_max for parameter in route.parameters if parameter.name in given)])
+    return _Reading(found, given, body_bytes_max)
+
+
+_read_again = functools.lru_cache(_KEPT)(_read)
 
 
 def _check_length(head: Request, bytes_max: int) -> None:

@@ -1,4 +1,4 @@
-"""`Call` is the argument of a route handler; `Service` is the state that all calls share."""
+"""`Call` is the argument of a route handler; `Service` is the state that calls share."""
 
 import re
 from collections import Counter
@@ -14,16 +14,18 @@ from raftnet.web.observer.observer import Observer
 from raftnet.web.once import Once
 from raftnet.web.page.stream import Stream
 from raftnet.web.streams.streams import Streams
+from raftnet.wire.auth import Grant
 
 _QUALITY = re.compile(r";\s*q=([01](?:\.[0-9]*)?|\.[0-9]+)")
 
 
 @dataclass
 class Service:
-    """The shared state of a web process."""
+    """The shared state of a web process; if the cluster has tokens, that of one token's calls."""
 
     client: AsyncClient                 # for all calls without an Idempotency-Key
     page: Stream | None = None          # feeds the dashboard; None if there is none
+    grant: Grant | None = None          # the token's rights; None if the cluster has no tokens
     once: Once = field(init=False)      # for calls with an Idempotency-Key
     acks: Acks = field(init=False)      # acknowledges messages that were taken
     observer: Observer = field(init=False)      # polls the nodes
@@ -37,6 +39,15 @@ class Service:
         self.observer = Observer(self.client)
         self.streams = Streams(self.client)
         self.scraper = Scraper(self.observer, self.requests)
+
+    def for_token(self, client: AsyncClient, grant: Grant, scope: str) -> "Service":
+        """Return the service of a token, whose `client` it uses for everything. Only a token
+        without a prefix shares this service's view of the cluster. `scope`: see Once."""
+        service = Service(client, grant=grant, requests=self.requests)
+        service.once = Once(client, scope, self.once)
+        if not grant.prefix:
+            service.observer, service.scraper, service.page = self.observer, self.scraper, self.page
+        return service
 
 
 @dataclass(slots=True)

@@ -1,7 +1,8 @@
 """Changes as they happen, for browsers and curl (raftnet/web/streams)."""
 
-from raftnet.client.watching import named
-from raftnet.errors import MalformedError
+from raftnet.client.watching import PREFIX, named
+from raftnet.errors import ErrorCode, MalformedError
+from raftnet.report.jsonforms import printable
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import SHORT
 from raftnet.web.api.routes import Answer, Parameter, Route
@@ -18,6 +19,8 @@ async def watch(call: Call) -> Response:
     """From now on, or behind an event."""
     given = call.given
     topic = Topic(*named(given.get("key"), given.get("prefix"), given.get("queue")))
+    if call.service.grant is not None:
+        topic = _inside(topic, call.service.grant.prefix)
     start = given.get("after")
     last = call.request.headers.get(_LAST.lower())
     if last:                    # a browser sends it to the same address, and it is the newer one
@@ -26,6 +29,17 @@ async def watch(call: Call) -> Response:
         except MalformedError as error:
             raise Problem(400, f"{_LAST}: {error}") from error
     return Response(200, await call.service.streams.begin(topic, start), {"Content-Type": _EVENTS})
+
+
+def _inside(topic: Topic, prefix: bytes) -> Topic:
+    """Narrow the topic to a token's prefix, or raise Problem. The nodes do the same, but their
+    refusal would come after the stream's status has been sent."""
+    if topic.what == PREFIX and prefix.startswith(topic.name):
+        return Topic(PREFIX, prefix)
+    if not topic.name.startswith(prefix):
+        raise Problem(403, f"your token is limited to the prefix {printable(prefix)!r}: watch a "
+                      "name that begins with it", code=ErrorCode.FORBIDDEN.name)
+    return topic
 
 
 ROUTES = (

@@ -9,6 +9,7 @@ from typing import Any
 from raftnet import VERSION
 from raftnet.config import WireConfig
 from raftnet.web import once
+from raftnet.web.api import rights
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route, Schema
 from raftnet.web.api.schemas import COMPONENTS, ref
 
@@ -43,18 +44,32 @@ _GIVEN: dict[str, tuple[str, Schema]] = {
     "Message-Id": ("", {"type": "integer"}),
     "Applied-Index": ("the log entry up to which that node had seen everything",
                       {"type": "integer"})}
+_SCHEMES: dict[str, Schema] = {
+    "bearer": {"type": "http", "scheme": "bearer", "description": "a token of the cluster"},
+    "basic": {"type": "http", "scheme": "basic",
+              "description": "any name, and a token as the password"}}
 
 
-def document(routes: Iterable[Route]) -> dict[str, Any]:
-    """All of them."""
+def document(routes: Iterable[Route], has_tokens: bool = False) -> dict[str, Any]:
+    """Return the document for these routes."""
     paths: dict[str, dict[str, object]] = {}
     for route in routes:
         path = paths.setdefault(route.path.replace("*}", "}"), {})
-        path[route.method.lower()] = _operation(route)
+        path[route.method.lower()] = _operation(route) | (_security(route) if has_tokens else {})
+    components = {"schemas": COMPONENTS} | ({"securitySchemes": _SCHEMES} if has_tokens else {})
     return {"openapi": "3.1.0",
             "info": {"title": "raftnet", "version": VERSION, "description":
                      "Queues, and keys with their values, that a cluster keeps."},
-            "paths": paths, "components": {"schemas": COMPONENTS}}
+            "paths": paths, "components": components}
+
+
+def _security(route: Route) -> dict[str, Any]:
+    if route.path == rights.HEALTH:
+        return {"security": []}
+    role, allows_prefix = rights.RULES[f"{route.method} {route.path}"]
+    return {"security": [{name: []} for name in _SCHEMES],
+            "description": f"Needs a token with at least the role {role.name.lower()}"
+            + ("." if allows_prefix else ", and without a prefix.")}
 
 
 def _operation(route: Route) -> dict[str, Any]:

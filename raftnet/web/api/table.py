@@ -21,13 +21,13 @@ from raftnet.web.http.messages import JSON, Response, json_line
 
 
 @functools.cache
-def _document() -> bytes:
-    return json_line(openapi.document(ROUTES))
+def _document(has_tokens: bool) -> bytes:
+    return json_line(openapi.document(ROUTES, has_tokens))
 
 
-async def describe_api(_: Call) -> Response:
+async def describe_api(call: Call) -> Response:
     """For programs."""
-    return Response(200, _document(), {"Content-Type": JSON})
+    return Response(200, _document(call.service.grant is not None), {"Content-Type": JSON})
 
 
 ROUTES: tuple[Route, ...] = (

@@ -7,14 +7,14 @@ along.
 """
 
 import asyncio
+import functools
 import logging
-from collections.abc import Callable
 from enum import Enum
 from math import inf
 
 from raftnet.web.http import bodies
 from raftnet.web.http.heads import CHUNKED, Head, read_head
-from raftnet.web.http.messages import Problem, Request, Response, Work
+from raftnet.web.http.messages import Begin, Problem, Request, Response, Work
 from raftnet.web.http.outgoing import Outgoing, tell
 from raftnet.web.http.room import RETRY, Room
 
@@ -37,14 +37,13 @@ _IDLE, _HEAD, _BODY, _ANSWER, _LEAVING = Phase
 
 
 class Connection(asyncio.BufferedProtocol):
-    """`begin` gives the Work of a request."""
+    """`begin` gives the Work of a request, or a future of it. The body is not read before then."""
 
     __slots__ = ("_ahead", "_asks_until_end", "_begin", "_body", "_body_began", "_deadline",
                  "_head", "_held", "_loop", "_out", "_phase", "_reads", "_room", "_task",
                  "_transport", "_work", "since")
 
-    def __init__(self, begin: Callable[[Request], Work], room: Room,
-                 loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, begin: Begin, room: Room, loop: asyncio.AbstractEventLoop) -> None:
         self._begin = begin
         self._room = room
         self._loop = loop
@@ -76,7 +75,7 @@ class Connection(asyncio.BufferedProtocol):
             if self._room.is_crowded:
                 transport.abort()
             else:
-                self._refuse(problem)
+                self.refuse(problem)
         else:
             self._rest()
 
@@ -122,7 +121,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._task.cancel()
             return True
         if self._phase in (_HEAD, _BODY):
-            self._refuse(_incomplete())
+            self.refuse(_incomplete())
         return False
 
     def pause_writing(self) -> None:
@@ -133,6 +132,18 @@ class Connection(asyncio.BufferedProtocol):
         """All that was written has left."""
         self._out.resume()
 
+    # --- called by a TLS layer
+
+    def handshake_began(self) -> None:
+        """Give the handshake as long as a head. Meanwhile the connection counts as idle."""
+        if self._phase is _IDLE:
+            self._deadline = self._room.now + self._room.limits.head_s
+
+    def handshake_ended(self) -> None:
+        """Wait for the first request."""
+        if self._phase is _IDLE:
+            self._deadline = self._room.now + self._room.limits.idle_s
+
     # --- what the server tells
 
     def look(self) -> None:
@@ -141,7 +152,7 @@ class Connection(asyncio.BufferedProtocol):
         if self._room.now < self._deadline:
             return
         if self._phase in (_HEAD, _BODY):
-            self._refuse(Problem(408, f"{self._phase.value} of the request did not come in time"))
+            self.refuse(Problem(408, f"{self._phase.value} of the request did not come in time"))
         else:
             self.give_way()
 
@@ -152,7 +163,7 @@ class Connection(asyncio.BufferedProtocol):
     def stop(self, harshly: bool) -> None:
         """Begin nothing more, and end what can be asked for again; `harshly`: whatever it is."""
         if self._phase in (_HEAD, _BODY):
-            self._refuse(_stopping())
+            self.refuse(_stopping())
         elif self._phase is _IDLE:
             self._transport.close()
         elif self._task is None:
@@ -173,14 +184,18 @@ class Connection(asyncio.BufferedProtocol):
         try:
             head = read_head(data, self._room.limits)
         except Problem as problem:
-            self._refuse(problem)
+            self.refuse(problem)
             return
         if head is None:
             self._await_head(data)
             return
+        self._start(head, data[head.end:], self._begin)
+
+    def _start(self, head: Head, rest: bytes, begin: Begin) -> None:
+        """Begin a request. `rest` has the bytes that followed its head."""
         refusal = None
         try:
-            work = self._begin(head.request)
+            work = begin(head.request)
         except Problem as problem:
             refusal = problem
         except Exception:       # noqa: BLE001  # logged; the process goes on
@@ -189,13 +204,34 @@ class Connection(asyncio.BufferedProtocol):
         if refusal is not None:
             work = _refusing(refusal, self._room.limits.small_body_bytes)
         self._room.idle.pop(self, None)
+        if not isinstance(work, Work):
+            self._phase, self._deadline, self._ahead = _ANSWER, inf, rest
+            work.add_done_callback(functools.partial(self._start_late, head))
+            return
         self._head = head
         self._out.headers = work.headers
         if head.length:
-            self._begin_body(data[head.end:], head, work, refusal)
+            self._begin_body(rest, head, work, refusal)
         else:
-            self._ahead = data[head.end:]
+            self._ahead = rest
             self._answer(head, work, head.request)
+
+    def _start_late(self, head: Head, work: asyncio.Future[Work]) -> None:
+        """Begin a request whose Work is now known."""
+        if work.cancelled():
+            self.give_way()
+        elif self._transport.is_closing():
+            work.exception()            # or asyncio would log it
+        else:
+            self._read_on()
+            self._start(head, self._ahead, lambda _: work.result())
+
+    def _read_on(self) -> None:
+        """Resume reading, if it was paused."""
+        if not self._reads:
+            self._reads = True
+            if not self._out.ended:
+                self._transport.resume_reading()
 
     def _await_head(self, data: bytes) -> None:
         """The rest of it."""
@@ -205,7 +241,7 @@ class Connection(asyncio.BufferedProtocol):
             self._deadline = self._room.now + self._room.limits.head_s
             self._room.idle.pop(self, None)
         if self._out.ended:
-            self._refuse(_incomplete())
+            self.refuse(_incomplete())
 
     def _begin_body(self, data: bytes, head: Head, work: Work, refusal: Problem | None) -> None:
         """`refusal`: what it will be answered. A small body is read all the same, so that the
@@ -213,7 +249,7 @@ class Connection(asyncio.BufferedProtocol):
         length, limits = head.length, self._room.limits
         if length > work.body_bytes_max or refusal is not None and (
                 head.expects or length == CHUNKED):
-            self._refuse(refusal or bodies.too_large(work.body_bytes_max))
+            self.refuse(refusal or bodies.too_large(work.body_bytes_max))
         elif 0 < length <= len(data) and length <= limits.small_body_bytes:
             self._ahead = data[length:]
             self._answer(head, work, _with_body(head.request, data[:length]))
@@ -235,14 +271,14 @@ class Connection(asyncio.BufferedProtocol):
             if body.size > room.limits.small_body_bytes:
                 self._held += room.hold(body.size - self._held)
         except Problem as problem:
-            self._refuse(problem)
+            self.refuse(problem)
             return
         if rest is not None:
             self._ahead = rest
             self._body = None
             self._answer(head, work, _with_body(head.request, body.take()))
         elif self._out.ended:
-            self._refuse(_incomplete())
+            self.refuse(_incomplete())
         else:
             self._deadline = (self._body_began + room.limits.body_s
                               + body.size / room.limits.body_bytes_per_s_min)
@@ -322,16 +358,12 @@ class Connection(asyncio.BufferedProtocol):
 
     def _go_on(self, keeps: bool) -> None:
         """Read the next request."""
-        transport = self._transport
-        if transport.is_closing():
+        if self._transport.is_closing():
             return
         if not keeps or self._room.is_stopping:
             self._leave()
             return
-        if not self._reads:
-            self._reads = True
-            if not self._out.ended:
-                transport.resume_reading()
+        self._read_on()
         self._phase = _IDLE
         if self._ahead:
             data, self._ahead = self._ahead, b""
@@ -351,7 +383,7 @@ class Connection(asyncio.BufferedProtocol):
 
     # --- ending
 
-    def _refuse(self, problem: Problem) -> None:
+    def refuse(self, problem: Problem) -> None:
         """Answer what can't be read, or must not be; then end."""
         self._room.idle.pop(self, None)
         self._release()
@@ -367,9 +399,7 @@ class Connection(asyncio.BufferedProtocol):
         self._phase = _LEAVING
         self._ahead = b""
         self._deadline = self._room.now + self._room.limits.leave_s
-        if not self._reads:
-            self._reads = True
-            transport.resume_reading()
+        self._read_on()
         if transport.can_write_eof():
             transport.write_eof()
 

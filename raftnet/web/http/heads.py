@@ -139,8 +139,7 @@ def _read_headers(data: bytes, mark: bytes, count_max: int) -> dict[str, str]:
         key = _NAMES.get(name)
         if key is None or not colon:
             if not colon or not _TOKEN(name):
-                raise Problem(400, f"the header {line[:80]!r} can't be read: it is a name, a colon "
-                              "right behind it, and a value")
+                raise _unreadable(line, b"authorization" in data.lower())
             key = name.lower()
         value = value.strip(" \t")
         if key in headers:
@@ -149,6 +148,12 @@ def _read_headers(data: bytes, mark: bytes, count_max: int) -> dict[str, str]:
             value = f"{headers[key]}, {value}"
         headers[key] = value
     return headers
+
+
+def _unreadable(line: str, may_be_secret: bool) -> Problem:
+    shown = line[:len("authorization")] + "..." if may_be_secret else line[:80]
+    return Problem(400, f"the header {shown!r} can't be read: it is a name, a colon right behind "
+                   "it, and a value")
 
 
 # Most clients send the same headers with each request.

@@ -1,5 +1,6 @@
 """A request, a response, and a refusal, as whoever answers requests sees them."""
 
+import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
@@ -48,6 +49,9 @@ class Work(NamedTuple):
     body_bytes_max: int = 0
     ends_with_client: bool = False      # `answer` is cancelled once the client closes its side
     headers: Mapping[str, str] = {}     # added to any answer, also to the server's own errors
+
+
+Begin = Callable[[Request], Work | asyncio.Future[Work]]
 
 
 class Problem(Exception):

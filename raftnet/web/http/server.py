@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from raftnet.web.http.connection import Connection
 from raftnet.web.http.limits import Limits
-from raftnet.web.http.messages import Request, Work
+from raftnet.web.http.messages import Begin
 from raftnet.web.http.room import Room
 
 _ACCEPTED_MAX = 100         # in one turn of the loop
@@ -19,12 +19,17 @@ _BACKLOG = 1024             # who may wait for that
 # would take megabytes, and what nobody reads would seem to have arrived.
 _UNSENT_BYTES = 16 * 1024
 
+Wrap = Callable[[Connection], asyncio.BaseProtocol]
+
 
 class HttpServer:
     """`begin` is asked as soon as the head of a request has come: it gives who answers, or raises
-    Problem. Belongs to the event loop that runs."""
+    Problem. `wrap` puts a layer such as TLS under each connection. Belongs to the event loop that
+    runs."""
 
-    def __init__(self, begin: Callable[[Request], Work], limits: Limits | None = None) -> None:
+    def __init__(self, begin: Begin, limits: Limits | None = None,
+                 wrap: Wrap | None = None) -> None:
+        self._wrap = wrap
         self._loop = asyncio.get_running_loop()
         self._room = Room(limits or Limits())
         self._begin = begin
@@ -44,8 +49,9 @@ class HttpServer:
         address: tuple[str, int] = server.sockets[0].getsockname()[:2]
         return address
 
-    def _connection(self) -> Connection:
-        return Connection(self._begin, self._room, self._loop)
+    def _connection(self) -> asyncio.BaseProtocol:
+        connection = Connection(self._begin, self._room, self._loop)
+        return connection if self._wrap is None else self._wrap(connection)
 
     def _look(self) -> None:
         self._room.look()

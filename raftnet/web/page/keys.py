@@ -4,6 +4,7 @@ folder the next one asked for is the first behind the whole folder."""
 import codecs
 from typing import Any
 
+from raftnet.client.aio.client import AsyncClient
 from raftnet.config import WireConfig
 from raftnet.report.jsonforms import printable
 from raftnet.web.page.queues import path_of
@@ -15,9 +16,9 @@ _TEXT_MAX = 60              # characters of a value
 _KEY_BYTES_MAX = WireConfig().queue_name_bytes_max
 
 
-async def list_folder(stream: Stream, prefix: bytes, after: bytes) -> dict[str, Any]:
+async def list_folder(stream: Stream, client: AsyncClient, prefix: bytes,
+                      after: bytes) -> dict[str, Any]:
     """What is in a folder, behind that key. `more`: behind which the rest is; or null."""
-    client = stream.client
     leader = await stream.leader()
     folders: list[dict[str, Any]] = []
     keys: list[dict[str, Any]] = []

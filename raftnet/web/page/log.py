@@ -7,6 +7,7 @@ decoded and compared in a thread, so that the event loop is not blocked.
 import asyncio
 from collections import Counter
 
+from raftnet.client.aio.client import AsyncClient
 from raftnet.errors import RaftnetError
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.report.entries import entry_commands
@@ -22,7 +23,7 @@ _SEARCHED_MAX = 5_000       # entries
 _LINES_MAX = 20             # shown per entry
 
 
-async def read_logs(stream: Stream, before: int | None, limit: int, find: str,
+async def read_logs(stream: Stream, client: AsyncClient, before: int | None, limit: int, find: str,
                     node: str | None) -> Object:
     """Return up to `limit` entries that contain `find`, below index `before` or from the newest.
     `node` selects a single node's log. In the result, `before` is the index to continue from, or
@@ -42,7 +43,7 @@ async def read_logs(stream: Stream, before: int | None, limit: int, find: str,
     while end > 1 and is_held and len(found) < limit and (
             size < _BYTES_MAX and searched < _SEARCHED_MAX):
         first = max(1, end - asked)
-        logs = await _ask(stream, commits, first, end)
+        logs = await _ask(client, commits, first, end)
         size += sum(len(entry.data) for log in logs.values() for entry in log.values())
         entries = await asyncio.to_thread(_compare, logs, first, end, find)
         is_held = any(logs.values())
@@ -54,13 +55,13 @@ async def read_logs(stream: Stream, before: int | None, limit: int, find: str,
     return {"entries": found, "silent": silent, "before": end if end > 1 and is_held else None}
 
 
-async def _ask(stream: Stream, commits: dict[str, int], first: int, end: int) -> Logs:
+async def _ask(client: AsyncClient, commits: dict[str, int], first: int, end: int) -> Logs:
     """Fetch the entries in range(first, end) that each node still has."""
     async def ask(address: str) -> dict[int, Entry]:
         if commits[address] < first:
             return {}
         try:
-            return {entry.index: entry async for entry in stream.client.log(
+            return {entry.index: entry async for entry in client.log(
                 first, end - first, address) if entry.index < end}
         except RaftnetError:
             return {}

@@ -5,6 +5,7 @@ import base64
 import time
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
+from raftnet.client.aio.client import AsyncClient
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.receipts import format_receipt
 from raftnet.errors import MalformedError
@@ -122,10 +123,9 @@ class _Clock:
         return round(self._start + ms / 1000, 1) if ms else None
 
 
-async def one_queue(stream: Stream, name: bytes) -> Object:
+async def one_queue(stream: Stream, client: AsyncClient, name: bytes) -> Object:
     """Return a queue's counts, first messages, leases and dead letters. They are read from the
     leader's own state, which writes no log entry."""
-    client = stream.client
     leader = await stream.leader()
     text = name.decode("utf-8", "surrogateescape")
     queue = client.queue(text)
@@ -137,7 +137,8 @@ async def one_queue(stream: Stream, name: bytes) -> Object:
     assert isinstance(dead_name, bytes)
     counted = next((each for each in numbers["queues"] if _name(each) == name), None)
     rates = _rates(stream, counted) if counted else {"enqueued": 0.0, "acknowledged": 0.0}
-    dead = await _dead_letters(stream, dead_name, leader) if dead_name not in (b"", name) else None
+    dead = (None if dead_name in (b"", name)
+            else await _dead_letters(stream, client, dead_name, leader))
     return {
         "name": printable(name), "path": path_of(name), "now": clock.now,
         "configured": description.configured, "ready": description.ready,
@@ -153,8 +154,8 @@ async def one_queue(stream: Stream, name: bytes) -> Object:
         "dead": dead}
 
 
-async def _dead_letters(stream: Stream, name: bytes, leader: str) -> Object:
-    queue = stream.client.queue(name.decode("utf-8", "surrogateescape"))
+async def _dead_letters(stream: Stream, client: AsyncClient, name: bytes, leader: str) -> Object:
+    queue = client.queue(name.decode("utf-8", "surrogateescape"))
     size, (now_ms, messages) = await asyncio.gather(queue.size(leader),
                                                     queue.inspect(_SHOWN, leader))
     clock = _Clock(stream, now_ms)
@@ -178,9 +179,9 @@ def _reason(event: Event) -> str:
     return printable(event.text) or _REASONS.get(event.reason, f"Reason {event.reason}.")
 
 
-async def whole_message(stream: Stream, name: bytes, number: int) -> str | None:
+async def whole_message(stream: Stream, client: AsyncClient, name: bytes,
+                        number: int) -> str | None:
     """Return a message's full text, or None if it is no longer among the first in its queue."""
-    client = stream.client
     leader = await stream.leader()
     _, messages = await client.queue(name.decode("utf-8", "surrogateescape")).inspect(_SHOWN,
                                                                                        leader)

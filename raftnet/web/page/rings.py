@@ -55,16 +55,19 @@ class Point(NamedTuple):
     out: float
 
 
+def default_folder(servers: Iterable[str]) -> str:
+    """Return the folder for the files of a web process."""
+    return os.path.join(_ROOT, PARENT_NAME) if IS_CHECKOUT else installed_parent(servers)
+
+
 def default_path(servers: Iterable[str], port: int) -> str | None:
     """Where a web process keeps its file, if nobody says; None: nowhere. From a checkout beside the
     data of nodes: where there is none, somebody tries something."""
     if not port:
         return None
-    parent = os.path.join(_ROOT, PARENT_NAME)
-    if not IS_CHECKOUT:
-        parent = installed_parent(servers)
-    elif not any(os.path.exists(os.path.join(parent, directory_name(address)))
-                 for address in servers):
+    parent = default_folder(servers)
+    if IS_CHECKOUT and not any(os.path.exists(os.path.join(parent, directory_name(address)))
+                               for address in servers):
         return None
     return os.path.join(parent, f"web-{port}.plots")
 

@@ -79,12 +79,12 @@ async def plot_queue(call: Call) -> Response:
 
 async def queue(call: Call) -> Response:
     """Return the details of one queue."""
-    return answers.document(await queues.one_queue(_shown(call), call.names["queue"]))
+    return answers.document(await queues.one_queue(_shown(call), call.client, call.names["queue"]))
 
 
 async def message(call: Call) -> Response:
     """Return the full text of a message."""
-    text = await queues.whole_message(_shown(call), call.names["queue"],
+    text = await queues.whole_message(_shown(call), call.client, call.names["queue"],
                                       _number(2**64)(call.names["id"].decode(errors="replace")))
     if text is None:
         raise Problem(404, "this message is not among the first of its queue any more")
@@ -95,14 +95,14 @@ async def read_log(call: Call) -> Response:
     """Return log entries, the newest first."""
     given = call.given
     return answers.document(await log.read_logs(
-        _shown(call), given.get("before"), given.get("limit", 100), given.get("find", ""),
-        given.get("node") or None))
+        _shown(call), call.client, given.get("before"), given.get("limit", 100),
+        given.get("find", ""), given.get("node") or None))
 
 
 async def folder(call: Call) -> Response:
     """List the keys in a folder."""
     return answers.document(await keys.list_folder(
-        _shown(call), call.given.get("in", b""), call.given.get("after", b"")))
+        _shown(call), call.client, call.given.get("in", b""), call.given.get("after", b"")))
 
 
 def _get(path: str, answer: Any, *parameters: Parameter) -> Route:

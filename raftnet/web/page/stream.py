@@ -14,7 +14,6 @@ import time
 from collections.abc import AsyncGenerator
 from typing import Self
 
-from raftnet.client.aio.client import AsyncClient
 from raftnet.report.jsonforms import Object
 from raftnet.web.http.messages import Problem
 from raftnet.web.observer.clusterreport import ClusterReport
@@ -33,9 +32,9 @@ class Stream:
     """An asynchronous context manager that polls the cluster. `plots` is the file that keeps the
     last hours of the plots; with None they are kept in memory only."""
 
-    def __init__(self, client: AsyncClient, observer: Observer, plots: str | None,
-                 is_read_only: bool) -> None:
-        self.client = client
+    def __init__(self, observer: Observer, plots: str | None, is_read_only: bool,
+                 has_tokens: bool = False) -> None:
+        self._login = {"login": True} if has_tokens else {}
         self.observer = observer
         self.is_read_only = is_read_only
         self.rings = _open_rings(plots)
@@ -88,7 +87,7 @@ class Stream:
         self.events.look(report)
         self._record(report)
         if self._watchers:
-            self._publish(moment_object(report, self.events, self.is_read_only))
+            self._publish(moment_object(report, self.events, self.is_read_only) | self._login)
 
     def _record(self, report: ClusterReport) -> None:
         """Record points for the plots. An idle queue needs none."""

@@ -61,11 +61,11 @@ class Peer:
 
 
 @contextlib.asynccontextmanager
-async def serving(begin: Callable[[Request], Work] = begin_echo, limits: Limits | None = None
-                  ) -> AsyncIterator["Served"]:
+async def serving(begin: Callable[[Request], Work] = begin_echo, limits: Limits | None = None,
+                  wrap=None) -> AsyncIterator["Served"]:
     """A server that is closed at the end of the block."""
     async with asyncio.timeout(LIMIT_S):
-        served = Served(HttpServer(begin, limits))
+        served = Served(HttpServer(begin, limits, wrap))
         served.port = (await served.server.listen(HOST, 0))[1]
         try:
             yield served

@@ -33,7 +33,10 @@ _FLAGS = (
 
 
 class Browser:
-    """A context manager; `open` gives a tab."""
+    """A context manager; `open` gives a tab. `flags` are added to chromium's command line."""
+
+    def __init__(self, *flags: str):
+        self._flags = flags
 
     def __enter__(self) -> Self:
         assert PROGRAM is not None, MISSING
@@ -44,7 +47,7 @@ class Browser:
         # It talks at descriptors 3 and 4.
         self._process = subprocess.Popen(
             ["/bin/sh", "-c", f'exec "$0" "$@" 3<&{theirs_in} 4>&{theirs_out}', PROGRAM, *_FLAGS,
-             *sandbox, f"--user-data-dir={self._profile}", "about:blank"],
+             *self._flags, *sandbox, f"--user-data-dir={self._profile}", "about:blank"],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
             pass_fds=(theirs_in, theirs_out), start_new_session=True)
         os.close(theirs_in)
@@ -66,8 +69,8 @@ class Browser:
         os.close(self._out)
         shutil.rmtree(self._profile, ignore_errors=True)
 
-    def call(self, method: str, session: str = "", **parameters) -> Any:
-        """What the browser answers."""
+    def send(self, method: str, session: str = "", **parameters) -> int:
+        """Send a command without waiting for its answer, and return its number."""
         self._number += 1
         number = self._number
         message = {"id": number, "method": method, "params": parameters}
@@ -76,6 +79,11 @@ class Browser:
         data = json.dumps(message).encode() + b"\0"
         while data:
             data = data[os.write(self._out, data):]
+        return number
+
+    def call(self, method: str, session: str = "", **parameters) -> Any:
+        """What the browser answers."""
+        number = self.send(method, session, **parameters)
         deadline = time.monotonic() + 2 * _WAIT_S
         while number not in self._answers:
             assert time.monotonic() < deadline, f"no answer to {method}"
@@ -122,6 +130,7 @@ class Page:
         self._session = session
         self._target = target
         self.errors: list[str] = []
+        self.paused: list[tuple[str, dict]] = []            # events of the Fetch domain
         self.requests: deque[str] = deque(maxlen=10_000)    # method and address
 
     def call(self, method: str, **parameters) -> Any:
@@ -138,6 +147,8 @@ class Page:
         elif method == "Runtime.consoleAPICalled" and told["type"] in ("error", "assert"):
             self.errors.append(" ".join(str(each.get("value", each.get("description")))
                                         for each in told["args"]))
+        elif method.startswith("Fetch."):
+            self.paused.append((method, told))
         elif method == "Network.requestWillBeSent":
             self.requests.append(f"{told['request']['method']} {told['request']['url']}")
 
@@ -150,6 +161,23 @@ class Page:
         """Load that address."""
         found = self.call("Page.navigate", url=url)
         assert not found.get("errorText"), f"{url}: {found['errorText']}"
+
+    def log_in(self, url: str, password: str) -> None:
+        """Load that address, and answer the browser's own prompt for a login."""
+        self.call("Fetch.enable", handleAuthRequests=True)
+        self._browser.send("Page.navigate", self._session, url=url)
+        deadline = time.monotonic() + _WAIT_S
+        for method, answer, more in (
+                ("Fetch.requestPaused", "Fetch.continueRequest", {}),
+                ("Fetch.authRequired", "Fetch.continueWithAuth", {"authChallengeResponse": {
+                    "response": "ProvideCredentials", "username": "me", "password": password}})):
+            while not self.paused:
+                assert time.monotonic() < deadline, f"no {method}"
+                self._browser.read(0.02)
+            event, told = self.paused.pop(0)
+            assert event == method, event
+            self.call(answer, requestId=told["requestId"], **more)
+        self.call("Fetch.disable")
 
     def resize(self, width: int, height: int, scheme: str = "light", calm: bool = False) -> None:
         """The window, and what its user prefers."""
@@ -217,8 +245,8 @@ class Page:
 
     def type(self, selector: str, text: str) -> None:
         """Into a field, in the place of what is there."""
-        self.wait("(each => { each?.focus(); each?.select(); return each === document.activeElement"
-                  f"; }})({self._find(selector)})")
+        self.wait("(each => { each?.focus(); each?.select(); return each && each === document."
+                  f"activeElement; }})({self._find(selector)})")
         self.call("Input.insertText", text=text)
 
     def press(self, key: str) -> None:

@@ -4,7 +4,12 @@
 browser takes long to start. Response times are reported to .ci/measure.
 """
 
+import base64
+import hashlib
+import http.server
 import os
+import subprocess
+import threading
 import time
 import unittest
 from urllib.parse import quote
@@ -13,6 +18,7 @@ from raftnet.localcluster.processes import free_ports
 from tests.support import timelimits
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
+from tests.web.secured import Secured
 
 THERE_S = 1.0               # until the page is there
 SHOWN_S = 2.0               # until a new leader is shown
@@ -316,6 +322,78 @@ class ReadOnlyTest(unittest.TestCase):
                 status, found = whole.ask(path, method, b"x")
                 self.assertEqual(status, 403, found)
             self.assertEqual(whole.client.queue("jobs").size().messages, 1)
+
+
+@unittest.skipIf(PROGRAM is None, MISSING)
+class SecuredTest(unittest.TestCase):
+    """HTTPS and tokens. The browser trusts the key of this one certificate."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.web = cls.enterClassContext(Secured(1, "--allowed-host", "localhost"))
+
+    def setUp(self):
+        key = subprocess.check_output(["openssl", "pkey", "-pubout", "-outform", "der", "-in",
+                                       self.web.certificate.replace("cert.pem", "key.pem")])
+        digest = base64.b64encode(hashlib.sha256(key).digest()).decode()
+        self.page = self.enterContext(Browser(
+            f"--ignore-certificate-errors-spki-list={digest}",
+            "--host-resolver-rules=MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
+        ).open()
+
+    def send(self, text):
+        self.page.type("textarea[name=message]", text)
+        self.page.click("text=Send")
+
+    def other_page(self, host):
+        """Go to a page of another origin."""
+        server = self.enterContext(http.server.ThreadingHTTPServer(("127.0.0.1", 0), _Blank))
+        threading.Thread(target=server.serve_forever).start()
+        self.addCleanup(server.shutdown)
+        self.page.go(f"http://{host}:{server.server_port}/")
+        self.page.sees("another page")
+
+    def test_the_live_view_until_the_token_is_revoked(self):
+        page, root = self.page, self.web.root
+        page.log_in(f"{self.web.url}/#/queues/jobs", self.web.token("writer"))
+        page.sees("live, ")
+        self.assertTrue(page.run("isSecureContext && !!window.SharedWorker"))
+        self.assertFalse([each for each in page.requests if each.endswith("/stream")])
+        self.send("from the page")
+        page.sees("Sent: message")
+        root.queue("jobs").enqueue("from a program")
+        page.sees("from a program")
+        root.kv_put("colour", "blue")
+        for view, text in (("keys", "colour"), ("log", "from a program")):
+            page.run(f"location.hash = '#/{view}'")
+            page.sees(text)
+        self.assertEqual(page.errors, [])
+        page.run("location.hash = '#/'")
+        root.revoke_token("writer")
+        page.sees("Stale: as of")
+        page.sees("If your token was revoked or has expired, reload to log in.")
+
+    def test_a_read_token_is_told_why_it_cannot_send(self):
+        self.page.log_in(f"{self.web.url}/#/queues/empty", self.web.token("reader", "read"))
+        self.send("x")
+        self.page.sees("Not done: your token has the role read: use one with the role write")
+
+    def test_a_page_of_an_allowed_site_uses_a_token_of_its_own(self):
+        self.other_page("localhost")
+        script = (f"fetch('{self.web.url}/queues/app', {{method: 'POST', body: 'x', headers: "
+                  "{Authorization: 'Bearer %s'}}).then(answer => answer.status)")
+        self.assertEqual(self.page.run(script % self.web.token("app")), 201)
+        self.assertEqual(self.page.run(script % "wrong"), 401)
+
+
+class _Blank(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(b"another page")
+
+    def log_message(self, *_):
+        pass
 
 
 if __name__ == "__main__":

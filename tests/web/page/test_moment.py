@@ -189,7 +189,7 @@ class StreamTest(unittest.IsolatedAsyncioTestCase):
         observer = mock.Mock()
         observer.look = mock.AsyncMock(side_effect=lambda: self.case.look(1.0))
         self.enterContext(mock.patch("raftnet.web.page.stream.PAUSE_S", 0.001))
-        self.stream = await self.enterAsyncContext(Stream(mock.Mock(), observer, None, False))
+        self.stream = await self.enterAsyncContext(Stream(observer, None, False))
 
     async def test_only_changes_are_sent(self):
         async with contextlib.aclosing(self.stream.follow()) as first:

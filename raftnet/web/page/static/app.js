@@ -58,7 +58,10 @@ const lost = () => ({
       kind: "lost",
       level: "lost",
       headline: `No news since ${clock(moment.time)}.`,
-      steps: [["The web process does not answer. This page goes on by itself when it does."]],
+      steps: [
+        ["The web process does not answer. This page goes on by itself when it does."],
+        ...(moment.login ? [["If your token was revoked or has expired, reload to log in."]] : []),
+      ],
     },
   ],
 });

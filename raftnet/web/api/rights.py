@@ -1,0 +1,56 @@
+"""The rights that each route needs, if the cluster has tokens. A route without a rule is refused.
+
+The nodes check every request again, prefixes included. Only the observer's data, which does not
+come through the caller's own client, depends on this table alone.
+"""
+
+from typing import NamedTuple
+
+from raftnet.errors import ErrorCode
+from raftnet.report.jsonforms import printable
+from raftnet.web.http.messages import Problem
+from raftnet.wire.auth import Grant, Role
+
+
+class Rule(NamedTuple):
+    """The lowest role for a route, and whether a token with a prefix may use it."""
+
+    role: Role
+    allows_prefix: bool = True
+
+
+HEALTH = "/healthz"         # needs no token
+RULES = {name: rule for rule, names in {
+    Rule(Role.READ): (
+        "GET /queues", "GET /queues/{queue}", "GET /kv/", "GET /kv/{key*}", "GET /watch",
+        "GET /openapi.json"),
+    Rule(Role.READ, allows_prefix=False): (
+        "GET /status", "GET /metrics", "GET /log", "GET /", "GET /page/{file}", "GET /page/stream",
+        "GET /page/events", "GET /page/queues", "GET /page/plot", "GET /page/queues/{queue}",
+        "GET /page/queues/{queue}/plot", "GET /page/queues/{queue}/messages/{id}", "GET /page/log",
+        "GET /page/keys"),
+    Rule(Role.WRITE): (
+        "POST /queues/{queue}", "PUT /queues/{queue}", "DELETE /queues/{queue}",
+        "POST /queues/{queue}/take", "POST /queues/{queue}/lease", "POST /queues/{queue}/redrive",
+        "DELETE /queues/{queue}/messages", "POST /ack/{receipts}", "POST /nack/{receipts}",
+        "POST /extend/{receipts}", "PUT /kv/{key*}", "DELETE /kv/{key*}", "POST /execute"),
+    Rule(Role.ADMIN): (
+        "PUT /cluster/members/{address}", "DELETE /cluster/members/{address}",
+        "POST /cluster/leader", "POST /cluster/snapshot"),
+}.items() for name in names}
+
+
+def check(grant: Grant, method: str, path: str) -> None:
+    """Raise Problem unless the grant allows the route with this method and path pattern."""
+    rule = RULES.get(f"{method} {path}")
+    if rule is None:
+        text = "no token may use this route, because it has no rule: report this as a bug"
+    elif grant.role < rule.role:
+        text = (f"your token has the role {grant.role.name.lower()}: use one with the role "
+                f"{rule.role.name.lower()} for this")
+    elif grant.prefix and not rule.allows_prefix:
+        text = (f"your token is limited to the prefix {printable(grant.prefix)!r}, and this shows "
+                "the whole cluster: use a token without a prefix")
+    else:
+        return
+    raise Problem(403, text, code=ErrorCode.FORBIDDEN.name)

@@ -1,0 +1,170 @@
+"""HTTPS: a TLS layer between a socket and an HTTP connection.
+
+The HTTP connection exists from the start, so its limits also cover the handshake. Data is encrypted
+as it is written and nothing is buffered here afterwards, so the socket's back-pressure and its
+count of unacknowledged bytes (http/arrival.py) keep their meaning.
+"""
+
+import asyncio
+import ssl
+from typing import Any
+
+from raftnet.errors import FrameError
+from raftnet.security.tls import FIRST_BYTE, Tls
+from raftnet.web.http.connection import Connection
+from raftnet.web.http.messages import Problem
+
+
+class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
+    """The protocol of a socket, and the transport of the HTTP connection on it."""
+
+    def __init__(self, context: ssl.SSLContext, connection: Connection) -> None:
+        super().__init__()
+        self._context = context
+        self._connection = connection
+        self._socket: asyncio.Transport
+        self._tls: Tls | None = None        # made when the first byte arrives
+        self._is_open = False               # the handshake is done, or the client does not use TLS
+        self._early = b""                   # a refusal that was written before that
+        self._has_read_end = self._has_written_end = False
+
+    # --- called by the event loop
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Start the HTTP connection."""
+        assert isinstance(transport, asyncio.Transport)
+        self._socket = transport
+        self._connection.connection_made(self)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """End the HTTP connection, and free OpenSSL's buffers at once."""
+        self._tls, self._is_open = None, False
+        self._connection.connection_lost(exc)
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        """Return the buffer that all connections share."""
+        return self._connection.get_buffer(sizehint)
+
+    def buffer_updated(self, nbytes: int) -> None:
+        """Decrypt the bytes that arrived, and pass them on in the same buffer."""
+        if self._is_open and self._has_written_end:
+            return
+        buffer = self.get_buffer(-1)
+        if self._tls is None:
+            if buffer[0] != FIRST_BYTE:
+                self._refuse_plain()
+                return
+            self._tls = Tls(self._context)
+            self._connection.handshake_began()
+        tls = self._tls
+        try:
+            plain = (tls.decrypt(buffer[:nbytes]) if self._is_open
+                     else self._handshake(tls, bytes(buffer[:nbytes])))
+        except FrameError:
+            self._socket.write(tls.close())     # the alert tells the client what was wrong
+            self.abort()
+            return
+        for start in range(0, len(plain), len(buffer)):
+            if not self.is_closing():
+                piece = plain[start:start + len(buffer)]
+                buffer[:len(piece)] = piece
+                self._connection.buffer_updated(len(piece))
+        if tls.has_ended:
+            self.eof_received()
+
+    def _handshake(self, tls: Tls, data: bytes) -> bytes:
+        """Continue the handshake, and return any data that follows it."""
+        self._socket.write(tls.handshake(data))
+        if not tls.is_established:
+            return b""
+        self._connection.handshake_ended()
+        self._open()
+        return b"" if self._has_written_end else tls.decrypt(b"")
+
+    def _refuse_plain(self) -> None:
+        if not self._has_written_end:
+            self._connection.refuse(Problem(400, "this port speaks HTTPS: write https:// instead "
+                                            "of http://"))
+        self._open()
+
+    def _open(self) -> None:
+        self._is_open = True
+        if self._early:
+            self.write(self._early)
+        if self._has_written_end:
+            self._has_written_end = False
+            self.write_eof()
+
+    def eof_received(self) -> bool:
+        """Pass on a half-close, by TCP or by close_notify."""
+        if not self._has_read_end:
+            self._has_read_end = True
+            if not self._connection.eof_received():
+                self.close()
+        return True
+
+    def pause_writing(self) -> None:
+        """Pass on the back-pressure."""
+        self._connection.pause_writing()
+
+    def resume_writing(self) -> None:
+        """Pass on the end of the back-pressure."""
+        self._connection.resume_writing()
+
+    # --- called by the HTTP connection
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        """Encrypt and send the data."""
+        if not self._is_open:
+            self._early += data
+        elif not self.is_closing():
+            self._socket.write(data if self._tls is None else self._tls.encrypt(memoryview(data)))
+
+    def can_write_eof(self) -> bool:
+        """Return True: TLS 1.3 can half-close."""
+        return True
+
+    def write_eof(self) -> None:
+        """Send close_notify, and half-close the socket."""
+        self._notify_end()
+        if self._is_open:
+            self._socket.write_eof()
+
+    def close(self) -> None:
+        """Send close_notify, and close the socket once everything has left."""
+        self._notify_end()
+        self._socket.close()
+
+    def _notify_end(self) -> None:
+        if self._tls is not None and self._is_open and not (
+                self._has_written_end or self.is_closing()):
+            self._socket.write(self._tls.close())
+        self._has_written_end = True
+
+    def abort(self) -> None:
+        """Close the socket at once."""
+        self._socket.abort()
+
+    def is_closing(self) -> bool:
+        """Return whether the socket is closing or closed."""
+        return self._socket.is_closing()
+
+    def pause_reading(self) -> None:
+        """Leave further bytes in the socket."""
+        self._socket.pause_reading()
+
+    def resume_reading(self) -> None:
+        """Read from the socket again."""
+        self._socket.resume_reading()
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Set the limits of the socket's buffer."""
+        self._socket.set_write_buffer_limits(high, low)
+
+    def get_write_buffer_size(self) -> int:
+        """Return the number of encrypted bytes that wait to be sent."""
+        return self._socket.get_write_buffer_size()
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        """Return a detail of the socket."""
+        return self._socket.get_extra_info(name, default)

@@ -1,0 +1,96 @@
+"""TokenWatch: learns whether the nodes accept a token, and when they stop doing so.
+
+It keeps an idle connection to each node, because a node ends a token's connections when the token
+is revoked or expires. This needs no polling and no leader, so the dashboard works without a quorum.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Iterable
+
+from raftnet.client.aio.connection import dial
+from raftnet.client.core.authentication import TokenTooNewError, revocation
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.errors import ErrorCode, PinError, RaftnetError, RefusedError
+from raftnet.wire.auth import Grant
+
+CHECK_S = 10.0              # for the first answer of any node
+_OTHERS_S = 0.2             # after one node has accepted a token, others may still refuse it
+_REDIAL_S = 0.5
+_HOLD_S = 60.0              # an idle connection can die unnoticed, so it is renewed
+
+
+class TokenWatch:
+    """The nodes' verdict on the credentials of an endpoint."""
+
+    def __init__(self, endpoint: Endpoint) -> None:
+        self.endpoint = endpoint
+        self.grant: Grant | None = None         # once a node has accepted the token
+        self._is_refused = False
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._outcomes: dict[str, type] = {}    # of the latest dial: Grant, or the error's class
+        self._changed = asyncio.Event()
+        self.follow(endpoint.servers)
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether the token is wrong, revoked or expired. This is final."""
+        expires_ms = self.grant.expires_ms if self.grant else 0
+        return self._is_refused or 0 < expires_ms <= 1000 * time.time()
+
+    @property
+    def is_locked_out(self) -> bool:
+        """Whether the nodes that answer have another secret, or none."""
+        outcomes = self._outcomes.values()
+        return len(outcomes) == len(self._tasks) and PinError in outcomes and Grant not in outcomes
+
+    def follow(self, addresses: Iterable[str]) -> None:
+        """Watch these nodes from now on."""
+        wanted = set(addresses)
+        for address in self._tasks.keys() - wanted:
+            self._tasks.pop(address).cancel()
+            self._outcomes.pop(address, None)
+        for address in wanted - self._tasks.keys():
+            self._tasks[address] = asyncio.create_task(self._watch(address))
+
+    def close(self) -> None:
+        """End all connections."""
+        self.follow(())
+
+    async def settle(self) -> None:
+        """Wait until the nodes have accepted or refused the token, or cannot be reached."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CHECK_S):
+                while not (self.grant or self._is_refused) and (
+                        self._is_dialling or TokenTooNewError in self._outcomes.values()):
+                    await self._change()
+            async with asyncio.timeout(_OTHERS_S):
+                while not self._is_refused and self._is_dialling:
+                    await self._change()
+
+    @property
+    def _is_dialling(self) -> bool:
+        return len(self._outcomes) < len(self._tasks)
+
+    async def _change(self) -> None:
+        self._changed.clear()
+        await self._changed.wait()
+
+    async def _watch(self, address: str) -> None:
+        while not self._is_refused:
+            try:
+                connection = await dial(self.endpoint.only(address), CHECK_S)
+            except (OSError, RaftnetError) as error:
+                if isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED:
+                    self._is_refused = True
+                self._outcomes[address] = type(error)
+            else:
+                self.grant, self._outcomes[address] = connection.grant, Grant
+                self._changed.set()
+                with contextlib.closing(connection), contextlib.suppress(OSError, RaftnetError):
+                    async with asyncio.timeout(_HOLD_S):
+                        if revocation(address, (await connection.frames())[0]):
+                            self._is_refused = True
+            self._changed.set()
+            await asyncio.sleep(_REDIAL_S)
