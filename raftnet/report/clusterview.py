@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from raftnet.raft.membership import quorum
-from raftnet.report.statusview import silence
+from raftnet.report.statusview import Refusal, silence
 from raftnet.wire.memory import MemoryUse
 from raftnet.wire.requests import NO_CLUSTER, UNKNOWN_AGE, MemberStatus, NodeStatus
-from raftnet.wire.statistics import Limit
+from raftnet.wire.statistics import Limit, Statistics
 
 _OUTSIDE_ROLES = ("founding", "joining")
 
@@ -25,6 +25,8 @@ class Look(NamedTuple):
     said: dict[str, str] = {}                   # what nodes without a cluster wait for, by address
     memory: dict[str, MemoryUse] = {}           # of nodes that tell it, by the address asked
     limits: dict[str, list[Limit]] = {}         # likewise
+    statistics: dict[str, Statistics] = {}      # likewise
+    has_credential: bool = False                # whoever asked did so over TLS
 
     @property
     def answered(self) -> dict[str, NodeStatus]:
@@ -119,11 +121,17 @@ class ClusterView:
         """What is known of a member that does not run."""
         return f"{self.reason(member.address)}, {silence(self.silent_ms(member))}"
 
+    def refuses(self, address: str) -> bool:
+        """Whether a node runs there and does not accept this client's credential."""
+        return isinstance(self.look.found.get(address), Refusal)
+
     def reason(self, address: str) -> str:
         """Why nobody, or nobody that was expected, answers there."""
         found = self.look.found.get(address)
         if isinstance(found, NodeStatus):
             return "another node answers there"
+        if isinstance(found, Refusal):
+            return "it does not accept this client's credential"
         return "it was not asked" if found is None else found.removeprefix(f"{address}: ")
 
     # --- all of them
@@ -145,7 +153,7 @@ class ClusterView:
         """The members that the leader counts as reachable, and that do not answer this client."""
         return [member for member in (self.members if self.leader else ())
                 if member.reachable and member.node_id not in self.nodes
-                and not isinstance(self.look.found.get(member.address), NodeStatus)]
+                and not isinstance(self.look.found.get(member.address), NodeStatus | Refusal)]
 
     @property
     def contact(self) -> str:

@@ -13,6 +13,7 @@ from raftnet.client.values.advice import AS_BEFORE, NEW_ADDRESS, add_node_comman
 from raftnet.config import MemoryConfig
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report.clusterview import Finding, ClusterView
+from raftnet.report.securing import with_secret
 from raftnet.report.statusview import duration, silence
 from raftnet.wire.limits import is_shared, limit_advice, limit_text, near_limits
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
@@ -76,7 +77,7 @@ def unheard(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
                           f"but the leader {now.leader.address} has it {silent}; {cost}",
                           "Check the network and the firewalls between the two",
                           address=member.address)
-        else:
+        elif not now.refuses(member.address):       # else: securing.py
             reason = now.reason(member.address)
             hangs = ("Check whether its process hangs or is suspended, and whether its machine is "
                      "reachable; if need be, end the process. ") if reason == NO_ANSWER else ""
@@ -195,15 +196,15 @@ def target_not_reached(now: ClusterView, before: ClusterView | None) -> Iterator
                and found.address != asked]
     stands = before is None or (before.leader is not None and _place(before) == _place(now))
     text = (f"the members will be {', '.join(leader.target)}, and are not yet: "
-            f"{target_text(leader)}")
+            f"{target_text(leader, now.look.has_credential)}")
     if silent:
         text += f"; no answer from {', '.join(f'{a} ({now.reason(a)})' for a in silent)}"
     if aliases:
         text += f"; {', '.join(aliases)}"
     advice = "The leader goes on by itself"
     if silent:
-        advice = (f"Start it: {new_node_command(silent[0], now.contact)}; or ask for other members "
-                  "with members --set")
+        command = new_node_command(silent[0], now.contact, is_secured=now.look.has_credential)
+        advice = f"Start it: {command}; or ask for other members with members --set"
     elif aliases:
         advice = ("It joins only under its own address: give that one to members "
                   "--set")
@@ -296,7 +297,8 @@ def outsiders(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
             advice = "Stop it"
             if now.leader is not None and now.member_at(status.address) is None:
                 advice += (". To have it back, start it as a new node: "
-                           + new_node_command(status.address, now.contact, has_data=True))
+                           + new_node_command(status.address, now.contact, has_data=True,
+                                              is_secured=now.look.has_credential))
             yield Finding("removed_runs", f"{address} was removed from the cluster and still runs",
                           advice, False, address)
         elif now.member_at(address) is not None:
@@ -308,7 +310,8 @@ def outsiders(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
             if before is None or address in before.outside:
                 yield Finding("not_taken_in", f"{address} runs and is in no cluster yet"
                               + (f": {said}" if said else ""), "Add it: "
-                              + add_node_command(address, now.server), address=address)
+                              + with_secret(add_node_command(address, now.server), now.look),
+                              address=address)
         elif now.leader is not None:
             yield Finding("no_member", f"{address} (node {status.node_id:016x}) belongs to this "
                           "cluster and is not among its members: it was removed, or is being taken "
@@ -325,9 +328,10 @@ def tolerance(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
     name = f"the quorum rule {QUORUM_RULE_NAMES[rule]} needs {now.needed} of {count} voters"
     if rule != QuorumRule.MAJORITY and count > 2:
         name += " (half of them, rounded up, plus one)"
+    command = new_node_command(NEW_ADDRESS, now.contact, is_secured=now.look.has_credential)
     yield Finding("tolerates_nothing", f"{name}: if one fails, the cluster stops",
                   f"With {enough} voters one may fail. Start each new node on its machine: "
-                  f"{new_node_command(NEW_ADDRESS, now.contact)}", False)
+                  f"{command}", False)
 
 
 def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -342,7 +346,8 @@ def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                       "If it stays so, check the network from here to it", False, member.address)
     for address in now.look.servers:
         found = now.look.found.get(address)
-        if isinstance(found, str) and address not in members | set(now.view.target):
+        if (isinstance(found, str) and not now.refuses(address)
+                and address not in members | set(now.view.target)):
             yield Finding("server_unknown", f"{address}, given as a server, does not answer "
                           f"({now.reason(address)}) and is not a "
                           "member", "Remove it from the list of "

@@ -11,7 +11,7 @@ from raftnet.client.admin.progress import sending_text, share_text, target_text
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
-from raftnet.errors import RaftnetError
+from raftnet.errors import ErrorCode, RaftnetError, RefusedError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, quorum
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import NO_CLUSTER, UNKNOWN_AGE, MemberStatus, NodeStatus, decode_status
@@ -20,6 +20,10 @@ NODES_ASKED_AT_ONCE = 32
 # `role` has four values outside; what a node does before it belongs to a cluster, or when it no
 # longer does, is `state`
 _ROLE_OUTSIDE = {"joining": "learner", "founding": "follower", "removed": "learner"}
+
+
+class Refusal(str):
+    """The reason why a node that runs gives no status: its secret or this client's token."""
 
 
 def ask_all(endpoint: Endpoint, timeout_s: float, follow: bool,
@@ -60,7 +64,20 @@ def _ask(node: Endpoint, deadline: float, usual_s: float) -> NodeStatus | str:
     try:
         return decode_status(ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline, usual_s))
     except RaftnetError as error:
-        return str(error)
+        return reason_of(error)
+
+
+def reason_of(error: RaftnetError) -> str:
+    """Return why a node gave no status, as a Refusal if the credential is the cause."""
+    is_refusal = isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED
+    return Refusal(error) if is_refusal else str(error)
+
+
+def check_credential(found: dict[str, NodeStatus | str]) -> None:
+    """Raise RefusedError if a node refuses this client's credential, and none accepts it."""
+    refusals = [each for each in found.values() if isinstance(each, Refusal)]
+    if refusals and not any(isinstance(each, NodeStatus) for each in found.values()):
+        raise RefusedError(ErrorCode.UNAUTHENTICATED, refusals[0])
 
 
 def status_object(found: dict[str, NodeStatus | str], error: str | None = None) -> dict:
@@ -245,7 +262,7 @@ def quorum_line(leader: NodeStatus) -> str:
             f"({QUORUM_RULE_NAMES.get(leader.quorum_rule, leader.quorum_rule)})")
 
 
-def changes_lines(leader: NodeStatus) -> list[str]:
+def changes_lines(leader: NodeStatus, is_secured: bool = False) -> list[str]:
     """What is going on with the members, a line each; [] where nothing is."""
     lines = []
     if leader.membership_index > leader.commit_index:
@@ -255,7 +272,7 @@ def changes_lines(leader: NodeStatus) -> list[str]:
               if member.snapshot_size]
     if leader.target:
         lines.append(f"asked for by members --set: {', '.join(leader.target)}: "
-                     f"{target_text(leader)}")
+                     f"{target_text(leader, is_secured)}")
     return lines
 
 

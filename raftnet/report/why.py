@@ -4,7 +4,8 @@
 important first. Rules: what may be only on its way (something not yet committed, a node that is
 behind) is wrong after one look, and with a second look only if nothing has moved. A finding that is
 not `wrong` is worth knowing while nothing stands still. Here are the rules about what stops a
-cluster as a whole; those about single nodes: findings.py. What a look shows: clusterview.py.
+cluster as a whole; those about single nodes: findings.py; about secrets: securing.py. What a look
+shows: clusterview.py.
 """
 
 import math
@@ -15,7 +16,7 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.advice import AS_BEFORE, new_cluster_command
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
-from raftnet.report import findings
+from raftnet.report import findings, securing
 from raftnet.report.clusterview import Finding, Look, ClusterView
 from raftnet.report.statusview import ask_all, ask_each
 from raftnet.wire import commands, requests
@@ -23,8 +24,7 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.limits import MEMORY
 from raftnet.wire.memory import MemoryUse, decode_memory_reply
 from raftnet.wire.requests import MemberStatus, NodeStatus
-from raftnet.wire.statistics import (Limit, Statistics, decode_statistics_reply,
-                                     encode_statistics)
+from raftnet.wire.statistics import Statistics, decode_statistics_reply, encode_statistics
 
 PAIRS_SHOWN_MAX = 6
 ANY_READ = requests.encode_read(False, commands.encode_size(b"default"))
@@ -50,20 +50,22 @@ def look_around(endpoint: Endpoint, timeout_s: float, deadline: float = math.inf
         if answered else {}
     return Look(list(endpoint.servers), found, said,
                 {a: use for a, (use, _) in told.items() if use},
-                {a: limits for a, (_, limits) in told.items()})
+                {a: each.limits if each else [] for a, (_, each) in told.items()},
+                {a: each for a, (_, each) in told.items() if each}, bool(endpoint.credentials))
 
 
 def _ask_limits(node: Endpoint, deadline: float,
-                usual_s: float) -> tuple[MemoryUse | None, list[Limit]]:
-    """How near a node is to its limits, memory by itself; as far as its program knows that."""
+                usual_s: float) -> tuple[MemoryUse | None, Statistics | None]:
+    """Return a node's use of memory and its statistics, as far as its program and the client's
+    token allow."""
     try:
         told = decode_statistics_reply(ask_node(node, Kind.STATISTICS, encode_statistics(),
                                                 Kind.STATISTICS_REPLY, deadline, usual_s))
     except RefusedError:
-        return _ask_memory(node, deadline, usual_s), []
+        return _ask_memory(node, deadline, usual_s), None
     except (MalformedError, NoAnswerError):
-        return None, []
-    return memory_of(told), told.limits
+        return None, None
+    return memory_of(told), told
 
 
 def memory_of(told: Statistics) -> MemoryUse | None:
@@ -124,7 +126,7 @@ def _nobody(look: Look, has_run: bool) -> Finding:
     advice = f"Start each node {AS_BEFORE}. If the nodes run elsewhere, name them with -s"
     if not has_run:
         advice += (". Only if they have never run, found a new cluster: "
-                   f"{new_cluster_command(look.servers)}")
+                   f"{securing.with_secret(new_cluster_command(look.servers), look)}")
     return Finding("nobody_answers", f"no node answers: {reasons}", advice)
 
 
@@ -250,6 +252,8 @@ def _no_leader(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
     if now.view is None or now.leader is not None or len(now.running_voters) < now.needed:
         return
     hidden = now.hidden_leader
+    if hidden is not None and now.refuses(hidden.address):
+        return                      # securing.py reports it
     if hidden is not None:
         yield Finding("leader_unreachable", f"{hidden.address} leads, as the others say, but does "
                       "not answer this client: "
@@ -313,5 +317,5 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                       address=status.address)
 
 
-_RULES = (_several_clusters, _digests, _same_identity, _founding, _no_quorum, _no_leader,
-          _strangers, *findings.RULES)
+_RULES = (_several_clusters, _digests, _same_identity, securing.refusals, _founding, _no_quorum,
+          _no_leader, _strangers, *findings.RULES, securing.rounds)

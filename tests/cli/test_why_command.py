@@ -97,7 +97,7 @@ class WhyCommandTest(unittest.TestCase):
         now = clock()
         for word in ("why", "status"):
             with (self.subTest(word), mock.patch.object(cluster, "clock", lambda: now),
-                  mock.patch.object(link, "Connection", side_effect=TimeoutError("late")) as dial,
+                  mock.patch.object(link, "dial_patiently", side_effect=TimeoutError()) as dial,
                   mock.patch.object(link, "is_foreign", lambda error: False)):
                 self.assertEqual(self.run_words("--timeout", "0.8", word)[0], 4)
                 self.assertLessEqual(max(call.args[1] for call in dial.call_args_list), now + 0.8)

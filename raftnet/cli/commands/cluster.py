@@ -39,6 +39,7 @@ def status(client: Client, arguments: argparse.Namespace, output: Output) -> int
     endpoint = client.endpoint.at(arguments.address or client.known_nodes)
     found = statusview.ask_all(endpoint, min(client.timeout_s, STATUS_TIMEOUT_S),
                                not arguments.address, clock() + client.longest_s)
+    statusview.check_credential(found)
     answered = [status for status in found.values() if isinstance(status, NodeStatus)]
     if answered:
         client.learn(max(answered, key=lambda status: status.membership_index))
@@ -76,7 +77,7 @@ def members(client: Client, arguments: argparse.Namespace, output: Output) -> in
         raise MalformedError("--no-wait needs --set")
     leader = client.leader_status()
     found = statusview.members_object(leader.members)
-    under_way = statusview.changes_lines(leader)
+    under_way = statusview.changes_lines(leader, bool(client.endpoint.credentials))
     if output.as_json:
         output.document(found)
         for line in under_way:
@@ -231,6 +232,7 @@ def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     each_s = min(client.timeout_s / LOOK_PARTS, STATUS_TIMEOUT_S)
     known = client.known_nodes
     first = look = reasons.look_around(client.endpoint, each_s, halftime, known)
+    statusview.check_credential(look.found)
     first_at = clock()
     has_run = known != client.servers or bool(look.answered)
     findings = reasons.explain(look, None, has_run)
