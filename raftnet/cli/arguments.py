@@ -16,6 +16,8 @@ from raftnet.errors import MalformedError
 from raftnet.input.addresses import INVISIBLE, QUOTES, read_address, read_addresses
 from raftnet.input.paths import read_path
 from raftnet.input.quantities import read_size, read_time, read_whole
+from raftnet.input.redaction import hide_tokens
+from raftnet.security.credentials import is_url
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, SESSION_BYTES
 
 SEQUENCE_MAX = 2 ** 64 - 1
@@ -46,6 +48,16 @@ def server_list(text: str) -> list[str]:
         return read_addresses(text)
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
+
+
+def servers(text: str) -> list[str] | str:
+    """Addresses, or a URL. A URL, even a damaged one, stays text and is checked later."""
+    try:
+        return server_list(text)
+    except argparse.ArgumentTypeError:
+        if is_url(text) or hide_tokens(text) != text:
+            return text
+        raise
 
 
 def node_address(text: str) -> str:
@@ -92,6 +104,13 @@ def file_name(text: str) -> str:
     if text in ("", "-"):
         raise argparse.ArgumentTypeError("the name of a file is needed")
     return text
+
+
+def secret_file(text: str) -> str:
+    """The path of a secret file."""
+    if is_url(text):
+        raise argparse.ArgumentTypeError("a file is needed, not a URL: give the URL with -s")
+    return path(file_name(text))
 
 
 def queue(text: str) -> str:

@@ -14,12 +14,13 @@ from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import helptopics
 from raftnet.cli.editing import typos
 from raftnet.cli.editing.notation import split_arguments, without_execute
-from raftnet.cli.exitstatus import DONE, INTERRUPTED, REFUSED
+from raftnet.cli.exitstatus import DONE, INTERRUPTED, REFUSED, WRONG_ARGUMENTS
 from raftnet.cli.output import Output
-from raftnet.cli.parsers import CommandParser, build_parser, commands_of
+from raftnet.cli.parsers import CommandParser, build_parser, commands_of, secret_files
 from raftnet.cli.run import open_client, run, run_steps
-from raftnet.client.core.endpoint import default_servers
-from raftnet.errors import MalformedError
+from raftnet.client.core.endpoint import SERVERS_DEFAULT, Endpoint, default_servers, endpoint_of
+from raftnet.errors import MalformedError, RaftnetError
+from raftnet.security.credentials import read_url
 
 
 def main(argv: list[str]) -> int:
@@ -31,17 +32,17 @@ def main(argv: list[str]) -> int:
     arguments.typed = argv
     if hasattr(arguments, "topic"):
         return _help(parser, arguments.topic)
-    try:
-        if arguments.servers is None:
-            arguments.servers = default_servers()
-    except MalformedError as error:
-        parser.error(str(error))
     if sys.stdout is None:
         sys.stderr.write(f"{CLIENT_NAME}: stdout is closed: nothing was sent to any node\n")
         return REFUSED
     output = Output(sys.stdout.buffer, sys.stderr, arguments.json)
     for warning in parser.take_warnings():
         output.say(warning)
+    try:
+        arguments.endpoint = _endpoint(arguments)
+    except RaftnetError as error:
+        output.say(str(error))
+        return WRONG_ARGUMENTS if isinstance(error, MalformedError) else REFUSED
     try:
         if len(steps) > 1:
             with open_client(arguments, output) as client:
@@ -62,6 +63,21 @@ def main(argv: list[str]) -> int:
             sys.stderr.flush()
         except OSError:             # Python would try again at exit, and end with status 120
             sys.stderr = None
+
+
+def _endpoint(arguments: argparse.Namespace) -> Endpoint:
+    """Return the cluster and the credential that the options and the environment name. Raises
+    MalformedError for addresses and URLs, and RaftnetError for a secret file."""
+    if arguments.action is not None and not arguments.command.needs_cluster:
+        return Endpoint(tuple(SERVERS_DEFAULT.split(",")))
+    if arguments.servers is None:
+        default_servers()
+    elif isinstance(arguments.servers, str):
+        read_url(arguments.servers)
+    try:
+        return endpoint_of(arguments.servers, not arguments.no_redirect, secret_files(arguments))
+    except MalformedError as error:
+        raise RaftnetError(str(error)) from error
 
 
 def _help(parser: CommandParser, topic: list[str]) -> int:

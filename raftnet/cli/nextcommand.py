@@ -1,9 +1,11 @@
 """The command to run next, ready to be copied: the typed command with changed options."""
 
 import argparse
+import os
 import shlex
 
 from raftnet import CLIENT_COMMAND, IS_CHECKOUT
+from raftnet.security.credentials import is_url
 
 PROGRAM = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND
 
@@ -23,8 +25,19 @@ def command_again(arguments: argparse.Namespace, options: dict[str, str | None])
             kept.append(word)
     given = [text for option, value in options.items() if value is not None
              for text in (option, value)]
-    text = shlex.join([*kept, *given, *words[end:]])
+    text = " ".join(map(_quote, [*kept, *given, *words[end:]]))
     return text if getattr(arguments, "at_prompt", False) else f"{PROGRAM} {text}"
+
+
+def _quote(word: str) -> str:
+    """Quote a word for the shell. A URL has a token in it, so it is replaced: by a variable that
+    has this value, or else by a placeholder."""
+    start = word.lower().find("raftnet://")
+    if start < 0 or not is_url(url := word[start:]):
+        return shlex.quote(word)
+    variables = (f'"${name}"' for name, value in os.environ.items()
+                 if value == url and name.isidentifier())
+    return (shlex.quote(word[:start]) if start else "") + next(variables, "SAME-URL")
 
 
 def _is_option(word: str, option: str) -> bool:

@@ -16,6 +16,7 @@ from raftnet import CLIENT_NAME
 from raftnet.cli.terminal.text import columns, one_line
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.messages import Message
+from raftnet.input.redaction import hide_tokens
 from raftnet.report.jsonforms import message_object
 from raftnet.wire.describevalues import describe_name
 
@@ -88,7 +89,11 @@ class Output:
         return JsonList(self, before, after)
 
     def say(self, text: str) -> None:
-        """A diagnostic, in one line."""
+        """A diagnostic, in one line. Whatever looks like a token is hidden."""
+        self.say_command(hide_tokens(text))
+
+    def say_command(self, text: str) -> None:
+        """A diagnostic with a command to copy, in which a queue's name may look like a token."""
         self.hide()
         text = one_line(text)
         # stderr may not be able to show everything that a name or a reason may hold

@@ -11,7 +11,9 @@ from raftnet.cli.editing import completion, typos
 from raftnet.cli.exitstatus import WRONG_ARGUMENTS
 from raftnet.cli.nextcommand import PROGRAM
 from raftnet.cli.terminal.text import one_line
-from raftnet.client.core.endpoint import SERVERS_DEFAULT, SERVERS_VARIABLE
+from raftnet.client.core.endpoint import (SECRET_VARIABLE, SERVERS_DEFAULT, SERVERS_VARIABLE,
+                                          URL_VARIABLE)
+from raftnet.input.redaction import hide_tokens
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
 
@@ -66,7 +68,7 @@ class CommandParser(RepeatWarningParser):
         else:
             message += like or typos.hint(message, [*self.prog.split()[1:], *words])
         if self.prog[:1] in ("", " "):      # at the prompt
-            self.exit(WRONG_ARGUMENTS, f"{CLIENT_NAME}: {one_line(message)}; help "
+            self.exit(WRONG_ARGUMENTS, f"{CLIENT_NAME}: {one_line(hide_tokens(message))}; help "
                       f"{self.prog.strip() or 'COMMAND'} shows what it takes\n")
         super().error(one_line(message))
 
@@ -132,9 +134,10 @@ def _add_general(parser: argparse.ArgumentParser) -> None:
     """The options that stand before or behind a command; the defaults are the main parser's."""
     group = parser.add_argument_group("options of every command")
     add = functools.partial(group.add_argument, default=argparse.SUPPRESS)
-    add("-s", "--servers", dest="servers", metavar="ADDRESS,...", type=kinds.server_list,
-        help=f"nodes to ask, host:port each (default: ${SERVERS_VARIABLE}, else "
-        f"{SERVERS_DEFAULT})")
+    add("-s", "--servers", dest="servers", metavar="ADDRESS,...", type=kinds.servers,
+        help=f"nodes to ask, host:port each, or a raftnet:// URL (default: ${URL_VARIABLE}, else "
+        f"${SERVERS_VARIABLE}, else {SERVERS_DEFAULT})")
+    _add_secret(group, parser.prog)
     add("--timeout", metavar="TIME", type=kinds.duration,
         help="time limit, as 10s, 5m or 250ms (default: 30s, up to 120s on a slow network)")
     add("--json", action="store_true", help="print results as JSON")
@@ -142,17 +145,34 @@ def _add_general(parser: argparse.ArgumentParser) -> None:
         help="ask the first server only, and show its refusal and the leader")
 
 
+def _add_secret(group, prog: str) -> None:
+    """Add --secret. Each parser has its own `dest`, or a command's list would replace the one
+    before the command's name."""
+    group.add_argument(
+        "--secret", dest=f"{completion.SECRET}{prog}", metavar="FILE", type=kinds.secret_file,
+        action="append", default=argparse.SUPPRESS, help="connect as root, with the cluster's "
+        f"secret file; twice (new, then old) while it is being changed (default: ${SECRET_VARIABLE}"
+        f", unless ${URL_VARIABLE} is set)")
+
+
+def secret_files(arguments: argparse.Namespace) -> list[str]:
+    """Return the values of --secret, in the order in which they were typed."""
+    return [path for name, paths in vars(arguments).items() if name.startswith(completion.SECRET)
+            for path in paths]
+
+
 def build_prompt_parser() -> CommandParser:
     """The commands alone, for a line of the prompt."""
     parser = CommandParser(prog="", add_help=False, usage=argparse.SUPPRESS)
-    add_commands(parser, required=True)
+    _add_secret(parser, parser.prog)
+    add_commands(parser, required=True, with_secret=True)
     return parser
 
 
 def add_commands(parser: argparse.ArgumentParser, required: bool = False, general: bool = False,
-                 words: list[str] | None = None) -> None:
+                 words: list[str] | None = None, with_secret: bool = False) -> None:
     """Every command with its arguments; the parsed `action` performs it. `words`: see
-    `build_parser`."""
+    `build_parser`. `with_secret` adds --secret, but no other general option."""
     def make_parser(prog: str, **options) -> argparse.ArgumentParser | _UnnamedParser:
         named = words is None or prog.split()[-1] in words
         return (type(parser) if named else _UnnamedParser)(prog=prog, **options)
@@ -174,6 +194,8 @@ def add_commands(parser: argparse.ArgumentParser, required: bool = False, genera
         added.set_defaults(command=command, action=command.action)
         if general:
             _add_general(added)
+        elif with_secret:
+            _add_secret(added, added.prog)
         for add_to in command.arguments:
             add_to(added)
         if not command.action and not command.arguments:        # its subcommands follow

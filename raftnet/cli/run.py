@@ -25,8 +25,8 @@ def open_client(options: argparse.Namespace, output: Output,
         output.say(f"{text}; `{CLUSTER_COMMAND}` starts a cluster on this machine, -s "
                    "names the nodes of another one")
 
-    return Client(options.servers, options.timeout, not options.no_redirect, resume, nobody,
-                  output.say_once if output.for_people else None)
+    return Client(options.endpoint, options.timeout, resume=resume, nobody=nobody,
+                  redirected=output.say_once if output.for_people else None)
 
 
 def run(arguments: argparse.Namespace, options: argparse.Namespace, output: Output,
@@ -37,7 +37,7 @@ def run(arguments: argparse.Namespace, options: argparse.Namespace, output: Outp
     """
     status = _run(arguments, options, output, client)
     if output.last:
-        output.say(output.last)
+        output.say_command(output.last)
     return status
 
 
@@ -65,7 +65,7 @@ def _run(arguments: argparse.Namespace, options: argparse.Namespace, output: Out
 
 
 def run_steps(steps: list[argparse.Namespace], words: list[list[str]], options: argparse.Namespace,
-              output: Output, client: Client) -> int:
+              output: Output, client: Client | None) -> int:
     """Perform parsed commands, one after the other, up to the first that fails; `words` are what
     each was parsed from. Gives the first exit status that is not 0."""
     found = DONE

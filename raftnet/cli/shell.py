@@ -17,8 +17,11 @@ from raftnet.cli.editing import completion, typedline, typos
 from raftnet.cli.editing.notation import split_line, without_execute
 from raftnet.cli.exitstatus import DONE
 from raftnet.cli.output import Output
+from raftnet.cli.terminal.text import one_line
 from raftnet.client.client import Client
-from raftnet.errors import RaftnetError
+from raftnet.client.core.endpoint import endpoint_of
+from raftnet.errors import RaftnetError, RefusedError
+from raftnet.input.redaction import hide_tokens
 from raftnet.input.suggestions import did_you_mean
 from raftnet.wire.requests import NodeStatus
 
@@ -51,6 +54,7 @@ class Prompt(cmd.Cmd):
         self._names: completion.Names | None = None
         self._found: list[str] = []     # by the newest Tab
         self._status: NodeStatus | None = None      # of the node that answered first
+        self._refusal = ""              # of a node that does not accept the credential
         self._lines_loaded = 0          # of the history: what others typed, or this user earlier
         self.prompt = "raftnet> " if client is None else f"raftnet {_short(client.servers[0])}> "
 
@@ -79,15 +83,20 @@ class Prompt(cmd.Cmd):
 
     def _learn_members(self) -> None:
         for server in self._client.servers:
-            with contextlib.suppress(RaftnetError):     # whoever asks for something is told why
+            try:
                 self._status = self._client.status(server)
                 return
+            except RefusedError as error:
+                self._refusal = str(error)
+            except RaftnetError:
+                continue                                # whoever asks for something is told why
 
     def _hello(self) -> str:
         """Which cluster this is, and how to begin."""
         status = self._status
         if status is None:
-            found = f"No answer yet from {', '.join(self._client.servers)}: why tells more."
+            found = one_line(self._refusal) or (
+                f"No answer yet from {', '.join(self._client.servers)}: why tells more.")
         elif not status.members:
             found = f"{status.address} belongs to no cluster yet."
         else:
@@ -120,12 +129,24 @@ class Prompt(cmd.Cmd):
         if all(parsed):
             for arguments, words in zip(parsed, steps):
                 arguments.typed, arguments.at_prompt = words, True
-            run.run_steps(parsed, steps, self._options, self._output, self._client)
+            self._run(parsed, steps)
         return False
+
+    def _run(self, parsed: list[argparse.Namespace], steps: list[list[str]]) -> None:
+        """Run a line's commands. A line with --secret gets a client of its own."""
+        options, client = self._options, self._client
+        if files := parsers.secret_files(parsed[0]):
+            try:
+                endpoint = endpoint_of(client.endpoint, secret=files)
+            except RaftnetError as error:
+                self._output.say(str(error))
+                return
+            options, client = argparse.Namespace(**vars(options) | {"endpoint": endpoint}), None
+        run.run_steps(parsed, steps, options, self._output, client)
 
     def _parse(self, words: list[str]) -> argparse.Namespace | None:
         """None where it was said what is wrong."""
-        if words[0] not in self._commands:
+        if words[0] not in self._commands and not words[0].startswith("--sec"):
             like = did_you_mean(words[0], [*self._commands, "exit", _HELP])
             self._output.say(f"{words[0]!r} is not a command{like or '; help lists them'}")
             return None
@@ -188,6 +209,10 @@ class Prompt(cmd.Cmd):
         if readline is None:
             return
         path = os.path.expanduser(HISTORY_FILE)
+        for place in range(self._lines_loaded, readline.get_current_history_length()):
+            line = readline.get_history_item(place + 1) or ""       # only this call counts from 1
+            if hide_tokens(line) != line:
+                readline.replace_history_item(place, hide_tokens(line))
         # no home folder, or none to write in: the history ends with this prompt
         with contextlib.suppress(OSError):
             if not hasattr(readline, "append_history_file") or not os.path.exists(path):

@@ -93,8 +93,7 @@ class CommandLineCase(unittest.TestCase):
     def prompt(self) -> tuple[Prompt, io.BytesIO]:
         """A prompt that nobody types at, whose `stdout` has all but the results; and these."""
         out, err = io.BytesIO(), io.StringIO()
-        options = argparse.Namespace(servers=[self.follower.address], timeout=5.0,
-                                     no_redirect=False)
-        client = Client(options.servers, 5.0)
+        client = Client([self.follower.address], 5.0)
+        options = argparse.Namespace(endpoint=client.endpoint, timeout=5.0)
         self.addCleanup(client.close)
         return Prompt(client, options, Output(out, err), stdout=err), out

@@ -70,7 +70,8 @@ class OutOfTheParsers(unittest.TestCase):
     def test_what_each_argument_takes_is_known(self):
         """A new one with a name in the cluster has one of these words in its help."""
         plain = {"MESSAGE", "TIME", "SIZE", "COUNT", "N", "TOKEN", "ID", "0..7", "NAME", "RECEIPT",
-                 "TEXT", "INDEX", "VALUE", "OLD", "NEW", "V", "MODULE:FUNCTION", "COMMAND"}
+                 "TEXT", "INDEX", "VALUE", "OLD", "NEW", "V", "MODULE:FUNCTION", "COMMAND",
+                 "NEW_NAME"}
         for parser in all_parsers():
             for action in parser._actions:
                 if action.nargs != 0 and action.choices is None and action.help != "==SUPPRESS==":

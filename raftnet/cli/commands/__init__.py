@@ -24,10 +24,10 @@ class Section(enum.Enum):
 
     MESSAGES = "messages"
     QUEUES = "queues"
+    SHELL = "your shell"
     KEYS = "keys"
     CLUSTER = "the cluster"
     FILES = "files and the log"
-    SHELL = "your shell"
 
 
 Summary = tuple[Section, int, str]      # section, position in it, help line
@@ -49,6 +49,7 @@ class Command:
     stray_word: Literal["", "message", "port", "queue", "count"] = ""   # its likely meaning
     dead_letter_hint: tuple[int, ...] = ()      # the exit statuses that the hint follows
     is_polled: bool = False             # scripts call it in a loop
+    needs_cluster: bool = True          # if not, its client has the defaults and no credential
     shows_progress: bool = True
     asks_all_nodes: bool = False        # itself, so the client cannot tell what is awaited
 

@@ -13,12 +13,14 @@ from raftnet.cli.commands import (
     log,
     messages,
     queues,
+    security,
     watch,
     work,
     zatt,
 )
 
-_FILES = (messages, queues, execute, keys, log, watch, cluster, work, zatt, helptopics, completion)
+_FILES = (messages, queues, execute, keys, log, watch, cluster, security, work, zatt, helptopics,
+          completion)
 COMMANDS = {command.name: command for file in _FILES for command in file.COMMANDS}
 TEXT_COLUMNS = 24       # the longest help line with which the overview fits a screen of 80 x 24
 

@@ -5,6 +5,7 @@ typed program with `--complete`, which consults its parsers. Errors silently off
 """
 
 import argparse
+import os
 from collections.abc import Callable
 
 from raftnet import CLIENT_COMMAND, IS_CHECKOUT
@@ -15,7 +16,8 @@ from raftnet.cli.exitstatus import DONE
 from raftnet.cli.nextcommand import PROGRAM
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.endpoint import endpoint_of
+from raftnet.errors import MalformedError
 
 COMMANDS = Commands()
 
@@ -95,12 +97,12 @@ _SCRIPTS = {"bash": (_BASH, _BASH_PYTHON, ""), "zsh": (_ZSH, _ZSH_PYTHON, _ZSH_E
     argument("shell", metavar="SHELL", choices=tuple(_SCRIPTS), help="bash or zsh"),
     # The scripts pass the number of words that start the program, the shell's word-break
     # characters other than spaces, and the line up to the cursor.
-    argument("--complete", nargs=3, help=argparse.SUPPRESS), at_prompt=False)
+    argument("--complete", nargs=3, help=argparse.SUPPRESS), at_prompt=False, needs_cluster=False)
 def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the script, or answer its --complete request."""
     if arguments.complete is not None:
         count, breaks, line = arguments.complete
-        output.lines([*answer(int(count), breaks, line, client.endpoint, arguments.build_parser)])
+        output.lines([*answer(int(count), breaks, line, arguments.build_parser)])
         return DONE
     script, for_python, end = _SCRIPTS[arguments.shell]
     program = names = autoloaded = "raftnet"
@@ -112,7 +114,7 @@ def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     return DONE
 
 
-def answer(count: int, breaks: str, line: str, endpoint: Endpoint,
+def answer(count: int, breaks: str, line: str,
            build_parser: Callable[[list[str]], argparse.ArgumentParser]) -> list[str]:
     """Return the completions, without the part that the shell keeps before one of `breaks`."""
     typed = typedline.read(line)
@@ -120,11 +122,10 @@ def answer(count: int, breaks: str, line: str, endpoint: Endpoint,
     if typed.words[:1] == ["help"]:
         typed = typed._replace(words=typed.words[1:])
     parser = build_parser(typed.words)
-    place = completion.find_place(parser, typed.words)
-    if place is not None and place.servers:
-        endpoint = endpoint.at(place.servers.split(","))
-    names = completion.Names(endpoint)
+    names = _names(completion.find_place(parser, typed.words))
     found = completion.complete(parser, typed, names)
+    if names is not None:
+        names.close()
     if not typed.words:
         found += [f"{name} " for name in INSTALLED_PROGRAMS if name.startswith(typed.written)]
     if not breaks:
@@ -133,3 +134,14 @@ def answer(count: int, breaks: str, line: str, endpoint: Endpoint,
         found = [text.removesuffix(" ") if text.endswith(f"{typed.quote} ") else text
                  for text in found]
     return [text[typed.kept_by_bash(breaks):] for text in found]
+
+
+def _names(place: completion.Place | None) -> completion.Names | None:
+    """Return the names in the cluster that the typed options and the environment lead to."""
+    if place is None:
+        return None
+    try:
+        return completion.Names(endpoint_of(os.path.expandvars(place.servers) or None, secret=[
+            os.path.expanduser(os.path.expandvars(path)) for path in place.secrets]))
+    except MalformedError:
+        return None

@@ -27,9 +27,9 @@ def say_hint(client: Client, arguments: argparse.Namespace, output: Output, stat
         return
     if count:
         option = f"{'--queue=' if name.startswith('-') else '-q '}{shlex.quote(name)}"
-        output.say(f"the dead-letter queue of {shlex.quote(arguments.queue)} holds {count} "
-                   f"message{'s' * (count != 1)}: show with `inspect {option}`, retry with "
-                   f"`redrive {option}`")
+        output.say_command(f"the dead-letter queue of {shlex.quote(arguments.queue)} holds {count} "
+                           f"message{'s' * (count != 1)}: show with `inspect {option}`, retry with "
+                           f"`redrive {option}`")
 
 
 def _dead_letters(client: Client, queue: str, local: str | None) -> tuple[str, int]:

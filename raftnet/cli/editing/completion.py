@@ -20,16 +20,18 @@ from raftnet.errors import RaftnetError, RefusedError
 
 LIMIT_S = 0.4
 NAMES_MAX = 200             # per request
-_QUEUES, _KEYS, _NODES, _FILES = "queue", "key", "node", "file"
+_QUEUES, _KEYS, _NODES, _FILES, _TOKENS = "queue", "key", "node", "file", "token"
 # The kind of name that an argument takes, by its metavar.
 _TAKES = {"QUEUE": _QUEUES, "KEY": _KEYS, "PREFIX": _KEYS, "FILE": _FILES, "DIRECTORY": _FILES,
-          "ADDRESS": _NODES, "ADDRESS,...": _NODES, "A,B,C": _NODES, "ADDRESS|NODE_ID": _NODES}
+          "ADDRESS": _NODES, "ADDRESS,...": _NODES, "A,B,C": _NODES, "ADDRESS|NODE_ID": _NODES,
+          "TOKEN_NAME": _TOKENS}
 _SERVERS = "servers"        # the `dest` of -s
+SECRET = "secret of "       # the `dest` of --secret, before the name of its parser
 _WATCH_QUEUE = "queue"      # watch queue NAME; watch key NAME and watch prefix NAME take keys
 
 
 class Names:
-    """A source of the names of a cluster's queues, keys and nodes."""
+    """A source of the names of a cluster's queues, keys, nodes and tokens."""
 
     def __init__(self, endpoint: Endpoint):
         self._client = Client(endpoint.at(endpoint.servers), LIMIT_S)
@@ -44,7 +46,7 @@ class Names:
             try:
                 found = self._client.statistics(None, NAMES_MAX, "name", os.fsencode(prefix))
                 return [queue.name for queue in found.queues]
-            except RefusedError:            # an older node
+            except RefusedError:            # an older node, or a token with a prefix
                 return [name for name, _ in self._client.queues() if name.startswith(prefix)]
         return self._ask(ask)
 
@@ -57,6 +59,10 @@ class Names:
         """Return the addresses of the members, or else of all nodes that the client knows."""
         return self._ask(lambda: [member.address for member in self._client.members()]) \
             or self._client.known_nodes
+
+    def tokens(self) -> list[str]:
+        """Return the names of the tokens."""
+        return self._ask(lambda: [token.name for token in self._client.tokens()])
 
     @staticmethod
     def _ask(question: Callable[[], list[str]]) -> list[str]:
@@ -81,16 +87,18 @@ class Place(NamedTuple):
     option: argparse.Action | None      # the option that takes the next word
     only_texts: bool                    # after --
     servers: str                        # the value of -s, or ""
+    secrets: list[str]                  # the values of --secret
 
 
 def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place | None:
     """Return the state after these words, or None if they name an unknown command."""
     given: list[str] = []
     option: argparse.Action | None = None
-    only_texts, servers = False, ""
+    only_texts = False
+    values: list[tuple[str, str]] = []      # of options: `dest`, text
     for word in words:
         if option is not None:
-            servers = word if option.dest == _SERVERS else servers
+            values.append((option.dest, word))
             option = None
         elif only_texts or word == "-" or not word.startswith("-"):
             commands = subcommands(parser)
@@ -106,9 +114,10 @@ def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place |
             name, equals, value = word.partition("=")
             option = _option_that_waits(parser, name)
             if option is not None and equals:
-                servers = value if option.dest == _SERVERS else servers
+                values.append((option.dest, value))
                 option = None
-    return Place(parser, given, option, only_texts, servers)
+    return Place(parser, given, option, only_texts, dict(values).get(_SERVERS, ""),
+                 [text for dest, text in values if dest.startswith(SECRET)])
 
 
 def subcommands(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser] | None:
@@ -136,7 +145,7 @@ def _option_that_waits(parser: argparse.ArgumentParser, word: str) -> argparse.A
     options = parser._option_string_actions
     found = options.get(word)
     if found is None and word.startswith("--"):         # argparse accepts abbreviations
-        like = {id(action): action for name, action in options.items() if name.startswith(word)}
+        like = {id(action): action for action, *_ in parser._get_option_tuples(word)}
         found = next(iter(like.values())) if len(like) == 1 else None
     return None if found is None or found.nargs == 0 else found
 
@@ -189,6 +198,8 @@ def _values(action: argparse.Action, place: Place, word: str,
     if takes == _NODES:
         before, comma, _ = word.rpartition(",")         # as in -s A,B,C
         return [(before + comma + address, True) for address in names.nodes()]
+    if takes == _TOKENS:
+        return [(name, True) for name in names.tokens()]
     found = names.queues(word) if takes == _QUEUES else names.keys(word)
     # If the list is cut off, adding the word itself stops the shell from inserting a common prefix.
     more = [(word, False)] if len(found) >= NAMES_MAX else []

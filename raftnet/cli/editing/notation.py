@@ -17,7 +17,8 @@ _CALL_NAMES = {"queue": "enqueue"}
 _ARROWS = ("→", "->")
 # A string in Python's or typographic quotes, an arrow, or any other character.
 _PIECE = re.compile(r'"(?:[^"\\]|\\.)*"|' r"'(?:[^'\\]|\\.)*'|“[^”]*”|‘[^’]*’|→|->|.", re.DOTALL)
-_OPTIONS_OF_EXECUTE = ("--resume", "--json", "--no-redirect", "-s", "--timeout", "-h", "--help")
+_OPTIONS_OF_EXECUTE = ("--resume", "--json", "--no-redirect", "-s", "--secret", "--timeout", "-h",
+                       "--help")
 _CALL = re.compile(r"\s*[^\W\d]\w*\(")
 _PLAIN_QUOTES = str.maketrans("“”„‘’", "\"\"\"''")
 _FORM = 'that is written queue("text"), dequeue() or request_log(), with -> between several'
@@ -54,7 +55,7 @@ def _command_place(argv: list[str]) -> int:
     while place < len(argv) and argv[place].startswith("-") and argv[place] != "--":
         word = argv[place]
         has_value = word == "-s" or len(word) > 2 and any(
-            option.startswith(word) for option in ("--servers", "--timeout"))
+            option.startswith(word) for option in ("--servers", "--secret", "--timeout"))
         place += 2 if has_value else 1
     return place
 

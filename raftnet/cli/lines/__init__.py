@@ -1,1 +1,1 @@
-"""Streams of messages, one per line: `enqueue -` and `dequeue --follow`."""
+"""The commands that stream stdin or stdout: `enqueue -`, `dequeue --follow` and `pipe`."""

@@ -1,0 +1,69 @@
+"""pipe: copies stdin to a node and the node's bytes to stdout, like `nc -N`, but through TLS if
+there is a credential. Each direction has its own thread, so a full one never blocks the other."""
+
+import contextlib
+import os
+import select
+import socket
+import threading
+
+from raftnet.cli.lines.lineinput import stdin_descriptor
+from raftnet.cli.output import Output
+from raftnet.client.blocking.connection import READ_BYTES, open_socket
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.networkerrors import describe_os_error
+from raftnet.errors import FrameError, NoAnswerError, RaftnetError
+
+
+class Pipe:
+    """A connection to the endpoint's first node. Raises RefusedError or NoAnswerError."""
+
+    def __init__(self, endpoint: Endpoint, deadline: float) -> None:
+        self._address = endpoint.address
+        self._stdin = stdin_descriptor()
+        self._stdin_error: OSError | None = None
+        self._tls_lock = threading.Lock()
+        try:
+            self._socket, self._tls = open_socket(endpoint, deadline)
+        except (OSError, FrameError) as error:
+            raise NoAnswerError(f"{self._address}: {describe_os_error(error)}", True) from error
+
+    def run(self, output: Output) -> None:
+        """Copy both ways until the node closes the connection. Raises RaftnetError, or the OSError
+        of `output`."""
+        with self._socket:
+            self._socket.setblocking(True)
+            threading.Thread(target=self._send, name="pipe", daemon=True).start()
+            while data := self._receive():
+                if self._tls is not None:
+                    with self._tls_lock:
+                        data = self._tls.decrypt(data)
+                output.write(data)
+        if self._stdin_error is not None:
+            raise RaftnetError(f"cannot read stdin: {self._stdin_error.strerror}")
+
+    def _receive(self) -> bytes:
+        try:
+            return self._socket.recv(READ_BYTES)
+        except OSError as error:
+            raise RaftnetError(f"{self._address}: {describe_os_error(error)}; the output may be "
+                               "incomplete") from error
+
+    def _send(self) -> None:
+        with contextlib.suppress(OSError, FrameError):      # `run` sees the connection's end too
+            while data := self._read_stdin():
+                if self._tls is not None:
+                    with self._tls_lock:
+                        data = self._tls.encrypt(data)
+                self._socket.sendall(data)
+            self._socket.shutdown(socket.SHUT_WR)
+
+    def _read_stdin(self) -> bytes:
+        while True:
+            try:
+                return os.read(self._stdin, READ_BYTES)
+            except BlockingIOError:
+                select.select([self._stdin], [], [])
+            except OSError as error:
+                self._stdin_error = error
+                return b""
