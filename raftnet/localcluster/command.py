@@ -12,20 +12,25 @@ import argparse
 import contextlib
 import os
 import re
+import shlex
 import signal
 import sys
 import time
+from collections.abc import Sequence
 
 from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND, IS_CHECKOUT
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.paths import read_path
+from raftnet.input.redaction import hide_tokens
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.words import meant_words, names_of
 from raftnet.localcluster import rollingrestart
 from raftnet.localcluster.processes import (
     HOST, ROOT, LocalCluster, NodeProcess, default_directory, port_is_taken)
-from raftnet.localcluster.webprocess import DEFAULT_PORT, WebProcess, choose_port
+from raftnet.localcluster.webprocess import DEFAULT_PORT, WebProcess, choose_port, secret_options
 from raftnet.raft.membership import QUORUM_RULE_NAMES
+from raftnet.security import SECRET_VARIABLE
+from raftnet.security.credentials import is_url
 from raftnet.storage.damage import readable_membership
 from raftnet.storage.defaultpaths import relative_path_warning
 from raftnet.storage.disk import Disk
@@ -52,8 +57,9 @@ _WEB_IS_OPEN = "raftnet web: open "     # what it says first, and this program i
 class Terminal:
     """What this program says, and the nodes' lines between it."""
 
-    def __init__(self, verbose: bool):
+    def __init__(self, verbose: bool, said: Sequence[str] = ()):
         self._verbose = verbose
+        self._said = said                       # warnings that each process would repeat
         self._read_to: dict[str, int] = {}      # by node's address: how far its log was shown
 
     def say(self, text: str = "") -> None:
@@ -73,7 +79,7 @@ class Terminal:
         data = data[:data.rfind(b"\n") + 1]
         self._read_to[node.address] = self._read_to.get(node.address, 0) + len(data)
         lines = [line for line in data.decode("utf-8", "replace").splitlines()
-                 if self._verbose or is_shown(line)]
+                 if self._verbose or is_shown(line) and not line.endswith(tuple(self._said))]
         if lines:
             self.say("\n".join(lines))
 
@@ -151,6 +157,8 @@ class Runner:
                   else CLIENT_COMMAND)
         if [int(address.rpartition(":")[2]) for address in cluster.addresses] != DEFAULT_PORTS:
             client += f" -s {','.join(cluster.addresses)}"
+        if secrets := secret_options(cluster):
+            client += f" {shlex.join(secrets)}"
         say()
         say(f"raftnet: ready, {leader.address} leads. In a second terminal:")
         say(f"  {client} enqueue hello world")
@@ -158,7 +166,13 @@ class Runner:
         say(f"  {client} status")
         say(f"  kill -9 {leader.pid}        the leader; then the same commands again, and start it "
             "with its line above")
-        if self._web:
+        if self._web and secrets:
+            say(f"  {client} token create me")
+            say("That prints raftnet://TOKEN@..., a URL for RAFTNET_URL. The web process needs its "
+                "TOKEN:")
+            say(f"  curl -u :TOKEN -d hello {self._web.address}/queues/jobs")
+            say(f"In a browser: http://{self._web.address}/ (any user name, TOKEN as the password)")
+        elif self._web:
             say(f"  curl -d hello {self._web.address}/queues/jobs")
             say(f"In a browser: http://{self._web.address}/")
         say("Ctrl-C here stops all nodes.")
@@ -237,7 +251,8 @@ def _ending(node: NodeProcess) -> str:
 def build_cluster(arguments: argparse.Namespace) -> LocalCluster:
     """The nodes; one without a directory joins a cluster that exists without it."""
     cluster = LocalCluster(arguments.nodes, arguments.port, arguments.data,
-                           ["--quorum", arguments.quorum] if arguments.quorum else [], False)
+                           ["--quorum", arguments.quorum] if arguments.quorum else [], False,
+                           secret=arguments.secret)
     existing = {}
     for address in cluster.addresses:
         if os.path.exists(os.path.join(cluster.data_of(address), IDENTITY_NAME)):
@@ -261,15 +276,18 @@ def main(argv: list[str]) -> int:
     arguments.data = arguments.data or default_directory(
         [f"{HOST}:{arguments.port + place}" for place in range(arguments.nodes)],
         lambda data: print(f"{_PROGRAM}: {relative_path_warning(data)}", file=sys.stderr))
+    arguments.secret = [os.path.abspath(path) for path in
+                        arguments.secret or [os.environ.get(SECRET_VARIABLE)] if path]
     try:
         if arguments.command == "restart":
             rollingrestart.ask(arguments.data, lambda line: print(line, flush=True))
             return 0
+        warnings = _check_secrets(arguments.secret)
         with contextlib.ExitStack() as stack:
             cluster = stack.enter_context(build_cluster(arguments))
             web = None if arguments.no_web else stack.enter_context(
                 WebProcess(cluster, choose_port(arguments.web_port)))
-            runner = Runner(cluster, Terminal(arguments.verbose), arguments.restart, web)
+            runner = Runner(cluster, Terminal(arguments.verbose, warnings), arguments.restart, web)
 
             def on_signal(number, frame):
                 runner.stopping = True
@@ -287,9 +305,23 @@ def main(argv: list[str]) -> int:
             finally:
                 runner.stop()
     except (RaftnetError, OSError) as error:
-        print(f"{_PROGRAM}: {error}", file=sys.stderr)
+        print(f"{_PROGRAM}: {hide_tokens(str(error))}", file=sys.stderr)
         return 1
     return 0
+
+
+def _check_secrets(paths: list[str]) -> list[str]:
+    """Print the warnings about these secret files, and return them. Raises MalformedError."""
+    if not paths:
+        return []
+    import logging
+
+    from raftnet.security.secret import read_secret     # importing hashlib is slow
+    warnings = [secret.warning for secret in map(read_secret, paths) if secret.warning]
+    for warning in warnings:
+        print(f"{_PROGRAM}: {warning}", file=sys.stderr)
+    logging.getLogger("raftnet").addFilter(lambda record: record.getMessage() not in warnings)
+    return warnings
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -312,6 +344,10 @@ def _parser() -> argparse.ArgumentParser:
                         "majority)")
     parser.add_argument("--restart", action="store_true",
                         help="start a node that died again by itself")
+    parser.add_argument("--secret", metavar="FILE", type=_secret_path, action="append",
+                        help="secure the nodes and the web process with this file from `raftnet "
+                        "secret new`; twice (new, then old) while the secret is being changed "
+                        f"(default: ${SECRET_VARIABLE})")
     web = parser.add_mutually_exclusive_group()
     web.add_argument("--web-port", metavar="PORT", type=_whole(1, PORT_MAX),
                      help="where the web process serves curl and browsers (default: "
@@ -326,6 +362,12 @@ def _path(text: str) -> str:
         return read_path(text)
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
+
+
+def _secret_path(text: str) -> str:
+    if not text or is_url(text):
+        raise argparse.ArgumentTypeError("the path of a secret file is needed")
+    return _path(text)
 
 
 def _whole(low: int, high: int):

@@ -1,5 +1,6 @@
 """The web process beside the nodes of a localcluster."""
 
+import itertools
 import os
 import shlex
 import sys
@@ -32,7 +33,8 @@ class WebProcess(NodeProcess):
         plots = [] if cluster.directory == default_directory(cluster.addresses) else [
             "--plots", os.path.join(cluster.directory, f"web-{port}.plots")]
         super().__init__(
-            address, ["-s", ",".join(cluster.addresses), "--listen", address, *plots],
+            address, ["-s", ",".join(cluster.addresses), "--listen", address, *plots,
+                      *secret_options(cluster)],
             os.path.join(cluster.directory, "web.log"))
 
     @property
@@ -54,6 +56,12 @@ class WebProcess(NodeProcess):
             wait_until(lambda: self.log_text() or not self.running, STOP_S,
                        "the web process begins")
             self.interrupt()
+
+
+def secret_options(cluster: LocalCluster) -> list[str]:
+    """Return the --secret options of the cluster's nodes."""
+    return [word for pair in itertools.pairwise(cluster.arguments) if pair[0] == "--secret"
+            for word in pair]
 
 
 def choose_port(wanted: int | None) -> int:

@@ -1,6 +1,7 @@
 """What `zattd` does: a raftnet node runs as the settings say, and serves zatt's own clients too."""
 
 import os
+import shlex
 import sys
 from typing import NoReturn
 
@@ -32,14 +33,16 @@ def run(words: list[str]) -> NoReturn:
         _check_options(plan.options)
     except MalformedError as error:
         parser.error(str(error))
-    if not plan.insecure and not is_loopback(parse_address(plan.address)[0]):
-        parser.error(f"{plan.address} is not a loopback address, and nodes do not check who "
-                     'connects: add --insecure, or "insecure": true to the file, if you trust '
-                     "everybody who can reach it")
+    secrets = [option for option in plan.options if option.startswith("--secret=")]
+    if not (plan.insecure or secrets or is_loopback(parse_address(plan.address)[0])):
+        parser.error(f"{plan.address} is not a loopback address, so this node needs a secret: run "
+                     "`raftnet secret new FILE` once and add --secret FILE on every node, or add "
+                     '--insecure (or "insecure": true in the file) if you trust everybody who can '
+                     "reach it")
     if any(os.path.isfile(os.path.join(plan.storage, name)) for name in _OF_ZATT):
         print(f"zattd: {plan.storage} has the data of a zatt node, which stays as it is and is not "
               f"read. When the cluster runs, this copies it there: {CLIENT_COMMAND} zatt import "
-              f"{plan.storage} -s {plan.address}", file=sys.stderr)
+              f"{shlex.join([plan.storage, '-s', plan.address, *secrets])}", file=sys.stderr)
     run_node([plan.address, *(["--cluster", ",".join(plan.founders)] if len(plan.founders) > 1
                               else []),
               "--data", os.path.join(plan.storage, directory_name(plan.address)),

@@ -26,6 +26,7 @@ from raftnet.input.addresses import read_addresses
 from raftnet.input.jsontext import read_json
 from raftnet.input.paths import read_path
 from raftnet.input.repeats import RepeatWarningParser
+from raftnet.security import SECRET_VARIABLE
 from raftnet.server.configfile import read_founder, read_object
 from raftnet.wire.address import format_address, parse_address
 
@@ -49,6 +50,7 @@ class Layer:
     debug: bool | None = None
     insecure: bool | None = None
     members: dict[str, str] = field(default_factory=dict)   # addresses by id, or by place from 0
+    secrets: list[str] = field(default_factory=list)        # paths, the newest first
     has_ids: bool = False
     has_own: bool = False                                   # this node is among them
     others: list[str] = field(default_factory=list)         # more options of a node
@@ -88,8 +90,11 @@ def parser() -> argparse.ArgumentParser:
         help="of another node, with --remote-port behind it; once for each")
     add("--remote-port", metavar="N", type=int, action="append", default=[])
     add("--debug", action="store_true", help="log acknowledgements too")
-    add("--insecure", action="store_true", help="allow an address other than loopback: everybody "
-        "who can reach it is trusted")
+    add("--secret", metavar="FILE", action="append", default=[], help="the cluster's secret file, "
+        "from `raftnet secret new`: require TLS and a token; twice (new, then old) while the "
+        f"secret is being changed (default: ${SECRET_VARIABLE})")
+    add("--insecure", action="store_true", help="trust everybody who can reach this node: allows "
+        "an address other than loopback without --secret, and zatt's own client with it")
     return made
 
 
@@ -100,7 +105,7 @@ def read(arguments: argparse.Namespace, others: list[str], environment: Mapping[
     typed = Layer(arguments.id, *_place(arguments.address, arguments.port), arguments.storage,
                   arguments.debug or None, arguments.insecure or None,
                   _remotes(arguments.remote_address, arguments.remote_port,
-                           "--remote-address", "--remote-port"))
+                           "--remote-address", "--remote-port"), arguments.secret)
     around = _of_environment(environment)
     saved = _of_file(arguments.config or environment.get("ZATT_PATH_CONF"),
                      around.storage or STORAGE, bool(typed.members or around.members), say)
@@ -114,9 +119,11 @@ def read(arguments: argparse.Namespace, others: list[str], environment: Mapping[
                        next((each.port for each in layers if each.port is not None), None))
     storage = next((each.storage for each in layers if each.storage), STORAGE)
     insecure = next((each.insecure for each in layers if each.insecure is not None), False)
+    secrets = next((each.secrets for each in layers if each.secrets), [])
     # The last value of an option counts, so the environment comes first.
     options = [*(_DEBUG if around.debug and saved.debug is None else ()), *saved.others,
-               *(_DEBUG if saved.debug or typed.debug else ()), *others]
+               *(_DEBUG if saved.debug or typed.debug else ()), *others,
+               *(f"--secret={path}" for path in secrets)]
     return Plan(address, sorted({address, *members.members.values()}), read_path(storage),
                 insecure, options)
 
@@ -216,7 +223,8 @@ def _of_environment(environment: Mapping[str, str]) -> Layer:
                  *_place(environment.get("ZATT_ADDRESS"), port),
                  environment.get("ZATT_STORAGE") or None,
                  environment.get("ZATT_DEBUG", "").lower() in _ON,
-                 environment.get("ZATT_INSECURE", "").lower() in _ON, remotes)
+                 environment.get("ZATT_INSECURE", "").lower() in _ON, remotes,
+                 [secret] if (secret := environment.get(SECRET_VARIABLE)) else [])
 
 
 def _port(name: str, value: object) -> int:
@@ -267,6 +275,11 @@ def _of_settings(settings: object) -> Layer:
             if not isinstance(value, str):
                 raise MalformedError(f'"storage" is the name of a folder, not {value!r}')
             found.storage = value
+        elif name == "secret" and value is not None:
+            found.secrets = value if isinstance(value, list) else [value]
+            if not all(isinstance(path, str) for path in found.secrets):
+                raise MalformedError('"secret" is the path of a secret file, or a list of them '
+                                     f"with the newest first, not {value!r}")
         elif name in ("debug", "insecure"):
             if not isinstance(value, bool):
                 raise MalformedError(f"{name!r} is true or false, not {value!r}")

@@ -97,7 +97,7 @@ FLOORS = {
     "raftnet.web": {"raftnet.web", "raftnet.server.descriptors", "raftnet.storage.defaultpaths"}
                    | _REPORT,
     "raftnet.zatt": {"raftnet.zatt"} | _CLIENT,
-    "raftnet.zatt.settings": {"raftnet.server.configfile"} | _INPUT,
+    "raftnet.zatt.settings": {"raftnet.server.configfile"} | _SECURITY,
     "raftnet.zatt.command": {"raftnet.zatt.settings", "raftnet.server",
                              "raftnet.storage.defaultpaths"} | _INPUT,
     "raftnet.cli.commands.zatt": {"raftnet.cli", "raftnet.zatt"} | _CLIENT,

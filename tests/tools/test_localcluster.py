@@ -29,8 +29,8 @@ ATTENTIVE = ("-c", "import sys; from raftnet.localcluster import command as loca
              "sys.exit(localcluster.main(sys.argv[1:]))")
 # The program, whose leader stays though the machine holds it up for a second.
 PATIENT = ("-c", "import sys; from raftnet.localcluster import command as localcluster; "
-           "real = localcluster.LocalCluster; localcluster.LocalCluster = lambda *given: "
-           "real(*given[:3], ['--heartbeat', '400ms'], *given[4:]); "
+           "real = localcluster.LocalCluster; localcluster.LocalCluster = lambda *given, **more: "
+           "real(*given[:3], ['--heartbeat', '400ms'], *given[4:], **more); "
            "sys.exit(localcluster.main(sys.argv[1:]))")
 
 

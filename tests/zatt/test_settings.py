@@ -210,6 +210,17 @@ class Starting(Case):
         self.save({"insecure": True})
         self.assertIn("--insecure", self.start("-a 203.0.113.1 -c zatt.conf")[0])
 
+    def test_a_secret_allows_any_address_and_only_one_source_counts(self):
+        self.enterContext(mock.patch.dict(os.environ, RAFTNET_SECRET_FILE="variable"))
+        for saved, line, files in (
+                (None, "", ["variable"]), ("file", "", ["file"]), (["a", "b"], "", ["a", "b"]),
+                ("file", "--secret new --secret old", ["new", "old"])):
+            self.save({"secret": saved})
+            self.assertEqual(self.start(f"-a 203.0.113.1 -c zatt.conf {line}")[0][3:],
+                             [f"--secret={file}" for file in files])
+        self.save({"secret": True})
+        self.assertRaisesRegex(MalformedError, "path of a secret file", self.read, "-c zatt.conf")
+
     def test_an_option_that_nobody_knows(self):
         self.save({"memry": "2G"})
         for line in ("-c zatt.conf", "--memry 2G"):
