@@ -181,7 +181,7 @@ class ClientTest(TokenCase):
 
     def test_a_forbidden_call_leaves_the_client_usable(self):
         writer, reader = self.client(), self.client(root.create_token(f"{self.name}-r", "read"))
-        self.assertEqual(reader.queue(self.name).describe(), reader.queue(self.name).describe())
+        self.assertEqual(reader.queue(self.name).leases(), writer.queue(self.name).leases())
         with reader.watch(queue=self.name) as events:
             self.assertEqual(next(events).version, 0)
             for call in (lambda: writer.queue("foreign").enqueue("a"), writer.tokens,

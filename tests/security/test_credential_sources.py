@@ -87,8 +87,9 @@ class SecrecyTest(unittest.TestCase):
 
     def test_no_error_shows_a_mistyped_token(self):
         for servers in (URL[:-1], URL[1:], URL[10:], URL.replace("//", "/"), URL.replace("@", ""),
-                        URL.replace("@", ":"), URL.replace("shop.", "shop"), URL.replace("a:1", "a"),
-                        URL.partition("@")[0], GIVEN.token, ["c:3", URL], [URL, "c:3"]):
+                        URL.replace("@", ":"), URL.replace("shop.", "shop"),
+                        URL.replace("a:1", "a"), URL.partition("@")[0], GIVEN.token,
+                        ["c:3", URL], [URL, "c:3"], f"{MAC}@a:1"):
             with self.subTest(servers), self.assertRaises(MalformedError) as raised:
                 Client(servers)
             self.assertNotIn(MAC, str(raised.exception))
