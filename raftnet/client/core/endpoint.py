@@ -14,12 +14,12 @@ from raftnet.client.core import logs
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_addresses
 from raftnet.input.redaction import hide_tokens
+from raftnet.security import SECRET_VARIABLE
 from raftnet.security.credentials import Credential, is_url, read_url
 from raftnet.wire import greeting
 
 SecretFiles = str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
 URL_VARIABLE = "RAFTNET_URL"
-SECRET_VARIABLE = "RAFTNET_SECRET_FILE"
 SERVERS_VARIABLE = "RAFTNET_SERVERS"
 SERVERS_DEFAULT = "127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003"
 
