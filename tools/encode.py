@@ -12,15 +12,18 @@ import argparse
 import functools
 import os
 import sys
+import time
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.cli.arguments import mark_literals, means_stdin
-from raftnet.cli.commands import cluster, execute, keys, log, messages, queues, stats, watch
+from raftnet.cli.commands import (cluster, execute, keys, log, messages, queues, security, stats,
+                                  watch)
 from raftnet.cli.exitstatus import INTERRUPTED, PIPE_CLOSED, REFUSED, WRONG_ARGUMENTS
 from raftnet.cli.lines.lineinput import read_lines
 from raftnet.cli.parsers import add_commands
 from raftnet.client.calls.transactions import encode_list
+from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE, endpoint_of
 from raftnet.client.transactions import split_document
 from raftnet.client.values import receipts
 from raftnet.client.values.checks import (COUNT_MAX, check_ids, check_request_bytes, key_name,
@@ -29,21 +32,23 @@ from raftnet.client.values.settings import setting_value
 from raftnet.client.values.statistics import encode_question
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RaftnetError
-from raftnet.wire import commands, greeting, kvcommands, queuecommands, requests
+from raftnet.input.redaction import hide_tokens
+from raftnet.wire import auth, commands, greeting, kvcommands, queuecommands, requests, tokens
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.joining import CHANGE_REMOVE, CHANGE_SET, CHANGE_TRANSFER, encode_change
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.snapshots import PART_BYTES_MAX, encode_read_snapshot, encode_take_snapshot
 from raftnet.wire.watches import encode_watch
 
-PAGE_LIMIT = 1_000              # queues or keys
+PAGE_LIMIT = 1_000              # queues, keys or tokens
 LOG_LIMIT = 10_000
 REQUEST_ID_MAX = 2 ** 32 - 1
 U64_MAX = 2 ** 64 - 1
 
 _EPILOG = """\
-Two commands more: hello, a client's greeting, answered with the node's own; and part INDEX OFFSET
-COUNT, some bytes of the snapshot up to that entry.
+Three more commands: hello, a client's greeting, answered with the node's own; part INDEX OFFSET
+COUNT, some bytes of the snapshot up to that entry; and auth, the token of RAFTNET_URL or
+RAFTNET_SECRET_FILE. The output of auth is secret. `raftnet pipe` sends its own AUTH.
 
   python3 tools/encode.py enqueue hello | nc -q1 127.0.0.1 5001 | python3 tools/decode.py
   python3 tools/encode.py --hex enqueue hello      for the eye; tools/decode.py --hex reads it
@@ -185,6 +190,26 @@ def _execute(words: argparse.Namespace) -> tuple[int, bytes]:
     return _request(words, [command])
 
 
+def _create_token(words: argparse.Namespace) -> tuple[int, bytes]:
+    role, prefix = auth.Role[words.role.upper()], short_text(words.prefix, "--prefix")
+    expires_ms = 0
+    if words.expires is not None:
+        expires_ms = round(time.time() * 1000) + milliseconds(words.expires, "--expires")
+    _check_token(words.name, role, prefix)
+    return _request(words, [tokens.encode_token_put(words.name, role, prefix, expires_ms,
+                                                    int.from_bytes(os.urandom(4)))])
+
+
+def _revoke_token(words: argparse.Namespace) -> tuple[int, bytes]:
+    _check_token(words.name, auth.Role.READ, b"")
+    return _request(words, [tokens.encode_token_delete(words.name)])
+
+
+def _check_token(name: str, role: auth.Role, prefix: bytes) -> None:
+    if rule := tokens.why_invalid(name, role, prefix):
+        raise MalformedError(hide_tokens(f"token {name!r}: {rule}"))
+
+
 # --- reads
 
 
@@ -222,6 +247,10 @@ def _get(words: argparse.Namespace) -> tuple[int, bytes]:
 def _list_keys(words: argparse.Namespace) -> tuple[int, bytes]:
     prefix = short_text(words.prefix, "PREFIX")
     return _read(words, kvcommands.encode_kv_list(prefix, limit=PAGE_LIMIT))
+
+
+def _list_tokens(words: argparse.Namespace) -> tuple[int, bytes]:
+    return _read(words, tokens.encode_tokens(limit=PAGE_LIMIT))
 
 
 def _read(words: argparse.Namespace, command: bytes) -> tuple[int, bytes]:
@@ -275,6 +304,13 @@ def _hello(words: argparse.Namespace) -> tuple[int, bytes]:
     return Kind.HELLO, greeting.BODY
 
 
+def _auth(words: argparse.Namespace) -> tuple[int, bytes]:
+    credentials = endpoint_of(None).credentials
+    if not credentials:
+        raise RaftnetError(f"auth needs a token: set {URL_VARIABLE} or {SECRET_VARIABLE}")
+    return Kind.AUTH, auth.encode_auth(credentials[0].token)
+
+
 _ENCODERS = {
     messages.enqueue: _enqueue,
     messages.dequeue: _dequeue,
@@ -306,8 +342,12 @@ _ENCODERS = {
     cluster.remove: _remove,
     cluster.transfer: _transfer,
     cluster.snapshot: _snapshot,
+    security.create_token: _create_token,
+    security.list_tokens: _list_tokens,
+    security.revoke_token: _revoke_token,
     _part: _part,
     _hello: _hello,
+    _auth: _auth,
 }
 
 
@@ -324,8 +364,8 @@ def parse(argv: list[str]) -> argparse.Namespace:
     before = argparse.ArgumentParser(parents=[options], add_help=False, prog="encode.py")
     before.add_argument("command", nargs=argparse.REMAINDER)
     words, _ = before.parse_known_args(argv)
-    if words.command == ["hello"]:      # no command of mqclient, which always greets
-        words.action = _hello
+    if words.command in (["hello"], ["auth"]):      # mqclient sends these by itself
+        words.action = _hello if words.command == ["hello"] else _auth
         return words
     if words.command[:1] == ["part"]:   # of a backup, which asks for many
         part = argparse.ArgumentParser(prog="encode.py part", parents=[options])

@@ -6,10 +6,12 @@ import os
 import subprocess
 import sys
 import tempfile
+import time
 import unittest
 from types import ModuleType
+from unittest import mock
 
-from raftnet.errors import ErrorCode, FrameError
+from raftnet.errors import ErrorCode, FrameError, RaftnetError
 from raftnet.raft import types
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import (auth, commands, joining, kvcommands, queuecommands, queueresults,
@@ -119,6 +121,10 @@ class Words(unittest.TestCase):
                 (["watch", "prefix", "", "--local", "h:1"], 'WATCH id 1: local prefix "" from 0'),
                 (["log", "--from", "5", "--limit", "6"], "LOG id 1: from 5 limit 6"),
                 (["log", "--local", "127.0.0.1:5001"], "LOG id 1: local from 1 limit 10000"),
+                (["token", "create", "shop", "--prefix", "a"],
+                 f"REQUEST id 1: {none}token_put shop role write prefix a"),
+                (["token", "revoke", "shop"], f"REQUEST id 1: {none}token_delete shop"),
+                (["token", "list"], "READ id 1: tokens limit 1000"),
                 (["status"], "STATUS id 1"),
                 (["stats"], "STATISTICS id 1: queues 20 by ready"),
                 (["stats", "-n", "5", "--sort", "name", "--backlog", "--prefix", "a", "--find",
@@ -145,6 +151,21 @@ class Words(unittest.TestCase):
             line, = decode(frame)
             self.assertTrue(line.endswith("commands 1: dequeue default 1 wait 2500 ms"), line)
             self.assertNotIn("session none", line)
+
+    def test_tokens(self):
+        with mock.patch.object(time, "time", return_value=1_000):
+            line, = decode(encoded("token", "create", "ops", "--role", "admin", "--expires", "1m"))
+        self.assertTrue(line.endswith("token_put ops role admin expires 1060000 ms"), line)
+        for words in (["create", "é" * 200], ["revoke", ""], ["revoke", "a" * 256]):
+            with self.assertRaisesRegex(RaftnetError, "a token's name has 1 to 63"):
+                encoded("token", *words)
+
+    def test_auth_takes_its_token_from_the_environment(self):
+        token = f"shop.{TOKEN_ID}{MAC}"
+        with mock.patch.dict(os.environ, RAFTNET_URL=f"raftnet://{token}@127.0.0.1:1/{'0' * 32}"):
+            self.assertEqual(encoded("auth"), encode_frame(Kind.AUTH, 1, auth.encode_auth(token)))
+        with self.assertRaisesRegex(RaftnetError, "auth needs a token: set RAFTNET_URL"):
+            encoded("auth")
 
     def test_what_is_more_than_one_frame(self):
         for words in (["add", "h:1"], ["why"], ["backup", "x"]):
