@@ -1,21 +1,30 @@
 """`python3 -m tests.crash --rounds 25`: the long crash test, with a line a round."""
 
-import argparse
 import random
 import sys
+import unittest
 
 from raftnet.errors import RaftnetError
+from raftnet.input.repeats import RepeatWarningParser
 from tests.crash.run import ROUNDS, CrashFailure, CrashRun
+from tests.support.secretfiles import secret_file
 
 
 def main() -> int:
     """Exit status 0 only where everything held."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = RepeatWarningParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=25)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32),
                         help="of who is killed when; the rest is up to the machine")
+    parser.add_argument("--secret", action="store_true",
+                        help="secure the cluster with a new secret file; needs openssl")
     arguments = parser.parse_args()
-    run = CrashRun(arguments.seed, lambda text: print(text, flush=True))
+    try:
+        secret = secret_file() if arguments.secret else None
+    except unittest.SkipTest as why:
+        print(f"crash test with a secret SKIPPED: {why}")
+        return 0
+    run = CrashRun(arguments.seed, lambda text: print(text, flush=True), secret)
     print(f"crash test, seed {arguments.seed}", flush=True)
     try:
         run.run([ROUNDS[number % len(ROUNDS)] for number in range(arguments.rounds)])

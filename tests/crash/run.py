@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from raftnet.client import Client
+from raftnet.client import Client, Endpoint
 from raftnet.errors import NoAnswerError
 from tests.crash.history import History, violations
 from tests.support.load import LoadThread
@@ -39,7 +39,7 @@ class Worker(LoadThread):
     any two calls.
     """
 
-    def __init__(self, number: int, addresses: list[str], history: History,
+    def __init__(self, number: int, addresses: list[str] | Endpoint, history: History,
                  stop: threading.Event, seed: int, rest_s: float = 0.0):
         super().__init__(f"client {number}", stop)
         self.number = number
@@ -86,21 +86,24 @@ class Worker(LoadThread):
 
 
 class CrashRun:
-    """One run; `say(text)` hears of its progress. Raises CrashFailure."""
+    """One run; `say(text)` hears of its progress. `secret` is the nodes' secret file, if any.
+    Raises CrashFailure."""
 
-    def __init__(self, seed: int, say: Callable[[str], None] = lambda text: None):
+    def __init__(self, seed: int, say: Callable[[str], None] = lambda text: None,
+                 secret: str | None = None):
         self.seed = seed
         self.history = History()
         self.gaps_s: dict[str, float] = {}      # kind of round -> longest time without an answer
         self._random = random.Random(seed)
         self._say = say
+        self._secret = secret
         self._stop = threading.Event()
 
     def run(self, rounds: list[str]) -> None:
         """The rounds, then all at once, then the checks."""
-        with LocalCluster(3, status_s=ANSWER_S) as cluster:
+        with LocalCluster(3, status_s=ANSWER_S, secret=self._secret) as cluster:
             cluster.start()
-            workers = [Worker(number, cluster.addresses, self.history, self._stop,
+            workers = [Worker(number, cluster.endpoint, self.history, self._stop,
                               self._random.randrange(1 << 32)) for number in range(CLIENTS)]
             for worker in workers:
                 worker.start()
@@ -175,7 +178,7 @@ def check(cluster: LocalCluster, addresses: list[str], history: History,
     nodes at `addresses`, which are all that run, must be right. Raises CrashFailure."""
     problems = [f"{worker.name}: {worker.error!r}" for worker in workers
                 if worker.error is not None]
-    with Client(addresses, timeout_s=ANSWER_S) as client:
+    with Client(cluster.endpoint.at(addresses), timeout_s=ANSWER_S) as client:
         queue = client.queue(QUEUE)
         while messages := queue.dequeue_many(_DRAIN):
             history.deliver("drain", [(m.id, m.text) for m in messages])
