@@ -5,7 +5,7 @@
 stops them; `-s` measures running ones. The load comes from this one process (benchload.py).
 Machines are noisy: compare figures of one run, quote medians. What an operation is stands in
 benchworks.py; its latency is that of the request frame it travelled in. With `--delay` there is a
-line for each delay (benchdelay.py).
+line for each delay (benchdelay.py), and with `--versus-plain` one for each load (benchsecured.py).
 """
 
 import argparse
@@ -21,13 +21,14 @@ from collections.abc import Iterator
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.cli import arguments as kinds
-from raftnet.client.core.endpoint import endpoint_of
+from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE, Endpoint, endpoint_of
 from raftnet.errors import MalformedError, RaftnetError
+from raftnet.input.repeats import RepeatWarningParser
 from tools.measure.benchdelay import CLIENTS, MTU, OUTSTANDING, RUNS, measure_delays, parse_delays
 from tools.measure.benchload import measure
+from tools.measure.benchsecured import check_rights, compare, measure_local
 from tools.measure.benchworks import WITHOUT_BATCH, WORKS
 from tools.network.emulatednetwork import MTU_MAX, MTU_MIN
-from tools.processes import LocalCluster
 
 
 def reference() -> dict:
@@ -63,10 +64,11 @@ def reference() -> dict:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="bench.py", description=__doc__.split("\n")[0])
-    where = parser.add_mutually_exclusive_group(required=True)
-    where.add_argument("-s", "--servers", metavar="ADDRESS,...", type=kinds.server_list,
-                       help="of a running cluster")
+    parser = RepeatWarningParser(prog="bench.py", description=__doc__.split("\n")[0])
+    where = parser.add_mutually_exclusive_group(required=not os.environ.get(URL_VARIABLE))
+    where.add_argument("-s", "--servers", metavar="ADDRESS,...", type=kinds.servers,
+                       help="of a running cluster, or its raftnet:// URL "
+                       f"(default: ${URL_VARIABLE})")
     where.add_argument("--local", type=int, metavar="N", help="start N nodes on this machine")
     where.add_argument("--reference", action="store_true", help="measure this machine alone: "
                        "fdatasync of 256 bytes, a loopback round trip")
@@ -93,13 +95,22 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--delay", metavar="TIMES", help="with --local, as root: all on hosts of "
                         "an emulated network, first without a delay, then with each of these "
                         "one-way delays: 1ms,20ms,100ms; a line each")
-    parser.add_argument("--runs", type=int, default=RUNS, metavar="R", help="with --delay: the "
-                        "median of so many (default: %(default)s)")
+    parser.add_argument("--runs", type=int, default=RUNS, metavar="R", help="with --delay or "
+                        "--versus-plain: the median of so many (default: %(default)s)")
     parser.add_argument("--mtu", type=kinds.size, default=MTU, metavar="SIZE", help="with "
                         "--delay: of a packet (default: %(default)s, as on loopback)")
     parser.add_argument("--send-buffer", type=kinds.size, default=0, metavar="SIZE", help="with "
                         "--delay: how far the kernel's send buffers grow, the end of "
                         "net.ipv4.tcp_wmem (default: as the system has it)")
+    parser.add_argument("--secret", metavar="FILE", type=kinds.secret_file, help="connect as root "
+                        "with this secret file; with --local, the nodes use it too (default: none "
+                        f"with --local, else the credential in ${URL_VARIABLE} or "
+                        f"${SECRET_VARIABLE})")
+    parser.add_argument("--token", action="store_true", help="with --local and --secret: connect "
+                        "with a write token that has a prefix, not as root")
+    parser.add_argument("--versus-plain", action="store_true", help="with --local: compare plain, "
+                        "root and a prefixed token in alternating runs; a line each for 1 client, "
+                        "64 clients and pipelined; needs --secret or openssl")
     parser.add_argument("--json", action="store_true", help="one line, as by default")
     return parser
 
@@ -113,6 +124,12 @@ def _check(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> No
         parser.error("--payload is 0 to 1048576 bytes, --seconds above 0, --warmup not below it")
     if arguments.batch > 1 and arguments.work in WITHOUT_BATCH:
         parser.error(f"--batch is of messages: --work {arguments.work} has none")
+    if arguments.token and not (arguments.local and arguments.secret and not arguments.delay):
+        parser.error("--token needs --local N and --secret FILE, and no --delay")
+    if arguments.versus_plain and (not arguments.local or arguments.delay or arguments.token
+                                   or arguments.clients or arguments.outstanding):
+        parser.error("--versus-plain needs --local N and chooses its own loads: leave out "
+                     "--clients, --outstanding, --token and --delay")
     if not arguments.delay:
         arguments.clients = arguments.clients or CLIENTS
         arguments.outstanding = arguments.outstanding or OUTSTANDING
@@ -128,16 +145,19 @@ def _check(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> No
 
 
 def _results(arguments: argparse.Namespace) -> Iterator[dict]:
+    endpoint_of(Endpoint(()), secret=arguments.secret)  # report a bad file before any node starts
     if arguments.reference:
         yield reference()
     elif arguments.delay:
         yield from measure_delays(arguments)
+    elif arguments.versus_plain:
+        yield from compare(arguments)
     elif arguments.local:
-        with LocalCluster(arguments.local).start() as cluster:
-            pids = [cluster.node(address).pid for address in cluster.addresses]
-            yield measure(cluster.endpoint, pids, arguments)
+        yield measure_local(arguments, arguments.secret, arguments.token)
     else:
-        yield measure(endpoint_of(arguments.servers), [], arguments)
+        endpoint = endpoint_of(arguments.servers, secret=arguments.secret)
+        check_rights(endpoint)
+        yield measure(endpoint, [], arguments)
 
 
 def main() -> int:

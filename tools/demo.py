@@ -9,6 +9,8 @@ On failure the logs are kept, and the last line says where. It takes some five s
 With --netem all of it happens over a network that delays, loses, damages, doubles and reorders
 packets: between seven hosts of netem.py, so that this machine's own network stays as it is. That
 takes some nine minutes, half of it for the six to join at round trips of 2 s and more.
+
+With --secret, all connections use TLS and the client is root.
 """
 
 import argparse
@@ -27,7 +29,9 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.cli.arguments import path
 from raftnet.client import Client
+from raftnet.client.core.endpoint import SECRET_VARIABLE, Endpoint, endpoint_of
 from raftnet.errors import MalformedError, RaftnetError
+from raftnet.input.repeats import RepeatWarningParser
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.report.entries import entry_lines
 from raftnet.wire.address import PORT_MAX, parse_address
@@ -36,7 +40,7 @@ from tools.netem import count_text
 from tools.network.emulatednetwork import Network
 from tools.network.linkprofile import LinkProfile
 from tools.processes import (READY_S, ROOT, LocalCluster, NodeProcess, check_digests,
-                             port_is_taken, wait_until)
+                             own_environment, port_is_taken, wait_until)
 
 NODES = 6
 QUORUM_RULE = "half-rounded-up-plus-one"
@@ -54,10 +58,11 @@ class Demo:
     """One demonstration; `run` raises RaftnetError at the first thing that does not hold."""
 
     def __init__(self, cluster: LocalCluster, ctrl_c: bool, is_bad: bool = False,
-                 counts: Callable[[], str] = lambda: "", seed: int = 0):
+                 counts: Callable[[], str] = lambda: "", seed: int = 0, secret: str | None = None):
         self._chance = random.Random(seed)
         self._cluster = cluster
         self._ctrl_c = ctrl_c
+        self._secret = secret
         self._ready_s = PATIENCE_S if is_bad else READY_S
         self._client_s = PATIENCE_S if is_bad else CLIENT_S
         self._counts = counts           # of packets, in words
@@ -142,13 +147,15 @@ class Demo:
         raise RaftnetError(f"step {self._step}: mqclient ended with status {done.returncode}")
 
     def _run_mqclient(self, words: tuple[str, ...]) -> subprocess.CompletedProcess:
+        if self._secret:
+            words = ("--secret", self._secret, *words)
         if self._client_s != CLIENT_S:
             words = ("--timeout", f"{self._client_s:g}", *words)
         print(f"            $ {shlex.join(['python3', 'mqclient.py', *words])}", flush=True)
         try:
             done = subprocess.run([sys.executable, os.path.join(ROOT, "mqclient.py"), *words],
                                   stdin=subprocess.DEVNULL, capture_output=True, text=True,
-                                  timeout=2 * self._client_s)
+                                  env=own_environment(), timeout=2 * self._client_s)
         except subprocess.TimeoutExpired:
             raise RaftnetError(f"step {self._step}: mqclient did not end") from None
         for line in (done.stdout + done.stderr).splitlines():
@@ -370,14 +377,16 @@ def main(argv: list[str]) -> int:
     cluster = None
     with contextlib.ExitStack() as stack:
         try:
+            if secret := arguments.secret or os.environ.get(SECRET_VARIABLE) or None:
+                endpoint_of(Endpoint(()), secret=secret)    # report a bad file before nodes start
             hosts, counts = _prepare_network(arguments.netem, seed, stack)
             cluster = stack.enter_context(LocalCluster(
                 NODES, arguments.port, arguments.data, founders=False, hosts=hosts[:NODES],
-                ask_inside=bool(hosts)))
+                ask_inside=bool(hosts), secret=secret))
             _refuse_used(cluster)
             print(f"{NODES} servers, 1 client, seed {seed}; files and logs: {cluster.directory}",
                   flush=True)
-            Demo(cluster, arguments.ctrl_c, arguments.netem is not None, counts, seed).run()
+            Demo(cluster, arguments.ctrl_c, arguments.netem is not None, counts, seed, secret).run()
         except (RaftnetError, OSError) as error:
             kept = f"\nthe logs are kept: {cluster.keep()}/*.log" if cluster else ""
             print(f"\nFAILED: {error}{kept}", flush=True)
@@ -409,7 +418,7 @@ def _refuse_used(cluster: LocalCluster) -> None:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
+    parser = RepeatWarningParser(
         prog="demo.py", description="A cluster's life from start to end: 6 servers and a client "
         "on this machine. Exit status 0 only if every step held.")
     parser.add_argument("--ctrl-c", action="store_true",
@@ -424,6 +433,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--seed", metavar="N", type=int,
                         help="seed for the choice of nodes and for the faults of --netem "
                         "(default: random)")
+    parser.add_argument("--secret", metavar="FILE", type=path,
+                        help="secure the cluster with this file from `raftnet secret new` "
+                        f"(default: ${SECRET_VARIABLE}, else no TLS)")
     return parser
 
 

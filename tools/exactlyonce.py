@@ -25,7 +25,8 @@ from raftnet.cli.arguments import path, wait
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
 from tools.exactlyonceworker import SOURCE, SUM, TARGET
-from tools.processes import ROOT, LocalCluster, NodeProcess, check_digests, die_with_parent
+from tools.processes import (ROOT, LocalCluster, NodeProcess, check_digests, die_with_parent,
+                             own_environment)
 
 WORKER_PROGRAM = os.path.join(ROOT, "tools", "exactlyonceworker.py")
 LOOK_S = 0.05               # between two looks at queue and processes
@@ -54,6 +55,7 @@ class WorkerProcess:
         with open(self._log_path, "ab") as log:
             self._process = subprocess.Popen(
                 self._command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                env=own_environment(),
                 preexec_fn=die_with_parent if sys.platform == "linux" else None)
 
     def kill(self) -> None:

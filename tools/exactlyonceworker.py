@@ -61,7 +61,7 @@ def move(client: Client, messages: list[LeasedMessage]) -> tuple[int, int]:
 def main() -> int:
     """Work until killed."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("servers", help="addresses of the cluster's nodes")
+    parser.add_argument("servers", help="addresses of the cluster's nodes, or a raftnet:// URL")
     parser.add_argument("--lease", type=wait, default=3.0, metavar="TIME",
                         help="until a message comes back (default: %(default)s)")
     parser.add_argument("--batch", type=int, default=10, metavar="N",

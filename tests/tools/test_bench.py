@@ -70,6 +70,11 @@ class ArgumentsTest(unittest.TestCase):
                 (["--delay", "1ms", "--local", "3", "--mtu", "100"], "--mtu is 1280 to 65535"),
                 (["--delay", "1ms", "--local", "3", "--runs", "0"], "--runs must be 1 or more"),
                 (["--local", "3", "--clients", "0"], "--clients must be 1 or more"),
+                (["--local", "1", "--token"], "--token needs --local N and --secret"),
+                (["-s", "127.0.0.1:1", "--versus-plain"], "--versus-plain needs --local"),
+                (["--local", "1", "--versus-plain", "--clients", "2"], "leave out --clients"),
+                (["--local", "1", "--sec", "soon"], "argument --seconds"),
+                ([], "one of the arguments -s/--servers"),
                 (["--local", "0"], "--local must be 1 or more"),
                 (["--local", "1", "--work", "cas", "--batch", "2"], "--work cas has none"),
                 (["--local", "3", "--warmup", "-1"], "1h30m or 250ms")):

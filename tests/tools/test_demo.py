@@ -1,6 +1,7 @@
 """The demonstration, once."""
 
 import contextlib
+import glob
 import io
 import os
 import subprocess
@@ -13,8 +14,9 @@ from unittest import mock
 from raftnet.errors import RaftnetError
 from raftnet.raft.entry import encode_entry
 from tests.support import forks
+from tests.support.secretfiles import secret_file
 from tests.thorough import only_thorough
-from tools.demo import LEADERS_MAX, NODES, Demo
+from tools.demo import LEADERS_MAX, NODES, Demo, _parser
 from tools.processes import ROOT
 
 setUpModule = forks.instead_of_starts
@@ -36,6 +38,24 @@ class Demonstration(unittest.TestCase):
         for words in ("10. Ctrl-C to all servers", "all steps held", "NOT_LEADER",
                       "heartbeat received from leader", "all 6 have digest", "seed 1;"):
             self.assertIn(words, done.stdout)
+
+    @only_thorough
+    def test_with_a_secret_and_the_url_of_another_cluster(self):
+        with (tempfile.TemporaryDirectory() as directory, mock.patch.dict(
+                os.environ, RAFTNET_SECRET_FILE=secret_file(), RAFTNET_URL="raftnet://damaged@")):
+            done = self.run_demo("--seed", "1", "--data", directory)
+            secured = glob.glob(os.path.join(directory, "*", "secured"))
+        self.assertEqual((done.returncode, done.stderr), (0, ""), done.stdout)
+        self.assertEqual(len(secured), NODES)
+
+    def test_a_missing_secret_file_is_reported_before_any_node_starts(self):
+        done = self.run_demo("--secret", "/no/such.secret")
+        self.assertEqual((done.returncode, done.stderr), (1, ""))
+        self.assertRegex(done.stdout, r"\A\nFAILED: cannot read the secret file .*\n\Z")
+
+    def test_abbreviations_of_seed(self):
+        for option in ("--s", "--se"):
+            self.assertEqual(_parser().parse_args([option, "7"]).seed, 7)
 
     def test_a_network_that_is_none(self):
         done = self.run_demo("--netem", "delay soon")

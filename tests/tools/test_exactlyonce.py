@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import os
 import sys
 import unittest
 from unittest import mock
@@ -22,7 +23,8 @@ class RunTest(unittest.TestCase):
             "--messages", "300", "--batch", "10", "--workers", "2", "--kill-every", "0.2",
             "--kills-min", "2", "--lease", "1", "--seed", "1"])
         check_arguments(parser, arguments)
-        figures = ExactlyOnceRun(arguments).run()
+        with mock.patch.dict(os.environ, RAFTNET_SECRET_FILE="/of/another/cluster"):
+            figures = ExactlyOnceRun(arguments).run()
         self.assertEqual(figures["messages"], 300)
         self.assertGreaterEqual(figures["worker_kills"], 1)
         self.assertGreaterEqual(figures["node_kills"], 1)

@@ -103,7 +103,8 @@ def _run(arguments: argparse.Namespace, delay_s: float, clients: int, outstandin
     count = arguments.local
     with Network(count + 1, profile, mtu=arguments.mtu) as net, net.hosts[count].inside():
         buffer_bytes = _set_send_buffers(net, arguments.send_buffer)
-        with LocalCluster(count, hosts=net.hosts[:count], ask_inside=True) as cluster:
+        with LocalCluster(count, hosts=net.hosts[:count], ask_inside=True,
+                          secret=arguments.secret) as cluster:
             cluster.start(READY_S + _STARTS_DELAYS * delay_s)
             pids = [node.pid for node in cluster.nodes]
 

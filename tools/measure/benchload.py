@@ -17,11 +17,11 @@ from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.session import RETRY_HERE, ClientSession
-from raftnet.errors import RaftnetError
+from raftnet.errors import RaftnetError, RefusedError
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tools.measure import benchworks
-from tools.measure.dialer import dial
+from tools.measure.dialer import dial_node
 
 _LEADER_WAIT_S = 15.0
 _NODE_WAIT_S = 1.0
@@ -35,14 +35,18 @@ _PATIENCE_DELAYS = 10       # every wait is longer by so many times what a packe
 def find_leader(endpoint: Endpoint, wait_s: float = _LEADER_WAIT_S,
                 node_s: float = _NODE_WAIT_S) -> Endpoint:
     """Return the leader's Endpoint; raises RaftnetError when out of time. One node may take twice
-    `node_s` to connect and answer."""
+    `node_s` to connect and answer. If all nodes refuse the connection, that is raised at once."""
     deadline = time.monotonic() + wait_s
     while time.monotonic() < deadline:
+        refusals = 0
         for node in map(endpoint.only, endpoint.servers):
             try:
                 status = requests.decode_status(
                     ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY, clock() + 2 * node_s))
-            except RaftnetError:
+            except RaftnetError as error:
+                refusals += isinstance(error, RefusedError)
+                if refusals == len(endpoint.servers):
+                    raise
                 continue
             if status.role == "leader" and status.founded:
                 return node
@@ -59,6 +63,7 @@ class LoadClient:
         self.session = ClientSession()
         self.reader = FrameReader()
         self.sock: socket.socket | None = None
+        self.tls = None
         self.out = b""
         self.outstanding = 0
         self.sent: deque[tuple[int, float]] = deque()   # first sequence submitted, and when
@@ -72,7 +77,7 @@ class LoadClient:
             self.session.connection_lost()
         self.reader = FrameReader()
         self.out = b""
-        self.sock = dial(node, _CONNECT_WAIT_S + self.load.patience_s)
+        self.sock, self.tls = dial_node(node, _CONNECT_WAIT_S + self.load.patience_s)
         self.load.selector.register(self.sock, selectors.EVENT_READ, self)
 
     def fill(self) -> None:
@@ -93,6 +98,8 @@ class LoadClient:
 
     def send(self, data: bytes) -> None:
         """Write what the socket takes; the rest waits for it."""
+        if self.tls is not None and data:
+            data = self.tls.encrypt(data)
         data = self.out + data if self.out else data
         try:
             sent = self.sock.send(data)
@@ -109,10 +116,7 @@ class LoadClient:
             self.send(b"")
         if not events & selectors.EVENT_READ:
             return
-        size = self.sock.recv_into(self.load.read_buffer)
-        if not size:
-            raise ConnectionError("closed by the node")
-        for kind, request_id, body in self.reader.feed(bytes(self.load.read_buffer[:size])):
+        for kind, request_id, body in self._receive():
             refusal = self.session.receive(kind, request_id, body)
             if refusal is not None:
                 if refusal.code in RETRY_HERE:
@@ -125,6 +129,13 @@ class LoadClient:
         for reply in self.session.take_answers():
             self._answered(reply, now)
         self.fill()
+
+    def _receive(self) -> list[tuple[int, int, bytes]]:
+        size = self.sock.recv_into(self.load.read_buffer)
+        if not size:
+            raise ConnectionError("closed by the node")
+        data = self.load.read_buffer[:size]
+        return self.reader.feed(bytes(data) if self.tls is None else self.tls.decrypt(data))
 
     def _answered(self, reply: requests.Reply, now: float) -> None:
         load = self.load
@@ -168,11 +179,8 @@ class ReadClient(LoadClient):
             self.send(b"")
         if not events & selectors.EVENT_READ:
             return
-        size = self.sock.recv_into(self.load.read_buffer)
-        if not size:
-            raise ConnectionError("closed by the node")
-        now = time.monotonic()
-        for kind, request_id, body in self.reader.feed(bytes(self.load.read_buffer[:size])):
+        frames, now = self._receive(), time.monotonic()
+        for kind, request_id, body in frames:
             sent = self._asked.pop(request_id, None)
             if sent is None:        # the reply to the greeting
                 continue
@@ -193,6 +201,7 @@ class Load:
 
     def __init__(self, endpoint: Endpoint, arguments: argparse.Namespace, delay_s: float = 0.0):
         self.endpoint = endpoint
+        self.leader = ""        # the address to which the clients are connected
         self.patience_s = _PATIENCE_DELAYS * delay_s
         self.selector = selectors.DefaultSelector()
         self.read_buffer = memoryview(bytearray(_READ_BYTES))
@@ -251,6 +260,7 @@ class Load:
         """All clients to the leader."""
         leader = find_leader(self.endpoint, _LEADER_WAIT_S + self.patience_s,
                              _NODE_WAIT_S + self.patience_s)
+        self.leader = leader.address
         for client in self.clients:
             client.connect(leader)
             client.fill()
@@ -326,8 +336,9 @@ def percentile(latencies: list[tuple[float, int]], share: float) -> float:
 
 def measure(endpoint: Endpoint, pids: list[int], arguments: argparse.Namespace,
             delay_s: float = 0.0) -> dict:
-    """Run one load; the figures as interface.md names them. `pids`: the nodes', where they are on
-    this machine; `delay_s`: how long a packet takes, where that is much."""
+    """Run one load; the figures as interface.md names them. `pids`: the nodes', in the order of
+    the endpoint's servers, if they are on this machine; `delay_s`: how long a packet takes, where
+    that is much."""
     load = Load(endpoint, arguments, delay_s)
     try:
         return _measured(load, pids, arguments)
@@ -356,6 +367,7 @@ def _measured(load: Load, pids: list[int], arguments: argparse.Namespace) -> dic
               "longest_gap_ms": round(load.longest_gap * 1000, 1),
               "load_cpu_us_per_op": round((time.process_time() - own) / operations * 1e6, 2)}
     if pids:
-        used = sum(cpu_s(pid) - before for pid, before in zip(pids, cpu))
-        result["node_cpu_us_per_op"] = round(used / operations * 1e6, 2)
+        used = [(cpu_s(pid) - before) / operations * 1e6 for pid, before in zip(pids, cpu)]
+        result["node_cpu_us_per_op"] = round(sum(used), 2)
+        result["leader_cpu_us_per_op"] = round(used[load.endpoint.servers.index(load.leader)], 2)
     return result

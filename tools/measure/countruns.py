@@ -20,7 +20,7 @@ from raftnet.errors import RaftnetError
 from tools.measure.benchload import Load
 from tools.measure.countsteps import LeaderChangedError, MeasuredCluster
 from tools.measure.counttrace import NoTraceError, Trace
-from tools.processes import HOST, free_ports
+from tools.processes import HOST, free_ports, own_environment
 
 Figures = dict[str, float]
 Result = TypeVar("Result")
@@ -253,7 +253,7 @@ def _client(cluster: MeasuredCluster) -> Iterator[int]:
     """A process with the checkout's Client; its id."""
     process = subprocess.Popen(
         [sys.executable, *cluster.probe, "client", ",".join(cluster.addresses)],
-        stdin=subprocess.DEVNULL, start_new_session=True)
+        stdin=subprocess.DEVNULL, env=own_environment(), start_new_session=True)
     try:
         for name in CLIENT_OPERATIONS:      # it connects, and has a session
             _ask_client(cluster, process.pid, name, _CLIENT_WARM)
