@@ -13,6 +13,7 @@
 - busy: clients that ask for as much as they may at once: the turns of the loop, the puts of others
 - lines: a file of very many lines through a queue, with killed leaders and Ctrl-C
 - limits: as many sessions, leases, connections and waits as there may be, and then a new client
+- crowds: at a secured leader, 1,000 clients connect at once, and 5,000 others never authenticate
 - web: clients over HTTP, while nodes and web processes are killed
 - webwaits: what it costs that 1,000 clients wait for a message over HTTP
 - pages: many open pages on an idle cluster: what they cost
@@ -24,10 +25,11 @@ tests/support/timelimits.py).
 import argparse
 import random
 import sys
+import unittest
 
 from raftnet.errors import RaftnetError
 from raftnet.input.quantities import read_size
-from tests.lasting import failing, smalldisk
+from tests.lasting import crowds, failing, smalldisk
 from tests.lasting.busy import BusyRun
 from tests.lasting.bounded import BoundedFailure, BoundedRun
 from tests.lasting.capacity import CapacityFailure, measure as measure_capacity
@@ -48,6 +50,7 @@ from tests.lasting.soak import SoakFailure, SoakRun
 from tests.lasting.webclient import WebFailure
 from tests.lasting.webkills import WebKillsRun
 from tests.lasting.webwaits import WebWaitsRun
+from tests.support.secretfiles import secret_file
 
 _FAILURES = (BoundedFailure, SoakFailure, InstallFailure, RestartFailure, DamageFailure,
              FullDiskFailure, FullMemoryFailure, FailingFailure, RestoreFailure, QueuesFailure,
@@ -96,6 +99,8 @@ def main() -> int:
         _say(f"lasting test, {part}, seed {arguments.seed}")
         try:
             PARTS[part](arguments)
+        except unittest.SkipTest as why:
+            _tell(f"SKIPPED: {why}")
         except _FAILURES as error:
             print(f"lasting test FAILED: {error}", file=sys.stderr)
             return 1
@@ -180,6 +185,14 @@ def _limits(arguments) -> None:
     LimitsRun(_tell, arguments.only).run()
 
 
+def _crowds(arguments) -> None:
+    crowds.connect_at_once(secret_file(), _tell)
+    if AVAILABLE:
+        crowds.serve_among_strangers(secret_file(), _tell)
+    else:
+        _tell("SKIPPED: what a process takes is read from /proc")
+
+
 def _lines(arguments) -> None:
     if AVAILABLE:
         LinesRun(arguments.lines, _tell).run()
@@ -208,7 +221,8 @@ def _pages(arguments) -> None:
 PARTS = {"bounded": _bounded, "soak": _soak, "install": _install, "restart": _restart,
          "damage": _damage, "fulldisk": _full_disk, "restore": _restore, "queues": _queues,
          "fullmemory": _full_memory, "capacity": _capacity, "busy": _busy, "limits": _limits,
-         "lines": _lines, "web": _web, "webwaits": _web_waits, "pages": _pages}
+         "crowds": _crowds, "lines": _lines, "web": _web, "webwaits": _web_waits,
+         "pages": _pages}
 
 
 def _say(text: str) -> None:
