@@ -21,7 +21,7 @@ from raftnet.client import Client
 from raftnet.localcluster.processes import ROOT, LocalCluster, wait_until
 from raftnet.security.credentials import format_url, read_url
 from raftnet.security.secret import read_secret
-from raftnet.wire import commands, greeting, requests
+from raftnet.wire import commands, greeting, kvcommands, requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tests.cli.terminals import Typed
 from tests.support import forks
@@ -300,6 +300,18 @@ class PipeTest(Case):
             self.assertEqual((process.returncode, err), (0, b""))
             self.assertEqual([kind for kind, _, _ in FrameReader().feed(out)],
                              [Kind.HELLO_REPLY, Kind.READ_REPLY])
+
+    def test_large_frames_pass_through_tls(self):
+        with Client(self.cluster.endpoint) as client:
+            client.kv_put("large", bytes(1 << 20))
+        get = requests.encode_read(False, kvcommands.encode_kv_get(b"large"))
+        frames = [encode_frame(Kind.READ, 1, get),
+                  encode_frame(Kind.STATISTICS, 2, bytes(1 << 20))] * 4     # the excess is ignored
+        process = self.start("pipe", self.node, "--secret", self.secret, url="")
+        out, err = process.communicate(b"".join(frames), WAIT_S)
+        self.assertEqual((process.returncode, err), (0, b""))
+        self.assertEqual(sorted(kind for kind, _, _ in FrameReader().feed(out)),
+                         sorted([Kind.READ_REPLY, Kind.STATISTICS_REPLY] * 4))
 
     def test_large_input_and_output_do_not_block_each_other(self):
         data = bytes(range(256)) * 65_536

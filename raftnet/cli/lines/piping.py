@@ -5,24 +5,26 @@ import contextlib
 import os
 import select
 import socket
+import sys
 import threading
 
-from raftnet.cli.lines.lineinput import stdin_descriptor
 from raftnet.cli.output import Output
 from raftnet.client.blocking.connection import READ_BYTES, open_socket
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.networkerrors import describe_os_error
-from raftnet.errors import FrameError, NoAnswerError, RaftnetError
+from raftnet.errors import FrameError, MalformedError, NoAnswerError, RaftnetError
 
 
 class Pipe:
     """A connection to the endpoint's first node. Raises RefusedError or NoAnswerError."""
 
     def __init__(self, endpoint: Endpoint, deadline: float) -> None:
+        if sys.stdin is None:
+            raise MalformedError("pipe reads stdin, which is closed")
         self._address = endpoint.address
-        self._stdin = stdin_descriptor()
-        self._stdin_error: OSError | None = None
-        self._tls_lock = threading.Lock()
+        self._stdin = sys.stdin.fileno()
+        self._problem = ""
+        self._tls_lock, self._sending = threading.Lock(), threading.Lock()
         try:
             self._socket, self._tls = open_socket(endpoint, deadline)
         except (OSError, FrameError) as error:
@@ -39,24 +41,33 @@ class Pipe:
                     with self._tls_lock:
                         data = self._tls.decrypt(data)
                 output.write(data)
-        if self._stdin_error is not None:
-            raise RaftnetError(f"cannot read stdin: {self._stdin_error.strerror}")
+            with self._sending:         # the system may have reported a reset to that thread only
+                if self._problem:
+                    raise RaftnetError(self._problem)
 
     def _receive(self) -> bytes:
         try:
             return self._socket.recv(READ_BYTES)
         except OSError as error:
-            raise RaftnetError(f"{self._address}: {describe_os_error(error)}; the output may be "
-                               "incomplete") from error
+            self._note_lost(error)
+            return b""
 
     def _send(self) -> None:
-        with contextlib.suppress(OSError, FrameError):      # `run` sees the connection's end too
-            while data := self._read_stdin():
-                if self._tls is not None:
-                    with self._tls_lock:
-                        data = self._tls.encrypt(data)
-                self._socket.sendall(data)
+        while data := self._read_stdin():
+            with self._sending:
+                try:
+                    if self._tls is not None:
+                        with self._tls_lock:
+                            data = self._tls.encrypt(data)
+                    self._socket.sendall(data)
+                except (OSError, FrameError) as error:
+                    self._note_lost(error)
+                    break
+        with contextlib.suppress(OSError):          # the node has closed the connection
             self._socket.shutdown(socket.SHUT_WR)
+
+    def _note_lost(self, error: Exception) -> None:
+        self._problem = f"{self._address}: {describe_os_error(error)}; the output may be incomplete"
 
     def _read_stdin(self) -> bytes:
         while True:
@@ -65,5 +76,5 @@ class Pipe:
             except BlockingIOError:
                 select.select([self._stdin], [], [])
             except OSError as error:
-                self._stdin_error = error
+                self._problem = f"cannot read stdin: {error.strerror}"
                 return b""
