@@ -19,7 +19,7 @@ from raftnet.web.api.routes import Router
 from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Problem
 from raftnet.web.http.room import RETRY
-from raftnet.web.tokenwatch import CHECK_S, TokenWatch
+from raftnet.web.tokenwatch import CHECK_S, Redials, TokenWatch
 
 CALLERS_MAX = 1_000
 _CHECKED_MAX = 8            # unknown tokens at a time
@@ -56,7 +56,8 @@ class Callers:
         self.own_fault = ""             # why the nodes refuse the process's own credential
         self._own = own
         self._router = router
-        self._watch = TokenWatch(own.client.endpoint)
+        self._watch = TokenWatch(own.client.endpoint, Redials())
+        self._redials = Redials()
         self._warning = ""
         self._known: OrderedDict[str, Caller] = OrderedDict()       # least recently used first
         self._checks: dict[str, asyncio.Task[Caller | None]] = {}
@@ -114,7 +115,7 @@ class Callers:
         for pin in [credential.pin for credential in own.endpoint.credentials]:
             # A new Endpoint, because a derived one would keep the key of the secret file.
             watch = TokenWatch(Endpoint(tuple(own.known_nodes),
-                                        credentials=(Credential(pin, token),)))
+                                        credentials=(Credential(pin, token),)), self._redials)
             try:
                 await watch.settle()
                 if watch.grant is not None and not watch.is_refused:

@@ -7,9 +7,10 @@ is revoked or expires. This needs no polling and no leader, so the dashboard wor
 import asyncio
 import contextlib
 import time
+from collections import defaultdict
 from collections.abc import Iterable
 
-from raftnet.client.aio.connection import dial
+from raftnet.client.aio.connection import AsyncConnection, dial
 from raftnet.client.core.authentication import TokenTooNewError, revocation
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import ErrorCode, PinError, RaftnetError, RefusedError
@@ -19,14 +20,23 @@ CHECK_S = 10.0              # for the first answer of any node
 _OTHERS_S = 0.2             # after one node has accepted a token, others may still refuse it
 _REDIAL_S = 0.5
 _HOLD_S = 60.0              # an idle connection can die unnoticed, so it is renewed
+_REDIALS_MAX = 2            # at a time to one node, or its restart would cause a storm of them
+
+
+class Redials(defaultdict[str, asyncio.Semaphore]):
+    """The limit on redials by node, which all watches of a process share."""
+
+    def __init__(self) -> None:
+        super().__init__(lambda: asyncio.Semaphore(_REDIALS_MAX))
 
 
 class TokenWatch:
     """The nodes' verdict on the credentials of an endpoint."""
 
-    def __init__(self, endpoint: Endpoint) -> None:
+    def __init__(self, endpoint: Endpoint, redials: Redials) -> None:
         self.endpoint = endpoint
         self.grant: Grant | None = None         # once a node has accepted the token
+        self._redials = redials
         self._is_refused = False
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._outcomes: dict[str, type] = {}    # of the latest dial: Grant, or the error's class
@@ -78,19 +88,43 @@ class TokenWatch:
         await self._changed.wait()
 
     async def _watch(self, address: str) -> None:
+        connection = await self._dial(address)
         while not self._is_refused:
+            if connection is not None:
+                await self._hold(connection)
+            async with self._redials[address]:
+                connection = await self._dial(address)
+                if connection is None:
+                    await asyncio.sleep(_REDIAL_S)      # all tokens wait for a node that is down
+        if connection is not None:
+            connection.close()
+
+    async def _dial(self, address: str) -> AsyncConnection | None:
+        try:
+            connection = await dial(self.endpoint.only(address), CHECK_S)
+        except (OSError, RaftnetError) as error:
+            if isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED:
+                self._is_refused = True
+            self._note(address, type(error))
+            return None
+        self.grant = connection.grant
+        self._note(address, Grant)
+        return connection
+
+    async def _hold(self, connection: AsyncConnection) -> None:
+        """Wait until the node ends the connection, or it is time to renew it."""
+        with contextlib.closing(connection):
             try:
-                connection = await dial(self.endpoint.only(address), CHECK_S)
-            except (OSError, RaftnetError) as error:
-                if isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED:
-                    self._is_refused = True
-                self._outcomes[address] = type(error)
-            else:
-                self.grant, self._outcomes[address] = connection.grant, Grant
-                self._changed.set()
-                with contextlib.closing(connection), contextlib.suppress(OSError, RaftnetError):
-                    async with asyncio.timeout(_HOLD_S):
-                        if revocation(address, (await connection.frames())[0]):
-                            self._is_refused = True
-            self._changed.set()
-            await asyncio.sleep(_REDIAL_S)
+                async with asyncio.timeout(_HOLD_S):
+                    if revocation(connection.address, (await connection.frames())[0]):
+                        self._is_refused = True
+            except TimeoutError:
+                return
+            except (OSError, RaftnetError):
+                pass
+        self._note(connection.address, ConnectionError)
+        await asyncio.sleep(_REDIAL_S)
+
+    def _note(self, address: str, outcome: type) -> None:
+        self._outcomes[address] = outcome
+        self._changed.set()

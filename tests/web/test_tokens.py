@@ -282,6 +282,16 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
             self.assertEqual((await checks, len(tried)), ([None] * 24, 12))
         self.assertFalse([watch for watch in tried if watch._tasks])
 
+    async def test_a_node_that_is_down_is_not_redialled_by_all_tokens_at_once(self):
+        dial = mock.AsyncMock(side_effect=ConnectionRefusedError)
+        self.enterContext(mock.patch.multiple(tokenwatch, dial=dial, _REDIAL_S=LIMIT_S))
+        redials = tokenwatch.Redials()
+        for _ in range(50):
+            watch = tokenwatch.TokenWatch(Endpoint(("a:1",)), redials)
+            self.addCleanup(watch.close)
+            await watch.settle()
+        self.assertEqual(dial.await_count, 50 + 2)
+
     async def test_an_expired_token_is_refused_without_any_node(self):
         found = await self.callers(WEB.cluster.endpoint)
         token = WEB.token("brief", expires="1h")
@@ -301,6 +311,7 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
 
     async def test_with_two_secrets_tokens_of_either_work_until_the_old_one_goes(self):
         new, old = secret_file("new"), secret_file()
+        asyncio.get_running_loop().set_debug(False)
         cluster = self.enterContext(LocalCluster(1, secret=[new, old])).start()
         with Client(cluster.addresses, secret=old) as client:
             of_old = read_url(client.create_token("shop"))[1].token
