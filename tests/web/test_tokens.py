@@ -226,8 +226,10 @@ class Routes(unittest.TestCase):
 class Bounds(unittest.IsolatedAsyncioTestCase):
     """Callers in this process."""
 
-    async def callers(self, endpoint):
+    async def asyncSetUp(self):
         asyncio.get_running_loop().set_debug(False)
+
+    async def callers(self, endpoint):
         await self.enterAsyncContext(asyncio.timeout(LIMIT_S))
         self.own = Service(await self.enterAsyncContext(AsyncClient(endpoint)))
         return await self.enterAsyncContext(Callers(self.own, Router(ROUTES)))
@@ -311,7 +313,6 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
 
     async def test_with_two_secrets_tokens_of_either_work_until_the_old_one_goes(self):
         new, old = secret_file("new"), secret_file()
-        asyncio.get_running_loop().set_debug(False)
         cluster = self.enterContext(LocalCluster(1, secret=[new, old])).start()
         with Client(cluster.addresses, secret=old) as client:
             of_old = read_url(client.create_token("shop"))[1].token
