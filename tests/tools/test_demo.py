@@ -33,16 +33,17 @@ class Demonstration(unittest.TestCase):
 
     @only_thorough
     def test_every_step_holds(self):
-        done = self.run_demo("--seed", "1")
+        with mock.patch.dict(os.environ, RAFTNET_URL="raftnet://of.another@cluster"):
+            done = self.run_demo("--seed", "1")
         self.assertEqual((done.returncode, done.stderr), (0, ""), done.stdout)
         for words in ("10. Ctrl-C to all servers", "all steps held", "NOT_LEADER",
                       "heartbeat received from leader", "all 6 have digest", "seed 1;"):
             self.assertIn(words, done.stdout)
 
     @only_thorough
-    def test_with_a_secret_and_the_url_of_another_cluster(self):
-        with (tempfile.TemporaryDirectory() as directory, mock.patch.dict(
-                os.environ, RAFTNET_SECRET_FILE=secret_file(), RAFTNET_URL="raftnet://damaged@")):
+    def test_with_the_secret_file_of_the_environment(self):
+        with (tempfile.TemporaryDirectory() as directory,
+              mock.patch.dict(os.environ, RAFTNET_SECRET_FILE=secret_file())):
             done = self.run_demo("--seed", "1", "--data", directory)
             secured = glob.glob(os.path.join(directory, "*", "secured"))
         self.assertEqual((done.returncode, done.stderr), (0, ""), done.stdout)
