@@ -10,7 +10,8 @@
 | `text`, `yaml`, or none | reads it: a picture, or a file for another program |
 
 In what is shown, `...` stands for anything, and the width of gaps does not count. A command ends
-with status 0, or with the one that `# exit status N` behind it names.
+with status 0, or with the one that `# exit status N` behind it names. The output of a command that
+ends with `&` is not shown.
 """
 
 import os
@@ -82,7 +83,7 @@ def steps(block: Block) -> list[Step]:
         if f"<<{END}" in command:
             document, end, shown = shown.partition(f"{END}\n")
             command += "\n" + document + end
-        found.append(Step(command, shown))
+        found.append(Step(command, None if re.search(r" &( +#|$)", command) else shown))
     return found
 
 
@@ -97,6 +98,8 @@ def program(block: Block) -> str:
     """What a machine needs for it, and may lack; "": nothing."""
     if block.language == SCRIPT:
         return "node"
+    if "raftnet secret new " in block.text:
+        return "openssl"
     return "curl" if block.language in (SHELL, CONSOLE) and "curl " in block.text else ""
 
 

@@ -3,25 +3,25 @@ command runs on the one that its comment names. `.ci/run` calls it, because it t
 
     python3 -m unittest tests.documents.fourmachines
 
-systemd is played: a unit's ExecStart is started in its host, with a /var/lib of its own.
+systemd is played: a unit's ExecStart is started in its host, with a /var/lib of its own. The hosts
+share /etc, the current folder and the shell's variables, which stands for copying.
 """
 
 import os
 import re
 import shlex
+import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import unittest
 
-from tests.documents import blocks
+from tests.documents import blocks, system
 from tests.documents.blocks import Step
 from tools.network.emulatednetwork import Network, unavailable
 from tools.processes import ROOT, wait_until
 
 PAGE = "raftnet/docs/machines.md"
-PROGRAM = "/opt/raftnet/bin/raftnet"
 LIMIT_S = 60.0
 _SERVICE = re.compile(r"systemctl (enable --now|kill --signal KILL) (\S+)$")
 
@@ -35,6 +35,12 @@ class Machines:
         self._units = units
         self._folder = folder
         self._services: dict[str, subprocess.Popen] = {}
+        self._etc = os.path.join(folder, "etc")
+        os.mkdir(self._etc)
+        self._of_services = {
+            "PATH": system.install_programs(folder) + os.pathsep + os.environ["PATH"],
+            "PYTHONPATH": ROOT, "HOME": folder}
+        self._environment = self._of_services
 
     def ours(self, text: str) -> str:
         """With the addresses of our hosts for those of the page."""
@@ -57,29 +63,33 @@ class Machines:
         if service:
             self._serve(service[1], service[2], name)
             return 0, ""
+        command, variables = self._line(command, name), os.path.join(self._folder, "variables")
+        if is_assignment := system.sets_variables(command):
+            command = system.saving_variables(command, variables)
         with self._hosts[name].inside():
-            done = subprocess.run(self._words(command), cwd=ROOT, timeout=LIMIT_S, check=False,
-                                  capture_output=True, text=True)
-        return done.returncode, self.theirs(done.stdout)
+            done = subprocess.run(command, shell=True, cwd=self._folder, env=self._environment,
+                                  timeout=LIMIT_S, check=False, capture_output=True, text=True)
+        if is_assignment and not done.returncode:
+            self._environment = system.saved_variables(variables)
+        return done.returncode, self.theirs(done.stdout + done.stderr * bool(done.returncode))
 
-    def _words(self, command: str) -> list[str]:
-        words = shlex.split(self.ours(command))
-        return [sys.executable, "-m", "raftnet", *words[1:]] if words[0] == PROGRAM else words
+    def _line(self, command: str, name: str) -> str:
+        """Return the command with our addresses, and with the paths of that machine."""
+        return self.ours(command).replace("/etc/", f"{self._etc}/").replace(
+            "/var/lib/raftnet", os.path.join(self._folder, name))
 
     def _serve(self, verb: str, unit: str, name: str) -> None:
         if verb.startswith("kill"):
             self._services[unit].kill()
             self._services[unit].wait()
             return
-        template, at, instance = unit.partition("@")
-        command = re.search(r"^ExecStart=(.*)$", self._units[f"{template}{at}.service"].replace(
-            "\\\n", ""), re.MULTILINE)[1].replace("%i", instance)
+        command, variables = system.service(self._units, unit, self._etc)
         place = os.path.join(self._folder, name)
         os.mkdir(place)
         with self._hosts[name].inside(), open(f"{place}.log", "wb") as log:
             self._services[unit] = subprocess.Popen(
-                self._words(command.replace("/var/lib/raftnet", place)), cwd=ROOT, stdout=log,
-                stderr=log)
+                shlex.split(self._line(command, name)), cwd=self._folder,
+                env=self._of_services | variables, stdout=log, stderr=log)
 
     def log(self, name: str) -> str:
         """Of its service."""
@@ -98,11 +108,12 @@ class Machines:
 
 
 @unittest.skipIf(unavailable(), f"no emulated network: {unavailable()}")
+@unittest.skipIf(shutil.which("openssl") is None, "the program openssl is missing")
 class FourMachines(unittest.TestCase):
     def test_the_page(self):
         found = blocks.read(PAGE)
         (vagrantfile,) = [block.text for block in found if block.language == "ruby"]
-        units = {block.text.split()[1]: block.text for block in found
+        units = {system.unit_name(block.text): block.text for block in found
                  if block.language == blocks.UNIT}
         folder = self.enterContext(tempfile.TemporaryDirectory())
         network = self.enterContext(Network(4))
@@ -121,7 +132,7 @@ class FourMachines(unittest.TestCase):
                 shown = (step.shown or "").rstrip("\n")
                 self.assertTrue(blocks.comes(came.rstrip("\n"), shown), came)
                 if step.command.startswith("systemctl enable --now raftnet-web"):
-                    wait_until(lambda: "open http://" in machines.log("entry"), LIMIT_S,
+                    wait_until(lambda: "open https://" in machines.log("entry"), LIMIT_S,
                                "the entry server listens")
 
     def test_the_vagrantfile_starts_the_same(self):

@@ -4,12 +4,13 @@ Rules: only addresses are changed, and where something lies. Where a page begins
 than those that start nodes, a cluster of three runs at the addresses that mqclient.py asks by
 itself, and the first one leads. Nodes and local clusters go on beside what follows, each as in a
 terminal of its own, to the end of the page. PID is the process of the node that the comment names,
-as the local cluster shows it. `systemctl` starts and stops what the page's unit says, and each host
-has a /var/lib of its own.
+as the local cluster shows it. `systemctl` starts and stops what the page's units say. Each host has
+a /var/lib of its own, and all share one /etc. Every variable that a page sets is exported.
 """
 
 import contextlib
 import io
+import itertools
 import os
 import re
 import shlex
@@ -23,7 +24,7 @@ import raftnet.cli.commandline
 import raftnet.server.command  # noqa: F401  # so that forks have them (tests/support/forks.py)
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
-from tests.documents import addresses, blocks
+from tests.documents import addresses, blocks, system
 from tests.documents.blocks import Block, Step
 from tests.systems.installed import free_row_of_ports
 from tools.processes import HOST, ROOT, LocalCluster, port_is_taken, wait_until
@@ -37,9 +38,10 @@ _CLUSTER = re.compile(r"(python3 tools/localcluster\.py|raftnet cluster)(?: (res
 _NODE = re.compile(r"(python3 node\.py|raftnet node) ")
 _WEB = re.compile(r"(python3 tools/dashboard\.py|raftnet web) ")
 _WEB_PLACE = f"{HOST}:8080"     # of a local cluster
-_SERVICE = re.compile(r"systemctl (enable --now|stop|restart) raftnet@(\S+)")
+_SERVICE = re.compile(r"systemctl (enable --now|stop|restart) (raftnet\S+)")
 _PROCESS = re.compile(r"\bPID\b.*# of (\S+)")
-_COMMENT = re.compile(r"\s+# .*")
+_COMMENT = re.compile(r"( &)?\s+# .*")      # a node runs in the background anyway
+_BEFORE_NODES = ("raftnet secret new ", "NODES=")
 _PROGRESS = re.compile(r"^.* makes a snapshot, for \d+ s now\n", re.MULTILINE)   # a slow machine
 _NEEDS_SHELL = re.compile(r"[|<>&;$*~]")
 _PROGRAMS = {"python3": [sys.executable], "raftnet": [sys.executable, "-m", "raftnet"]}
@@ -88,21 +90,24 @@ class Terminal(contextlib.ExitStack):
         self.folder = self.enter_context(tempfile.TemporaryDirectory(prefix="raftnet-"))
         self._addresses = addresses.Addresses()
         self._shown = ""                            # by all commands
-        self._unready: list[str] = []               # nodes that were started just now
+        self._unready: list[tuple[str, list[str]]] = []     # new nodes, and their secret files
         self._client: Client | None = None
         self._names: dict[str, object] = {}         # of the page's Python
-        self._unit = ""                             # what its ExecStart says
-        self._services: dict[str, Running] = {}     # by the unit's instance
-        self._environment = os.environ | {
-            "PATH": self.folder + os.pathsep + os.environ["PATH"], "HOME": self.folder,
-            "XDG_DATA_HOME": ""}
+        self._units: dict[str, str] = {}            # by name
+        self._services: dict[str, Running] = {}     # by name
+        self._machine = HOST
+        self._etc = os.path.join(self.folder, "etc")
+        os.mkdir(self._etc)
+        programs = system.install_programs(self.folder)
+        self._of_services = os.environ | {"PATH": programs + os.pathsep + os.environ["PATH"],
+                                          "HOME": self.folder, "XDG_DATA_HOME": ""}
+        self._environment = dict(self._of_services)
         for name in _FILES:
             os.symlink(os.path.join(root, name), os.path.join(self.folder, name))
-        os.symlink(sys.executable, os.path.join(self.folder, "python3"))    # who runs this test
         with open(os.path.join(self.folder, ".curlrc"), "w", encoding="utf-8") as file:
             file.write("silent\nshow-error\n")     # as where somebody reads what comes
         if shutil.which("nc") is None:
-            with open(os.path.join(self.folder, "nc"), "w", encoding="utf-8") as file:
+            with open(os.path.join(programs, "nc"), "w", encoding="utf-8") as file:
                 os.chmod(file.fileno(), 0o700)
                 file.write(_NETCAT)
 
@@ -116,8 +121,7 @@ class Terminal(contextlib.ExitStack):
             if shown is not None and not blocks.comes(came, shown):
                 raise DocumentError(f"{block}\nprints:\n{came}\nthe page shows:\n{shown}")
         elif block.language == blocks.UNIT:
-            self._unit = re.search(r"^ExecStart=/opt/raftnet/bin/(.*)$",
-                                   block.text.replace("\\\n", ""), re.MULTILINE)[1]
+            self._units[system.unit_name(block.text)] = block.text
         elif block.language not in blocks.PICTURES:
             for step in blocks.steps(block):
                 self.take(step, str(block))
@@ -128,7 +132,7 @@ class Terminal(contextlib.ExitStack):
         if service:
             status, came = self._serve(*service.groups())
         elif _NODE.match(step.command) or _WEB.match(step.command) or cluster and not cluster[2]:
-            running = self._run_on(step.command, step.shown)
+            running = self._run_on(step.command, step.shown, self._environment)
             status, came = running.process.poll() or 0, running.text
         else:
             status, came = self._run(step.command)
@@ -161,17 +165,19 @@ class Terminal(contextlib.ExitStack):
 
     def _run(self, command: str) -> tuple[int, str]:
         """Its exit status, and what came."""
-        self._begin()
+        if not command.startswith(_BEFORE_NODES):
+            self._begin()
         command, _, document = command.partition("\n")
-        if command.startswith("export "):
-            name, _, value = command.removeprefix("export ").partition("=")
-            self._environment[name] = self._addresses.ours(value)
-            return 0, ""
+        variables = os.path.join(self.folder, "variables")
+        if is_assignment := system.sets_variables(command):
+            command = system.saving_variables(_COMMENT.sub("", command), variables)
         done = subprocess.run(
             self._words(command.replace(f" <<{blocks.END}", "")), cwd=self.folder,
             env=self._environment, timeout=LIMIT_S, check=False,
             input=document.removesuffix(f"{blocks.END}\n").encode(), stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT)
+        if is_assignment and not done.returncode:
+            self._environment = system.saved_variables(variables)
         came = done.stdout.decode().replace("\r\n", "\n")
         return done.returncode, came + "\n" * (came[-1:] not in ("", "\n"))
 
@@ -181,7 +187,8 @@ class Terminal(contextlib.ExitStack):
         if process:
             command = command.replace("PID", self._pid_of(process[1]))
         plain = self._addresses.ours(_COMMENT.sub("", command))
-        plain = plain.replace("/var/lib/", self._host(command))
+        plain = plain.replace("/var/lib/", self._host(command)).replace("/etc/", f"{self._etc}/")
+        plain = plain.replace("$NODES", self._environment.get("NODES", "$NODES"))
         program, *rest = plain.split(maxsplit=1)
         if program not in _PROGRAMS or _NEEDS_SHELL.search(plain):
             return ["sh", "-c", plain]
@@ -189,9 +196,10 @@ class Terminal(contextlib.ExitStack):
         return words + self._place_of_cluster() if cluster else words
 
     def _host(self, command: str) -> str:
-        """A folder for what is on the machine of the first address."""
-        found = addresses.PLACE.search(command)
-        folder = os.path.join(self.folder, found[1] if found else HOST, "")
+        """Return the folder of the machine of the first address, or of the command before."""
+        if found := addresses.PLACE.search(command):
+            self._machine = found[1]
+        folder = os.path.join(self.folder, self._machine, "")
         os.makedirs(folder, exist_ok=True)
         return folder
 
@@ -208,7 +216,8 @@ class Terminal(contextlib.ExitStack):
             os.symlink(cluster.directory, os.path.join(self.folder, _DATA))
             self._know([member.address for member in cluster.leader().status().members])
         while self._unready:
-            with Client([self._unready.pop()]) as client:
+            address, secrets = self._unready.pop()
+            with Client([address], secret=secrets) as client:
                 client.leader_status()
 
     def _first_cluster(self) -> LocalCluster:
@@ -224,10 +233,10 @@ class Terminal(contextlib.ExitStack):
         self._addresses.know(DEFAULTS, ours)
         self._environment["RAFTNET_SERVERS"] = ",".join(ours)
 
-    def _run_on(self, command: str, shown: str | None) -> Running:
+    def _run_on(self, command: str, shown: str | None, environment: dict[str, str]) -> Running:
         """Until it is ready, and has printed what is shown."""
         words = self._words(command)
-        running = self._start(words)
+        running = self._start(words, environment)
         own = addresses.PLACE.search(" ".join(words))
 
         def is_there() -> bool:
@@ -242,13 +251,15 @@ class Terminal(contextlib.ExitStack):
                 wait_until(lambda: blocks.comes(self._addresses.theirs(running.text), shown),
                            LIMIT_S, shown)
         if own and not _WEB.match(command):
-            self._unready.append(f"{own[1]}:{own[3]}")
+            self._unready.append((f"{own[1]}:{own[3]}", [
+                os.path.join(self.folder, path) for option, path in itertools.pairwise(words)
+                if option == "--secret"]))
         return running
 
-    def _start(self, words: list[str]) -> Running:
+    def _start(self, words: list[str], environment: dict[str, str]) -> Running:
         descriptor, path = tempfile.mkstemp(dir=self.folder)
         with open(descriptor, "wb") as output:
-            process = subprocess.Popen(words, cwd=self.folder, env=self._environment,
+            process = subprocess.Popen(words, cwd=self.folder, env=environment,
                                        stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         running = Running(process, path)
         self.callback(running.stop)
@@ -263,10 +274,14 @@ class Terminal(contextlib.ExitStack):
                 "--web-port", self._addresses.of(_WEB_PLACE).partition(":")[2],
                 "--data", os.path.join(self.folder, _DATA)]
 
-    def _serve(self, verb: str, instance: str) -> tuple[int, str]:
-        """What systemd does with the page's unit."""
-        if instance in self._services:
-            self._services.pop(instance).stop()
+    def _serve(self, verb: str, name: str) -> tuple[int, str]:
+        """Do what systemd does with the page's unit."""
+        if name in self._services:
+            self._services.pop(name).stop()
         if verb != "stop":
-            self._services[instance] = self._run_on(self._unit.replace("%i", instance), None)
+            command, variables = system.service(self._units, name, self._etc)
+            running = self._run_on(command, None, self._of_services | variables)
+            self._services[name] = running
+            if running.process.poll() is not None:
+                return running.process.returncode, running.text
         return 0, ""

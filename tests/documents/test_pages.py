@@ -30,6 +30,8 @@ class Pages(unittest.TestCase):
                 program = blocks.program(block)
                 if program and shutil.which(program) is None:
                     missing.add(program)
+                    if program == "openssl":
+                        break       # the rest of the page needs the secret
                 else:
                     terminal.read(block)
         if missing:
