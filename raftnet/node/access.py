@@ -7,7 +7,7 @@ They are closed after the turn's answers have left, a few in each turn, because 
 from itertools import islice
 
 from raftnet.errors import ErrorCode, MalformedError
-from raftnet.node.rights import Rights
+from raftnet.node.rights import PARTS_MAX, Rights, TooManyPartsError
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
 from raftnet.node.state import NodeState
@@ -115,13 +115,19 @@ class Access:
             self._state.refuse(client, request_id, ErrorCode.FORBIDDEN, rights.why_not_kind(kind))
         return None
 
-    def checked_request(self, rights: Rights, body: bytes) -> bytes:
-        """Return the REQUEST to give to the gateway. The machine must not be lent."""
+    def checked_request(self, client: object, request_id: int, body: bytes) -> bytes | None:
+        """Return the REQUEST of a client other than root as the gateway should get it, or refuse it
+        and return None. The machine must not be lent."""
         state = self._state
         if not REQUEST_HEAD_BYTES <= len(body) <= state.config.wire.request_bytes_max:
             return body         # the gateway refuses it
-        leases = state.machine.executor.leases
-        body, forbidden = rights.checked_request(body, leases.by_delivery.get)
+        rights, leases = self.rights[client], state.machine.executor.leases
+        try:
+            body, forbidden = rights.checked_request(body, leases.by_delivery.get)
+        except TooManyPartsError:
+            state.refuse(client, request_id, ErrorCode.TOO_LARGE, "a token's request may have "
+                         f"{PARTS_MAX} commands and conditions in all: send fewer at once")
+            return None
         if forbidden:
             state.refusals[ErrorCode.FORBIDDEN] += forbidden
             state.actions.say("refusal", "commands of the token %s are refused: FORBIDDEN: %d",

@@ -180,7 +180,9 @@ class Replica:
                              "the leader's disk is full: free space there")
             else:
                 if rights is not None:
-                    body = self.access.checked_request(rights, body)
+                    body = self.access.checked_request(client, request_id, body)
+                    if body is None:
+                        return
                 if not self.gateway.request(client, request_id, body):
                     self.reads.confirm_request(client, request_id, body)
         elif kind in (Kind.INVITE, Kind.JOIN, Kind.CHANGE, Kind.MEMORY, Kind.STATISTICS):

@@ -44,10 +44,17 @@ KINDS: dict[int, Rule] = {
 _OPERATIONS = {row.number: row.rule for row in ROWS}
 _READS = select(lambda row: row.reads)
 _FORBIDDEN = encode_forbidden()
+# The commands and conditions in one request, including those in lists. The check runs in the loop,
+# and 2 MiB of tiny commands would otherwise hold it for nearly an election timeout.
+PARTS_MAX = 50_000
 
 
 class ForbiddenError(Exception):
     """The refusal of a READ or a WATCH. Its text is for the client."""
+
+
+class TooManyPartsError(Exception):
+    """The refusal of a REQUEST with more than PARTS_MAX commands and conditions."""
 
 
 @cache
@@ -64,11 +71,13 @@ def _allowed(role: Role, has_prefix: bool) -> tuple[frozenset[int], dict[int, tu
 class Rights:
     """The rights of one token other than root."""
 
-    __slots__ = ("_fields", "_session_hash", "expires_ms", "id", "kinds", "name", "prefix", "role")
+    __slots__ = ("_fields", "_parts", "_session_hash", "expires_ms", "id", "kinds", "name",
+                 "prefix", "role")
 
     def __init__(self, name: str, token_id: int, grant: Grant) -> None:
         import hashlib  # a node without a secret does not load it
 
+        self._parts = 0         # of the request that is being checked
         self.name = name
         self.id = token_id
         self.role, self.expires_ms, self.prefix = grant
@@ -125,7 +134,8 @@ class Rights:
         """Return the REQUEST to execute instead, and the number of its forbidden commands.
 
         Each of those becomes the operation FORBIDDEN, so that it fails alone. The session is
-        replaced by one that no other token can name. `body` has at least a whole head.
+        replaced by one that no other token can name. `body` has at least a whole head. Raises
+        TooManyPartsError.
         """
         session = body[:SESSION_BYTES]
         if session != NO_SESSION and session != INTERNAL_SESSION:
@@ -139,6 +149,9 @@ class Rights:
             pieces = []
         if len(pieces) != requests.REQUEST.unpack(head)[3]:
             return head, 0      # the machine uses up its sequences and answers BAD_REQUEST
+        self._parts = len(pieces)
+        if self._parts > PARTS_MAX:
+            raise TooManyPartsError
         checked = [self._checked(piece, find_lease) for piece in pieces]
         if checked == pieces:
             return head + body[REQUEST_HEAD_BYTES:], 0
@@ -159,6 +172,9 @@ class Rights:
 
     def _checked_list(self, command: bytes, find_lease: FindLease) -> bytes | None:
         conditions, pieces = transactions.decode_list(command)
+        self._parts += len(conditions) + len(pieces)
+        if self._parts > PARTS_MAX:
+            raise TooManyPartsError
         new_conditions, new_pieces = [], []
         for condition in conditions:
             confined = confine_condition(condition, self.prefix, find_lease) if self.prefix else (

@@ -135,6 +135,17 @@ class NamesTest(PrefixCase):
         self.results("shop", commands.encode_size(b"shop.q"), session=SESSION, first=first)
         self.assertFalse(self.machine.executor.kv.by_key)
 
+    def test_a_request_has_at_most_50000_parts(self):
+        self.create("all")
+        size = commands.encode_size(b"q")
+        lists = [encode_transact([], [size] * 999)] * 50
+        for most in ([size] * 50_000, lists):
+            kind, body = self.answer("all", Kind.REQUEST, requests.encode_request(
+                requests.NO_SESSION, 1, 0, [size, *most]))
+            self.assertEqual((kind, requests.decode_error(body)[0]),
+                             (Kind.ERROR, ErrorCode.TOO_LARGE))
+        self.assertEqual([status for status, _ in self.results("all", *lists)], [Status.OK] * 50)
+
     def test_nothing_gets_through_before_the_state_has_the_operation_forbidden(self):
         self.machine.state_version = 3
         self.assertEqual(self.status("shop", commands.encode_enqueue(b"bank.q", [b"m"])),
