@@ -333,6 +333,16 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
 
 
 class OwnToken(unittest.TestCase):
+    def test_the_status_shows_an_unfinished_round_and_the_health_check_does_not(self):
+        with Secured(1) as web:
+            (node,), token = web.cluster.nodes, web.token("caller")
+            node.kill()
+            node.set_secret(secret_file(), insecure=True)
+            web.cluster.start()
+            wait_until(lambda: b"without TLS" in web.ask(token, "GET", "/status").body, LIMIT_S,
+                       "/status tells")
+            self.assertEqual(web.ask(None, "GET", "/healthz").status, 200)
+
     def test_without_a_quorum_and_with_its_own_token_revoked(self):
         with Secured(2) as web:
             token = web.token("caller")

@@ -132,7 +132,8 @@ class Observer:
                    if isinstance(each, Statistics)}
         look = Look(self._client.servers, found, dict(zip(outside, said, strict=True)),
                     {a: use for a, each in numbers.items() if (use := why.memory_of(each))},
-                    {a: each.limits for a, each in numbers.items()})
+                    {a: each.limits for a, each in numbers.items()}, numbers,
+                    bool(self._client.endpoint.credentials))
         counted = None
         for address, each in numbers.items():
             if answered[address] is leader:

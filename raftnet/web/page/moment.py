@@ -28,7 +28,7 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
         "findings": [_finding(report, finding) for finding in report.findings],
         "news": events.news(report.moment.time) if leader is not None else None,
         "events": events.number,
-        "join": new_node_command(NEW_ADDRESS, contact),
+        "join": new_node_command(NEW_ADDRESS, contact, is_secured=report.look.has_credential),
         "nodes": nodes(report, events)}
 
 
