@@ -91,6 +91,8 @@ def _forget(environment: Mapping[str, str] | None, kept: Sequence[int]) -> None:
         os.closerange(begin, descriptor)
         begin = descriptor + 1
     os.closerange(begin, os.sysconf("SC_OPEN_MAX"))
+    if tracker := sys.modules.get("multiprocessing.resource_tracker"):
+        tracker._resource_tracker.__init__()        # its pipe has just been closed
     gc.freeze()             # what the tests hold is never looked at
     gc.enable()
     warnings.simplefilter("ignore")
