@@ -39,8 +39,8 @@ from typing import Any, Protocol
 from raftnet import IS_CHECKOUT, NODE_COMMAND
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.clocks import clock
-from raftnet.client.core.endpoint import (SECRET_VARIABLE, URL_VARIABLE, Endpoint, SecretFiles,
-                                          secret_paths, with_secrets)
+from raftnet.client.core.endpoint import (SECRET_VARIABLE, SERVERS_VARIABLE, URL_VARIABLE, Endpoint,
+                                          SecretFiles, secret_paths, with_secrets)
 from raftnet.errors import RaftnetError
 from raftnet.server.childprocess import python_command
 from raftnet.storage.defaultpaths import PARENT_NAME, directory_name, installed_parent
@@ -249,7 +249,7 @@ class NodeProcess:
         tie = _LIBC is not None and threading.current_thread() is threading.main_thread()
         inside = contextlib.nullcontext() if self.host is None else self.host.inside()
         environment = {name: value for name, value in os.environ.items()
-                       if name not in (SECRET_VARIABLE, URL_VARIABLE)}
+                       if name not in (SECRET_VARIABLE, SERVERS_VARIABLE, URL_VARIABLE)}
         with open(self.log_path, "ab") as log, inside:
             self._log_start = log.tell()
             self._process = subprocess.Popen(
