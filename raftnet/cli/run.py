@@ -16,6 +16,8 @@ from raftnet.cli.lines.lineplace import LinePlace
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.errors import FrameError, MalformedError, NoAnswerError, RaftnetError, RefusedError
+from raftnet.wire.commands import Status
+from raftnet.wire.describevalues import describe_name
 
 
 def open_client(options: argparse.Namespace, output: Output,
@@ -93,6 +95,13 @@ def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> i
                        f"{output.resumed_with}--resume {client.resume_token} (later it only tells "
                        "the outcome)")
         return NO_ANSWER
+    except RefusedError as error:
+        if error.status != Status.FORBIDDEN:
+            raise
+        role, _, prefix = client.rights()       # the status alone names neither
+        output.say(f"{error} (this token has the role {role.name.lower()}"
+                   + (f" and the prefix {describe_name(prefix)})" if prefix else ")"))
+        return REFUSED
     except KeyboardInterrupt:
         if client.resume_token in (None, output.printed_token) or not hasattr(arguments, "resume"):
             raise                   # no request has an outcome that is still to be printed

@@ -50,15 +50,16 @@ def refusals(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
         member = now.member_at(address)
         if member is None:
             state, advice = "is not a member", "Check its address and its --secret"
-        elif now.runs(member):
-            state = "the other members reach it"
+        elif now.runs(member) or now.leader is None:    # only a leader knows whom it reaches
+            state = "is a member" if now.leader is None else "the other members reach it"
             advice = ("If security is being turned on, or the secret changed, finish the round of "
                       f"restarts: see {_MANUAL}")
         else:
             state = "the other members do not reach it"
             advice = "Restart it with its data directory and the same --secret as the others"
+        reason = found.removeprefix(f"{address}: ").partition(": ")[0]      # without its advice
         yield Finding("credential_refused", f"{address} runs but cannot be asked, and {state} "
-                      f"({found.removeprefix(f'{address}: ')})", advice, address=address)
+                      f"({reason})", advice, address=address)
 
 
 def rounds(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:

@@ -196,7 +196,7 @@ class ClientTest(TokenCase):
     def test_a_revocation_ends_loops_watches_and_waits(self):
         client, follower = self.client(), next(
             node.address for node in cluster.nodes if node is not cluster.leader())
-        self.enterContext(self.assertLogs("raftnet"))
+        self.enterContext(self.assertNoLogs("raftnet", "WARNING"))      # nothing is retried
         self.enterContext(root.lock(self.name, LONG_S))
         watches = [self.enterContext(client.watch(self.name, local=local))
                    for local in (None, follower)]
@@ -289,7 +289,7 @@ class OtherUsersTest(TokenCase):
     def test_a_pool_with_a_token_ends_when_it_is_revoked(self):
         _, future = self.run_pool(self.client())
         wait_until(lambda: root.queue(self.name).describe().waiting, WAIT_S, "the pool waits")
-        with self.assertLogs("raftnet"):
+        with self.assertNoLogs("raftnet", "WARNING"):
             root.revoke_token(self.name)
             self.assert_revoked(future.result, WAIT_S)
 

@@ -167,6 +167,7 @@ class TokenTest(Case):
             self.assertEqual((status, err), (0, ""), words)
         for words in (["stats"], ["enqueue", "x"], ["token", "list"], ["log"], ["snapshot"]):
             self.assert_one_line(run(*words, RAFTNET_URL=url), 1, "token")
+        self.assert_one_line(run("enqueue", "x", RAFTNET_URL=url), 1, "write and the prefix n.)")
         self.enterContext(mock.patch("raftnet.cli.editing.completion.LIMIT_S", WAIT_S))
         for line, found in (
                 ("size -q ", "n.jobs \n"), (f"kv get -s {url} ", "n.key \n"),
@@ -198,6 +199,7 @@ class TokenTest(Case):
                 self.assertIn(process.returncode, statuses)
                 if process is work:         # the lines before are its log
                     self.assertIn(b"revoked", err.splitlines()[-1])
+                    self.assertNotIn(b"trying on", err)
                 else:
                     self.assertEqual(err.count(b"revoked"), 1)
                 self.assertNotIn(b"Traceback", err)

@@ -83,8 +83,8 @@ class HostsTest(UserCase):
             wait_until(lambda: [member.voter for member in client.members()] == [True] * 4, WAIT_S,
                        f"{joined} is a voter")
         self.start_node(4, "")
-        self.refusal(f"raftnet add {added}",        # a new node knows no tokens
-                     RAFTNET_URL=self.type(f"{root} token create operator --role admin"))
+        admin = self.type(f"{root} token create operator --role admin")
+        self.assertIn("--secret FILE", self.refusal(f"raftnet add {added}", RAFTNET_URL=admin))
         self.assertIn("is a voter", self.type(f"{root} add {added}"))
         for address in (joined, added):
             self.type(f"{root} transfer {address}")

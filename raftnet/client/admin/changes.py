@@ -298,6 +298,9 @@ def _no_answer(what: str, doubtful: bool, problem: str) -> NoAnswerError:
 def _ask_newcomer(node: Endpoint, leader: NodeStatus, stays: bool, deadline: float) -> NodeStatus:
     """Its status; raises RefusedError with the command that starts it where it does not run."""
     address = node.address
+    if node.credentials and not node.secret_key:
+        raise RefusedError(ErrorCode.FORBIDDEN, "a new node knows no tokens, so adding it needs "
+                           "the secret file: add --secret FILE")
     try:
         return requests.decode_status(ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline))
     except NoAnswerError as error:

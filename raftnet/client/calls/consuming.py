@@ -17,6 +17,7 @@ from raftnet.client.calls import dequeues, leases
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Items, ItemSteps, Operation, Steps
+from raftnet.client.core.authentication import is_unauthenticated
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import (
     bounded_count,
@@ -140,7 +141,8 @@ class ConsumeLoop:
                     return None
                 if not self._began:
                     raise
-                self._say(f"{error}; trying on")
+                if not is_unauthenticated(error.__cause__):     # the next attempt raises that
+                    self._say(f"{error}; trying on")
             except RefusedError as error:
                 if error.code not in _TRANSIENT or not self._began:
                     raise

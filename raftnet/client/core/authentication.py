@@ -81,7 +81,7 @@ def revocation(address: str, frame: Frame) -> RefusedError | None:
     return RefusedError(code, f"{address}: {text}") if code == ErrorCode.UNAUTHENTICATED else None
 
 
-def is_unauthenticated(error: Exception | None) -> bool:
+def is_unauthenticated(error: BaseException | None) -> bool:
     """Return whether the cluster refused the client's credential, so that a retry is pointless."""
     return isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED
 

@@ -85,9 +85,10 @@ class FailureState:
 
     def final(self, exchange: Exchange, refusal: Refusal) -> RaftnetError:
         """Return the error for a permanent refusal, which `note` has recorded."""
-        meaning = _MEANING.get(refusal.code, "refused")
-        return permanent_error(exchange, refusal.code, f"{self.problem} ({meaning})",
-                               refusal.leader or None)
+        text = self.problem
+        if refusal.code not in (ErrorCode.UNAUTHENTICATED, ErrorCode.FORBIDDEN):    # these advise
+            text += f" ({_MEANING.get(refusal.code, 'refused')})"
+        return permanent_error(exchange, refusal.code, text, refusal.leader or None)
 
     def out_of_time(self, exchange: Exchange) -> RaftnetError:
         """Return the error for an exchange whose time limit is over."""
@@ -110,7 +111,9 @@ def permanent_error(exchange: Exchange, code: int, text: str, leader: str | None
     if code in (ErrorCode.SESSION_EXPIRED, ErrorCode.ALREADY_ACKNOWLEDGED):
         # the cluster has kept no reply, so resuming is pointless
         return NoAnswerError(f"the outcome is lost: {text}", False)
-    return NoAnswerError(f"it is unknown whether it was executed: {text}", False, exchange.resume)
+    error = NoAnswerError(f"it is unknown whether it was executed: {text}", False, exchange.resume)
+    error.__cause__ = RefusedError(code, text, leader)
+    return error
 
 
 class LeaderSearch:
