@@ -165,8 +165,6 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--snapshot-after", metavar="SIZE", type=_size, default=64 << 20,
                         help="make a snapshot when the log has grown by this much, and by twice "
                         "the last snapshot (64M, 1.5G; default: 64M)")
-    parser.add_argument("--s", dest="snapshot_after", type=_size, default=argparse.SUPPRESS,
-                        help=argparse.SUPPRESS)     # a released abbreviation; --secret shares it
     parser.add_argument("--keep-log", metavar="SIZE", type=_size, default=16 << 20,
                         help="how much of the log to keep below a snapshot, for slow followers "
                         "(default: 16M)")
