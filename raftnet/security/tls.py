@@ -152,18 +152,16 @@ class Certificates:
                 self._secrets[server_context(secret.path)] = secret
             except OSError as error:
                 raise damaged(secret.path, "OpenSSL rejects its key or certificate") from error
-        self._first = next(iter(self._secrets))
-        if len(secrets) > 1:
-            self._first.sni_callback = self._select
 
-    def _select(self, end: ssl.SSLSocket | ssl.SSLObject, name: str | None, _: object) -> None:
+    def accept(self, hello: bytes = b"") -> Tls:
+        """Return the server's end of a connection whose first record is `hello`.
+
+        The name is searched for, because with an `sni_callback` Python would print a traceback for
+        each name that is not ASCII."""
         for context, secret in self._secrets.items():
-            if name == secret.pin + _NAME_SUFFIX:
-                end.context = context
-
-    def accept(self) -> Tls:
-        """Return the server's end of a new connection."""
-        return Tls(self._first)
+            if (secret.pin + _NAME_SUFFIX).encode() in hello:
+                return Tls(context)
+        return Tls(next(iter(self._secrets)))
 
     def secret_of(self, tls: Tls) -> Secret:
         """Return the secret whose certificate was shown on this connection."""

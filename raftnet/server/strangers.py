@@ -27,6 +27,7 @@ _HANDSHAKE_BYTES_MAX = 16 * 1024
 _BYTES_MAX = _HANDSHAKE_BYTES_MAX + RECORD_BYTES + 1024
 _FIRST_FRAME_BYTES_MAX = 1024
 _READ_BYTES = 4096
+_RECORD_HEAD_BYTES = 5          # the last two are the length of the rest
 _HEARD_HANDSHAKE = 6_000        # as Loop.heard counts: about ten handshakes in a turn
 _NO_TOKEN = ("this cluster needs a token: set RAFTNET_URL to a URL from `raftnet token create`, "
              "or give --secret FILE (older versions of raftnet have neither: upgrade them)")
@@ -51,15 +52,17 @@ class Caller(NamedTuple):
 class Stranger:
     """One connection. To the loop it is a busy client, so connected clients are heard first."""
 
-    __slots__ = ("_read", "data", "is_refused", "name", "received_bytes", "since_ms", "sock", "tls")
+    __slots__ = ("_read", "data", "is_refused", "name", "received_bytes", "since_ms", "sock", "tls",
+                 "uses_tls")
     is_free = False
 
     def __init__(self, sock: socket.socket, name: str, now_ms: int,
                  read: Callable[["Stranger"], None]) -> None:
         self.sock, self.name, self.since_ms, self._read = sock, name, now_ms, read
-        self.tls: Tls | None = None
+        self.uses_tls = False
+        self.tls: Tls | None = None     # made once its first record is complete
         self.received_bytes = 0
-        self.data = b""             # the start of its first frame
+        self.data = b""             # the start of its first record, and later of its first frame
         self.is_refused = False     # its input is discarded, because closing could lose the ERROR
 
     def hear(self, events: int, bytes_max: int = 0) -> None:
@@ -145,35 +148,41 @@ class Strangers:
         """Read once, and return the caller if that authenticates it."""
         if not stranger.received_bytes:
             first = stranger.sock.recv(1, socket.MSG_PEEK)
-            if first and first[0] == FIRST_BYTE:
-                stranger.tls = self._security.certificates.accept()
-            elif first and self._security.allows_plain:
+            stranger.uses_tls = FIRST_BYTE in first
+            if first and not stranger.uses_tls and self._security.allows_plain:
                 return Caller(stranger.sock, stranger.name)
-        data, tls = stranger.sock.recv(_READ_BYTES), stranger.tls
+        data = stranger.sock.recv(_READ_BYTES)
         if not data:
             raise ConnectionError("closed by the other side")
-        in_handshake = tls is not None and not tls.is_established
+        in_handshake = stranger.uses_tls and not (stranger.tls and stranger.tls.is_established)
         stranger.received_bytes += len(data)
         if stranger.received_bytes > (_HANDSHAKE_BYTES_MAX if in_handshake else _BYTES_MAX):
             raise FrameError(f"it sent {stranger.received_bytes} bytes without authenticating")
         if stranger.is_refused:
             return None
-        if tls is not None:
-            if in_handshake:
-                if answer := tls.handshake(data):
-                    self._loop.heard += _HEARD_HANDSHAKE
-                    _send(stranger.sock, answer)
-                if not tls.is_established:
-                    return None
-                data = b""
-            data = tls.decrypt(data)
-        stranger.data += data
+        if in_handshake:
+            if not self._handshake(stranger, data):
+                return None
+            data = b""
+        stranger.data += data if stranger.tls is None else stranger.tls.decrypt(data)
         reader = FrameReader(_FIRST_FRAME_BYTES_MAX)
         for frame in reader.feed(stranger.data[:_FIRST_FRAME_BYTES_MAX]):
             return self._authenticate(stranger, *frame)
         if reader.error is not None:
             self._refuse(stranger, 0, ErrorCode.UNAUTHENTICATED, _NO_TOKEN)
         return None
+
+    def _handshake(self, stranger: Stranger, data: bytes) -> bool:
+        """Continue the handshake, and return whether it is complete."""
+        if stranger.tls is None:
+            stranger.data = data = stranger.data + data
+            if len(data) < _RECORD_HEAD_BYTES + int.from_bytes(data[3:_RECORD_HEAD_BYTES]):
+                return False
+            stranger.tls, stranger.data = self._security.certificates.accept(data), b""
+        if answer := stranger.tls.handshake(data):
+            self._loop.heard += _HEARD_HANDSHAKE
+            _send(stranger.sock, answer)
+        return stranger.tls.is_established
 
     def _authenticate(self, stranger: Stranger, kind: int, request_id: int,
                       body: bytes) -> Caller | None:

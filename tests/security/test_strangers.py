@@ -4,11 +4,13 @@ The node runs in this thread, and its clock is stepped."""
 
 import logging
 import os
+import random
 import socket
 import ssl
 import tempfile
 import time
 import unittest
+from unittest import mock
 
 from raftnet.config import Config, NetConfig
 from raftnet.errors import ErrorCode, PinError
@@ -190,6 +192,20 @@ class AuthTest(StrangersCase):
         long_frame = encode_frame(Kind.AUTH, 0, bytes(1024))
         self.assert_refused(Caller(self, self.root).send(long_frame[:16]))
 
+    def test_damaged_handshakes_and_first_frames_admit_nobody(self):
+        draw = random.Random(1)
+        for number in range(300):
+            caller = Caller(self, self.root if number % 3 == 0 else None)
+            data = bytearray(auth(self.root.token) if number % 3 < 2
+                             else Tls.client([self.root]).handshake())
+            data[draw.randrange(len(data))] ^= draw.randrange(1, 256)
+            caller.send(data[:draw.choice((len(data), draw.randrange(1, len(data))))])
+            caller.sock.shutdown(socket.SHUT_WR)
+            while caller.receive():
+                self.assertFalse(self.listener._open)
+            caller.sock.close()
+        self.assert_served(self.client())
+
     def test_tls_1_2_is_refused(self):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -315,6 +331,20 @@ class TransitionTest(StrangersCase):
             self.assert_served(self.client(secret(name).credential()))
         with self.assertRaisesRegex(PinError, f"another secret .pin {self.root.pin}"):
             Caller(self, secret("third").credential())
+
+    def test_the_server_name_may_arrive_in_pieces(self):
+        caller, tls = Caller(self), Tls.client([secret("other").credential()])
+        for byte in tls.handshake():
+            caller.send(bytes([byte]))
+            self.server._loop.wait(0)
+        while not tls.is_established:
+            tls.handshake(caller.receive())
+
+    def test_a_server_name_that_is_not_ascii_prints_nothing(self):
+        hello = Tls.client([self.root]).handshake().replace(b".raftnet", b".raftne\xff")
+        with mock.patch("sys.unraisablehook") as hook:
+            Caller(self).send(hello).receive()
+        hook.assert_not_called()
 
     def test_a_token_counts_only_under_its_own_certificate(self):
         mixed = Credential(secret("other").pin, self.root.token)
