@@ -65,7 +65,8 @@ class Variant:
             if self.profile is not None:
                 network, every_ms, kinds = self.profile
                 profile = Profile(NetworkProfile(**network), every_ms, kinds)
-            cluster = SimulatedCluster(seed, self.nodes, profile=profile, workers=self.workers)
+            cluster = SimulatedCluster(seed, self.nodes, profile=profile, workers=self.workers,
+                                       with_tokens=False)
             try:
                 cluster.run(run_ms)
             except AssertionError as error:

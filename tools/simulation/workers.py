@@ -10,7 +10,7 @@ in caller.py. All chance is the scheduler's.
 from collections import deque
 
 from raftnet.errors import MalformedError
-from raftnet.wire import commands, kvcommands, queuecommands, queueresults
+from raftnet.wire import commands, kvcommands, queuecommands, queueresults, tokens
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import describe_command
 from raftnet.wire.fields import encode_command
@@ -43,6 +43,7 @@ _WORK = (("enqueue", 10), ("enqueue_with", 16), ("dequeue", 3), ("lease", 22), (
          ("look", 4), ("nonsense", 1), ("WAIT", 10), ("MOVE", 14), ("TRANSACT", 8), ("LIST", 4),
          ("READ", 14))
 _WORDS = tuple(word for word, share in _WORK for _ in range(share))
+_TOKEN_PERCENT = 12         # in a cluster with tokens
 _SINGLE_WORDS = tuple(word for word in _WORDS if word.islower())
 
 
@@ -50,6 +51,7 @@ class SimulatedWorker(Caller):
     """One worker with one session at a time (a wait has its own)."""
 
     def __init__(self, cluster, number: int):
+        self._has_tokens = cluster.has_tokens
         self.sent = 0                       # messages made
         self.done = 0                       # operations that were answered
         # Receipts that it got, also those that it has used: (id, delivery).
@@ -71,7 +73,10 @@ class SimulatedWorker(Caller):
             self._begin_session()
             self._unanswered.clear()
         word = self._pick(_WORDS)
-        if word == "READ":
+        if self._has_tokens and chance(_TOKEN_PERCENT):
+            self._submit(self._token_command())
+            self._send()
+        elif word == "READ":
             self._ask(self._look_command(), local=chance(_LOCAL_PERCENT))
         elif word == "WAIT":
             self._begin_session()       # a wait has its own session
@@ -112,6 +117,12 @@ class SimulatedWorker(Caller):
     def _command(self, word: str) -> bytes:
         """The command for one of the words of single commands."""
         return getattr(self, f"_{word}")()
+
+    def _token_command(self) -> bytes:
+        randint, name = self.scheduler.randint, self._pick(("a", "b", "c"))
+        put = tokens.encode_token_put(name, randint(1, 3), self._pick(PREFIXES), 0, randint(0, 99))
+        return self._pick((put, put, tokens.encode_token_delete(name), tokens.encode_forbidden(),
+                           tokens.encode_tokens(self._pick(("", "a")), randint(1, 3))))
 
     def _messages(self) -> list[bytes]:
         chance, randint = self.scheduler.chance, self.scheduler.randint
