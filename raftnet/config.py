@@ -130,6 +130,7 @@ class NetConfig:
     guests_max: int = 64                    # who comes beyond these may ask for little
     guest_ms: int = 100                     # and keeps that place for so long at least
     strangers_max: int = 1_024              # with a secret: connections before their AUTH
+    strangers_queued_max: int = 4_096       # further ones wait unread
     stranger_ms_min: int = 1_000            # after this, one may lose its slot to a newer one
     stranger_ms_max: int = 30_000           # after this, it is closed
     idle_ms: int = 5_000                    # a client without anything under way: then another one

@@ -25,7 +25,7 @@ from raftnet.wire.durations import Durations
 from raftnet.wire.frames import Kind, encode_frame
 
 _EXPIRY_CHECK_MS = 500
-_SLOT_CHECK_MS = 20         # while all strangers' slots are taken: one may authenticate any time
+_ROOM_CHECK_MS = 20         # while the strangers' queue is full: room may come at any time
 
 
 class SecureListener(Listener):
@@ -33,7 +33,9 @@ class SecureListener(Listener):
 
     def __init__(self, security: Security, server: Host, loop: Loop, listeners: list[socket.socket],
                  dirty: set[Connection], handover: ForeignProtocol | None) -> None:
-        super().__init__(server, loop, listeners, dirty, handover, server.config.net.strangers_max)
+        config = server.config.net
+        super().__init__(server, loop, listeners, dirty, handover,
+                         config.strangers_max + config.strangers_queued_max)
         self._security = security
         self._access = server.replica.access
         self._strangers = Strangers(server, loop, security, self._places.strangers_max, self._admit)
@@ -48,7 +50,8 @@ class SecureListener(Listener):
         return super().numbers(disk_free_bytes, syncs)._replace(
             security={"secrets": len(self._security.secrets),
                       "accepts_plain": int(self._security.allows_plain),
-                      "unauthenticated_connections": len(self._strangers.waiting)},
+                      "unauthenticated_connections": len(self._strangers.waiting)
+                      + len(self._strangers.queued)},
             outdated_callers=lambda: self._outdated.table(self._server.now_ms()))
 
     def close(self) -> None:
@@ -58,9 +61,8 @@ class SecureListener(Listener):
 
     def deadlines_ms(self) -> list[int]:
         """Return the times at which `tick` has something to do."""
-        now_ms = self._server.now_ms()
-        return [*super().deadlines_ms(), self._strangers.deadline_ms(now_ms),
-                now_ms + _EXPIRY_CHECK_MS]
+        return [*super().deadlines_ms(), *self._strangers.deadlines_ms(),
+                self._server.now_ms() + _EXPIRY_CHECK_MS]
 
     def tick(self, now_ms: int) -> None:
         """Close overdue connections, including those whose token has expired."""
@@ -77,7 +79,7 @@ class SecureListener(Listener):
 
     def _next_accept_ms(self) -> int:
         return max(super()._next_accept_ms(),
-                   min(self._strangers.next_slot_ms(), self._server.now_ms() + _SLOT_CHECK_MS))
+                   min(self._strangers.next_accept_ms(), self._server.now_ms() + _ROOM_CHECK_MS))
 
     def _accepted(self, sock: socket.socket, name: str) -> None:
         send_promptly(sock)

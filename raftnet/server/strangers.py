@@ -7,6 +7,7 @@ bytes are limited, and they receive only the handshake and at most one ERROR.
 import contextlib
 import socket
 import time
+from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -71,45 +72,76 @@ class Stranger:
 
 
 class Strangers:
-    """All strangers of a node, at most `count_max`. `admit` receives the authenticated ones."""
+    """All strangers of a node, on at most `sockets_max` sockets. `admit` receives the authenticated
+    ones.
 
-    def __init__(self, host: Host, loop: Loop, security: Security, count_max: int,
+    If all slots are taken, new sockets are queued unread, and the newest gets the next slot. In the
+    kernel's backlog a client would wait behind all idle connections, longer than its time limit."""
+
+    def __init__(self, host: Host, loop: Loop, security: Security, sockets_max: int,
                  admit: Callable[[Caller], None]) -> None:
         self._host, self._loop, self._security = host, loop, security
         self._config = host.config.net
-        self._count_max = count_max
+        self._slots = min(self._config.strangers_max, max(1, sockets_max // 2))
+        self._queued_max = max(1, sockets_max - self._slots)
         self._admit = admit
-        self.waiting: dict[Stranger, None] = {}     # oldest first
+        self.waiting: dict[Stranger, None] = {}     # those with a slot, oldest first
+        self.queued: deque[Stranger] = deque()      # oldest first
 
-    def next_slot_ms(self) -> int:
-        """Return when another connection may be accepted; 0 if a slot is free."""
-        if len(self.waiting) < self._count_max:
+    def next_accept_ms(self) -> int:
+        """Return when another connection may be added; 0 if there is room."""
+        if len(self.queued) < self._queued_max:
+            return 0
+        return self.queued[0].since_ms + self._config.stranger_ms_min
+
+    def add(self, sock: socket.socket, name: str) -> None:
+        """Take a new connection. If the queue is full, its oldest one is closed."""
+        if len(self.queued) >= self._queued_max:
+            self.queued.popleft().sock.close()
+        now_ms = self._host.now_ms()
+        sock.setblocking(False)
+        self.queued.append(Stranger(sock, name, now_ms, self._read))
+        if now_ms >= self._next_slot_ms():
+            self._give_slot(now_ms)
+        self._loop.stirred = True       # for the new deadline
+
+    def _give_slot(self, now_ms: int) -> None:
+        """Start reading the newest queued connection, in place of the oldest one if necessary."""
+        if len(self.waiting) >= self._slots:
+            self._close(next(iter(self.waiting)), "a newer connection needs its slot")
+        stranger = self.queued.pop()
+        stranger.since_ms = now_ms
+        self.waiting[stranger] = None
+        self._loop.watch(stranger.sock, READ, stranger.hear)
+
+    def _next_slot_ms(self) -> int:
+        if len(self.waiting) < self._slots:
             return 0
         return next(iter(self.waiting)).since_ms + self._config.stranger_ms_min
 
-    def add(self, sock: socket.socket, name: str) -> None:
-        """Take a new connection. If all slots are taken, the oldest stranger is closed."""
-        if len(self.waiting) >= self._count_max:
-            self._close(next(iter(self.waiting)), "a newer connection needs its slot")
-        sock.setblocking(False)
-        stranger = Stranger(sock, name, self._host.now_ms(), self._read)
-        self.waiting[stranger] = None
-        self._loop.watch(sock, READ, stranger.hear)
-
     def tick(self, now_ms: int) -> None:
-        """Close the strangers whose time is over."""
+        """Close the strangers whose time is over, and give slots to queued ones."""
+        too_old_ms = now_ms - self._config.stranger_ms_max
         for _ in range(ENDS_A_TURN):
-            if now_ms < self.deadline_ms(now_ms):
+            if self.waiting and (oldest := next(iter(self.waiting))).since_ms <= too_old_ms:
+                self._close(oldest, "it did not authenticate in time")
+            elif self.queued and self.queued[0].since_ms <= too_old_ms:
+                self.queued.popleft().sock.close()
+            elif self.queued and now_ms >= self._next_slot_ms():
+                self._give_slot(now_ms)
+            else:
                 return
-            self._close(next(iter(self.waiting)), "it did not authenticate in time")
 
-    def deadline_ms(self, now_ms: int) -> int:
-        """Return when `tick` has something to do, at the earliest."""
-        since_ms = next(iter(self.waiting)).since_ms if self.waiting else now_ms
-        return since_ms + self._config.stranger_ms_max
+    def deadlines_ms(self) -> list[int]:
+        """Return the times at which `tick` has something to do."""
+        oldest = [next(iter(group)) for group in (self.waiting, self.queued) if group]
+        return [*(stranger.since_ms + self._config.stranger_ms_max for stranger in oldest),
+                *([self._next_slot_ms()] if self.queued else [])]
 
     def close(self) -> None:
         """Close all strangers."""
+        while self.queued:
+            self.queued.pop().sock.close()
         for stranger in list(self.waiting):
             self._close(stranger, "this node stops")
 

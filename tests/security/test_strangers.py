@@ -93,8 +93,8 @@ class StrangersCase(unittest.TestCase):
         actions = ActionLog("test", logging.CRITICAL)
         self.addCleanup(actions.stop)
         start = Start(self.address, join="127.0.0.1:1", is_secured=True)
-        self.server = Server(Config(net=NetConfig(strangers_max=4, connections_max=8)), store,
-                             start, actions, security=security)
+        net = NetConfig(strangers_max=4, strangers_queued_max=4, connections_max=8)
+        self.server = Server(Config(net=net), store, start, actions, security=security)
         self.addCleanup(self.server.close)
         self.now_ms = 0
         self.server.now_ms = lambda: self.now_ms
@@ -267,7 +267,7 @@ class LimitsTest(StrangersCase):
     def test_the_oldest_stranger_gives_way_after_1_s_and_no_client_does(self):
         client = self.client()
         strangers = [Caller(self) for _ in range(5)]
-        self.serve(lambda: self.listener._paused_until_ms)
+        self.serve(lambda: self.listener._strangers.queued)
         for now_ms in (500, 999):
             self.step(now_ms)
             self.assert_served(client)
@@ -278,8 +278,28 @@ class LimitsTest(StrangersCase):
         self.assertEqual([each.poll() for each in strangers], [b"", b"", None, None, None])
         self.assert_served(client)
 
+    def test_the_newest_queued_connection_gets_the_next_slot(self):
+        strangers = [Caller(self) for _ in range(7)]
+        newest = Caller(self).send(STATUS)
+        self.serve(lambda: len(self.listener._strangers.queued) == 4)
+        strangers[0].sock.close()
+        self.serve(lambda: len(self.waiting) == 3)
+        self.step(1)
+        self.assert_refused(newest, request_id=9)
+
+    def test_a_full_queue_pauses_accepting_and_then_loses_its_oldest(self):
+        strangers = [Caller(self) for _ in range(9)]
+        self.serve(lambda: self.listener._paused_until_ms)
+        self.assertEqual([each.poll() for each in strangers], [None] * 9)
+        for stranger in self.waiting:
+            stranger.since_ms = 5_000       # they keep their slots
+        self.step(1_000)
+        self.assertEqual(strangers[4].receive(), b"")
+        self.step(30_000)
+        self.assertEqual([each.receive() for each in strangers[5:8]], [b""] * 3)
+
     def test_a_turn_does_about_ten_handshakes(self):
-        self.listener._strangers._count_max = 100
+        self.listener._strangers._slots = 100
         callers = [Caller(self) for _ in range(40)]
         self.serve(lambda: len(self.waiting) == 40)
         for caller in callers:
