@@ -85,6 +85,8 @@ class Strangers:
         self._slots = min(self._config.strangers_max, max(1, sockets_max // 2))
         self._queued_max = max(1, sockets_max - self._slots)
         self._admit = admit
+        # One eviction a millisecond. After a burst of them, no slot would be freed for a second.
+        self._eviction_ms = 0
         self.waiting: dict[Stranger, None] = {}     # those with a slot, oldest first
         self.queued: deque[Stranger] = deque()      # oldest first
 
@@ -109,6 +111,7 @@ class Strangers:
         """Start reading the newest queued connection, in place of the oldest one if necessary."""
         if len(self.waiting) >= self._slots:
             self._close(next(iter(self.waiting)), "a newer connection needs its slot")
+            self._eviction_ms = max(self._eviction_ms, now_ms - ENDS_A_TURN) + 1
         stranger = self.queued.pop()
         stranger.since_ms = now_ms
         self.waiting[stranger] = None
@@ -117,7 +120,8 @@ class Strangers:
     def _next_slot_ms(self) -> int:
         if len(self.waiting) < self._slots:
             return 0
-        return next(iter(self.waiting)).since_ms + self._config.stranger_ms_min
+        return max(next(iter(self.waiting)).since_ms + self._config.stranger_ms_min,
+                   self._eviction_ms)
 
     def tick(self, now_ms: int) -> None:
         """Close the strangers whose time is over, and give slots to queued ones."""

@@ -22,7 +22,7 @@ from tools.processes import LocalCluster, NodeProcess, wait_until
 CLIENTS = 1_000
 STRANGERS = 5_000
 NEWCOMERS = 20              # one alone could be lucky
-_ARRIVAL_S = 0.37           # between them; out of step with the slots, which are freed each second
+_ARRIVAL_S = 0.37           # between them
 _GROWTH_BYTES_MAX = 100 * MIB
 _LIMIT_S = 120.0
 _DRIP_S = 1.0
@@ -98,8 +98,8 @@ def _enqueue(client: Client) -> float:
 
 
 class _Strangers(LoadThread):
-    """Connections that never send AUTH. Each is opened again when the node closes it. Those that
-    fit neither the node's slots nor its listen backlog wait in `connect`. A context manager."""
+    """Connections that never send AUTH. Each is opened again when the node closes it. A context
+    manager."""
 
     def __init__(self, endpoint: Endpoint):
         super().__init__("strangers")

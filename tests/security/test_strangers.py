@@ -298,6 +298,16 @@ class LimitsTest(StrangersCase):
         self.step(30_000)
         self.assertEqual([each.receive() for each in strangers[5:8]], [b""] * 3)
 
+    def test_evictions_are_spread_over_time(self):
+        strangers = self.listener._strangers
+        strangers._slots = strangers._queued_max = 80
+        for _ in range(160):
+            Caller(self)
+        self.serve(lambda: len(strangers.queued) == 80)
+        for now_ms, left in ((1_000, 30), (1_000, 29), (1_000, 29), (1_010, 19)):
+            self.step(now_ms)
+            self.assertEqual(len(strangers.queued), left)
+
     def test_a_turn_does_about_ten_handshakes(self):
         self.listener._strangers._slots = 100
         callers = [Caller(self) for _ in range(40)]
