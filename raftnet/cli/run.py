@@ -15,6 +15,7 @@ from raftnet.cli.lines.following import MOMENT_S, ask_again
 from raftnet.cli.lines.lineplace import LinePlace
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
+from raftnet.client.core.authentication import is_unauthenticated
 from raftnet.errors import FrameError, MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import describe_name
@@ -89,6 +90,9 @@ def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> i
         with _waiting_line(client, arguments, output):
             status = arguments.action(client, arguments, output)
     except NoAnswerError as error:
+        if is_unauthenticated(error.__cause__):     # sessions belong to their token
+            output.say(f"{error}; under another token, --resume may execute it a second time")
+            return NO_ANSWER
         output.say(f"{error}; `{CLIENT_COMMAND} why` tells what is wrong")
         if error.resume is not None:
             output.say("to learn the outcome, give the same command again within 5 minutes with "

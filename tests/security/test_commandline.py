@@ -176,6 +176,15 @@ class TokenTest(Case):
             self.assertEqual(run("completion", "bash", "--complete", "1", "", f"raftnet {line}",
                                  RAFTNET_URL=url), (0, found, ""), line)
 
+    def test_a_revoked_call_is_not_advised_to_resume(self):
+        waiting = self.start("dequeue", "-q", "unsure", "--wait", "1h", url=self.create("unsure"))
+        with Client(self.node, secret=self.secret) as root:
+            wait_until(lambda: root.queue("unsure").describe().waiting, WAIT_S, "it waits")
+            root.revoke_token("unsure")
+        out, err = waiting.communicate(timeout=WAIT_S)
+        self.assert_one_line((waiting.returncode, out.decode(), err.decode()), 4, "was revoked",
+                             "may execute it a second time")
+
     def test_a_revocation_ends_commands_that_wait(self):
         url = self.create("brief", "--prefix", "b.")
         (self.folder / "jobs.py").write_text("def do(message):\n    open('done', 'w').close()\n")

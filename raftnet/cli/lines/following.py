@@ -108,7 +108,8 @@ class Following:
             return None
         except NoAnswerError as error:
             self._say_how_to_go_on(error.resume is not None)
-            raise NoAnswerError(f"{self._told}; of more: {error}", error.known) from error
+            raise NoAnswerError(f"{self._told}; of more: {error}", error.known
+                                ) from error.__cause__ or error
         except RefusedError:
             self._say_how_to_go_on(False)
             raise
