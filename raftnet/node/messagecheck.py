@@ -1,6 +1,6 @@
 """Refuses messages that no node of ours would send to this one in its present state.
 
-Anybody who greets with the cluster's id is heard as a peer, and there are no secrets yet.
+Anybody who greets with the cluster's id is heard as a peer; with a secret, only root may do so.
 wire/raftmessages.py refuses what the layout forbids. This module refuses what only the log and the
 role can tell, before the core sees it, and the sender loses its connection. In the core the same is
 an assertion: there it would be our own fault. A lie that an honest node could have told is not

@@ -30,6 +30,7 @@ from raftnet.localcluster.processes import (
 from raftnet.security.credentials import format_url, read_url
 from tests.security.test_commandline import WAIT_S, run
 from tests.support.secretfiles import secret, secret_file
+from tests.support.steadyleader import STEADY_LEADER
 
 
 class RoundsTest(unittest.TestCase):
@@ -58,13 +59,17 @@ class RoundsTest(unittest.TestCase):
 
     def test_turning_it_on_and_changing_the_secret(self):
         old, new = secret_file(), secret_file("new")
-        self.cluster = self.enterContext(LocalCluster(3)).start(WAIT_S)
+        self.cluster = self.enterContext(LocalCluster(3, arguments=STEADY_LEADER)).start(WAIT_S)
         *two, last = nodes = self.cluster.nodes
 
         self.restart(two, old, True)
         self.why([], f"Restart {last.address} with --secret FILE --insecure")
-        self.why([old], f"{last.address} runs", "members reach it", "no secret",
-                 f"Restart {last.address} with", lines=2)
+        # Only a leader can tell whether the other members reach a node.
+        for leader, state in ((last, "is a member"), (two[0], "members reach it")):
+            with Client(self.cluster.addresses, WAIT_S) as client:
+                client.transfer(leader.address)
+            self.why([old], f"{last.address} runs", state, "no secret",
+                     f"Restart {last.address} with", lines=2)
         self.restart([last], old, True)
         self.why([], "no other caller", "Round 2 can be done")
         with Client(self.cluster.addresses) as client:
