@@ -203,9 +203,11 @@ class BlockingTest(FakeNodesCase):
 
 
 class GivingUpTest(unittest.TestCase):
-    def locked_out(self, *errors, dial_s=1.0):
+    def locked_out(self, *errors, dial_s=1.0, was_reached=False):
         addresses = [f"h:{number}" for number in range(1, len(errors) + 1)]
         search = LeaderSearch(Nodes(Endpoint(tuple(addresses))))
+        if was_reached:
+            search.nodes.reached(addresses[-1], "")
         return [search.locked_out(address, error, dial_s) is not None
                 for address, error in zip(addresses, errors, strict=True)]
 
@@ -215,6 +217,12 @@ class GivingUpTest(unittest.TestCase):
         self.assertEqual(self.locked_out(pin, slow, slow, dial_s=8), [False, False, True])
         self.assertEqual(self.locked_out(pin, pin, slow), [False, False, True])
         self.assertEqual(self.locked_out(slow, slow, slow, dial_s=8), [False] * 3)
+
+    def test_one_wrong_node_does_not_end_a_client_whose_other_nodes_restart(self):
+        pin, down = PinError("it has another secret"), ConnectionRefusedError()
+        self.assertEqual(self.locked_out(pin, down, down), [False, False, True])
+        self.assertEqual(self.locked_out(pin, down, down, was_reached=True), [False] * 3)
+        self.assertEqual(self.locked_out(pin, pin, down, was_reached=True), [False, False, True])
 
 
 if __name__ == "__main__":

@@ -166,12 +166,14 @@ class LeaderSearch:
         failed[address] = type(error)
         if isinstance(error, PinError):
             self.trouble.mismatch = str(mismatch(address, error))
-        mismatches = sum(issubclass(kind, PinError) for kind in failed.values())
-        if not mismatches or not known <= failed.keys() or TokenTooNewError in failed.values():
+        mismatched = {each for each, kind in failed.items() if issubclass(kind, PinError)}
+        if not mismatched or not known <= failed.keys() or TokenTooNewError in failed.values():
             return None
-        if (TimeoutError in failed.values() and 2 * mismatches <= len(known)
-                and not self.nodes.timeouts.is_long(dial_s)):
-            return None                     # the other nodes may only be slow
+        if 2 * len(mismatched & known) <= len(known):
+            may_be_slow = (TimeoutError in failed.values()
+                           and not self.nodes.timeouts.is_long(dial_s))
+            if may_be_slow or self.nodes.was_reached:   # then the others are only down for now
+                return None
         failed.clear()
         return RefusedError(ErrorCode.UNAUTHENTICATED, self.trouble.mismatch)
 

@@ -76,6 +76,11 @@ class Nodes:
         """Whether only one address is known."""
         return len(self.servers) == 1 and not self.learned
 
+    @property
+    def was_reached(self) -> bool:
+        """Whether any node has ever let this client in."""
+        return bool(self._names)
+
     def way_to(self, name: str) -> str:
         """Return the address to dial for a node: its name, or, if that is unreachable, the address
         at which it greeted."""
