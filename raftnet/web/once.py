@@ -78,7 +78,7 @@ def session_of(method: str, path: str, key: str, scope: str = "") -> bytes:
 
 
 class Once:
-    """Those of one web process or of one token, whose calls without a key `client` performs.
+    """The requests with an Idempotency-Key of one web process or token, sent through `client`.
 
     A token's `scope` keeps its sessions apart from all others. It shares only the limits of the
     process's `parent`, never a request or a reply."""
