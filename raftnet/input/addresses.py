@@ -14,7 +14,7 @@ from raftnet.wire.address import format_address, parse_address
 
 QUOTES = "\"'`“”„‟‘’‚‛«»"
 INVISIBLE = "\u00a0\u00ad\u200b\u200c\u200d\u200e\u200f\u2060\ufeff"
-_AROUND = QUOTES + INVISIBLE + " \t\r\n"
+AROUND = QUOTES + INVISIBLE + " \t\r\n"       # left around a word by pasting
 _WIDE = str.maketrans("：，；．", ":,;.")       # of Chinese and Japanese keyboards
 _ENCRYPTED = ("https", "wss", "tls", "ssl", "amqps", "rediss")
 
@@ -28,7 +28,7 @@ def read_address(text: str) -> str:
 
 
 def _read_address(text: str) -> str:
-    word = text.translate(_WIDE).strip(_AROUND + ",;")
+    word = text.translate(_WIDE).strip(AROUND + ",;")
     scheme, mark, rest = word.partition("://")
     if mark and scheme.lower() in _ENCRYPTED:
         raise MalformedError(f"{text!r}: nodes speak no {scheme}, and a scheme enables no "
@@ -55,7 +55,7 @@ def _host_and_port(text: str) -> str:
 
 def read_addresses(text: str) -> list[str]:
     """Addresses with commas between them, or blanks, or semicolons; at least one."""
-    words = re.split(r"[\s,;]+", text.translate(_WIDE).strip(_AROUND + ",;"))
+    words = re.split(r"[\s,;]+", text.translate(_WIDE).strip(AROUND + ",;"))
     return [read_address(word) for word in words]
 
 

@@ -8,14 +8,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from raftnet.errors import MalformedError
-from raftnet.input.addresses import INVISIBLE, QUOTES, read_addresses
+from raftnet.input.addresses import AROUND, read_addresses
 
 ROOT_NAME, ROOT_ID = "root", 0
 _SCHEME = "raftnet://"
 _TOKEN = re.compile(r"([a-z0-9][a-z0-9_-]{0,62})\.([0-9a-f]{16})[0-9a-f]{32}")
 _PIN = re.compile(r"[0-9a-f]{32}")
 _TOKEN_OR_PIN = re.compile(r"@|\d/\w")
-_AROUND = QUOTES + INVISIBLE + " \t\r\n"
 _ADVICE = "copy the whole URL again; `raftnet token url NAME --secret FILE` prints it"
 
 
@@ -38,13 +37,13 @@ def read_token(token: str) -> tuple[str, int]:
 def is_url(text: str) -> bool:
     """Return whether the text is meant as a URL. Without a token or a pin, raftnet://HOST:PORT is
     an ordinary address."""
-    text = text.strip(_AROUND).lower()
+    text = text.strip(AROUND).lower()
     return text.startswith(_SCHEME) and _TOKEN_OR_PIN.search(text) is not None
 
 
 def read_url(text: str) -> tuple[list[str], Credential]:
     """Return the addresses and the credential of a URL. Raises MalformedError."""
-    token, at, rest = text.strip(_AROUND)[len(_SCHEME):].partition("@")
+    token, at, rest = text.strip(AROUND)[len(_SCHEME):].partition("@")
     if not is_url(text) or not at:
         raise MalformedError(f"a URL has the form {_SCHEME}TOKEN@HOST:PORT,.../PIN: {_ADVICE}")
     read_token(token)

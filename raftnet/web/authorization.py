@@ -3,12 +3,11 @@
 import base64
 
 from raftnet.errors import ErrorCode, MalformedError
-from raftnet.input.addresses import INVISIBLE, QUOTES
+from raftnet.input.addresses import AROUND
 from raftnet.security.credentials import is_url, read_token, read_url
 from raftnet.web.http.messages import Problem, Request
 
 _BASIC, _BEARER = "basic", "bearer"
-_AROUND = QUOTES + INVISIBLE + " \t\r\n"        # left over from pasting, or from a file
 _HOW = ("send `Authorization: Bearer TOKEN`, or log in with any name and the token as the password;"
         " the token is the part of a raftnet:// URL before the @")
 REFUSED = ("the cluster does not accept this token: it is mistyped, revoked, expired or from "
@@ -34,7 +33,7 @@ def token_of(head: Request) -> str:
         data = value.encode("latin-1")
         if scheme == _BASIC:
             data = base64.b64decode(data, validate=True).partition(b":")[2]
-        token = data.decode().strip(_AROUND)
+        token = data.decode().strip(AROUND)
         if is_url(token):
             return read_url(token)[1].token
         read_token(token)
