@@ -46,39 +46,43 @@ class ErrorCode(IntEnum):
 # What the reader of the code should do; one line each, also shown to people.
 ERROR_MEANING = {
     ErrorCode.NOT_LEADER:
-        "not executed: ask the leader named in the reply, or any other node",
-    ErrorCode.LEADERSHIP_LOST: "outcome unknown: send again under the same session and sequence",
-    ErrorCode.BUSY: "not executed: send again a little later under the same sequence",
-    ErrorCode.OUT_OF_ORDER: "not executed: send again from the lowest unanswered sequence",
-    ErrorCode.SESSION_EXPIRED: "the session is unknown here: its outcome can no longer be learned",
-    ErrorCode.ALREADY_ACKNOWLEDGED: "executed earlier, and its reply was acknowledged and dropped",
-    ErrorCode.BAD_FRAME: "the bytes are not a whole, undamaged frame: reconnect",
-    ErrorCode.UNKNOWN_KIND: "this node knows no frame of that kind",
-    ErrorCode.BAD_REQUEST: "the body does not have the layout of its kind",
-    ErrorCode.DISK_FULL: "not executed: the leader's disk is full; free space there",
-    ErrorCode.NOT_READY:
-        "not executed: the cluster is not founded or the leader not ready yet",
+        "not executed: send it to the leader named in the reply, or to any other node",
+    ErrorCode.LEADERSHIP_LOST: "outcome unknown: retry with the same session and sequence number",
+    ErrorCode.BUSY: "not executed: retry shortly with the same sequence number",
+    ErrorCode.OUT_OF_ORDER: "not executed: resend from the lowest unanswered sequence number",
+    ErrorCode.SESSION_EXPIRED:
+        "the session is unknown or has expired, so the outcome is no longer available",
+    ErrorCode.ALREADY_ACKNOWLEDGED:
+        "executed earlier; its reply was acknowledged and is no longer stored",
+    ErrorCode.BAD_FRAME: "the frame is malformed or corrupt: reconnect",
+    ErrorCode.UNKNOWN_KIND: "this node does not support that frame kind",
+    ErrorCode.BAD_REQUEST: "the body does not match the layout of its frame kind",
+    ErrorCode.DISK_FULL: "not executed: the leader's disk is full; free some space on it",
+    ErrorCode.NOT_READY: "not executed: the cluster has not formed yet, or the leader is not ready",
     ErrorCode.WRONG_CLUSTER: "the two nodes belong to different clusters",
-    ErrorCode.ADDRESS_TAKEN: "another node of the cluster has that address",
-    ErrorCode.CHANGE_UNDER_WAY: "one membership change at a time: try again when it is done",
-    ErrorCode.TOO_LARGE: "over a limit of this protocol: send less at once",
-    ErrorCode.SESSION_LIMIT: "not executed: no room for another session; do as the text says",
-    ErrorCode.WRONG_VERSION: "no protocol version in common",
-    ErrorCode.GREETING_REQUIRED: "messages between nodes need a HELLO first on that connection",
-    ErrorCode.OLD_COPY: "the node's data directory is an old copy: it must stop",
-    ErrorCode.REMOVED: "the node was removed from the cluster: stop it, or empty it and add it",
-    ErrorCode.NOT_A_MEMBER: "the cluster has no such member: look at the members",
+    ErrorCode.ADDRESS_TAKEN: "another node of the cluster already uses that address",
+    ErrorCode.CHANGE_UNDER_WAY:
+        "another membership change is in progress: retry when it has finished",
+    ErrorCode.TOO_LARGE: "the request exceeds a protocol limit: send less at once",
+    ErrorCode.SESSION_LIMIT:
+        "not executed: the session limit is reached; the error text says what to do",
+    ErrorCode.WRONG_VERSION: "the two sides have no protocol version in common",
+    ErrorCode.GREETING_REQUIRED: "a node must send HELLO on a connection before any other message",
+    ErrorCode.OLD_COPY: "the node's data directory is an outdated copy, so the node must stop",
+    ErrorCode.REMOVED:
+        "the node was removed from the cluster: stop it, or add it again with a new data directory",
+    ErrorCode.NOT_A_MEMBER: "the cluster has no such member: check the list of members",
     ErrorCode.QUORUM_AT_RISK:
-        "not done: too few of the remaining voters are reachable; bring them back first",
-    ErrorCode.NOT_EMPTY: "the node has data of its own: start it with a new data directory",
+        "not executed: too few of the remaining voters are reachable; start them first",
+    ErrorCode.NOT_EMPTY: "the node already has data: start it with a new data directory",
+    ErrorCode.TRANSFER_FAILED: "the leader is unchanged: the other node did not take over in time",
     ErrorCode.NO_SNAPSHOT:
-        "no snapshot was made, or it is no longer kept: ask this node for a new one",
+        "the snapshot does not exist or was deleted: ask this node for a new one",
     ErrorCode.WATCH_GONE:
-        "changes that old are no longer kept: read again, and watch from the index of that read",
-    ErrorCode.FULL:
-        "not executed: the nodes have no memory left for more messages and keys",
-    ErrorCode.TRANSFER_FAILED: "the same leader goes on: the other node did not take over in time",
-    ErrorCode.UNAUTHENTICATED: "the connection has no valid token and ends: do not retry with it",
+        "those changes are no longer kept: read again, and watch from that read's index",
+    ErrorCode.FULL: "not executed: the nodes have no memory left for more messages and keys",
+    ErrorCode.UNAUTHENTICATED:
+        "the connection has no valid token and will be closed: do not retry with that token",
     ErrorCode.FORBIDDEN: "not executed: the token does not allow this; use one with more rights",
 }
 

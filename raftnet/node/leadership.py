@@ -155,7 +155,7 @@ class Leadership:
 
     def raise_state_version(self) -> None:
         """Once every member knows a newer version of the replicated state, it begins (peers.md,
-        Programs of several versions)."""
+        Mixed versions)."""
         state = self._state
         raft = state.raft
         version = raft.membership.state_version

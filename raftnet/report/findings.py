@@ -83,7 +83,8 @@ def unheard(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
                      "reachable; if need be, end the process. ") if reason == NO_ANSWER else ""
             yield Finding("not_heard", f"{member.address} ({kind}) is {silent} ({reason}); {cost}",
                           f"{hangs}Start it {AS_BEFORE}. If it is gone for good, see "
-                          "raftnet/docs/operations.md, Change the members", address=member.address)
+                          "raftnet/docs/operations.md, Add and remove nodes",
+                          address=member.address)
 
 
 def heal(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:

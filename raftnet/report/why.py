@@ -29,7 +29,7 @@ from raftnet.wire.statistics import Statistics, decode_statistics_reply, encode_
 PAIRS_SHOWN_MAX = 6
 ANY_READ = requests.encode_read(False, commands.encode_size(b"default"))
 BEGINS_TO_SERVE = "it has just begun to serve"      # where that is not refused
-_RESTORE = "see --restore in raftnet/docs/operations.md, When a majority is lost"
+_RESTORE = "see --restore in raftnet/docs/operations.md, Recover from a lost quorum"
 
 
 # --- looking

@@ -1,4 +1,4 @@
-"""Chooses the number from which a restored cluster counts (design.md, Numbers after a restore).
+"""Chooses the number from which a restored cluster counts (design.md, Counters after a restore).
 
 Nobody knows how far the old cluster counted after its backup, or whether the backup was restored
 before. So the number comes from the wall clock, at a rate that clusters are assumed to stay

@@ -1,4 +1,4 @@
-"""The bodies of the frames about who belongs to the cluster (peers.md, Frames of operators): JOIN,
+"""The bodies of the frames about who belongs to the cluster (peers.md, Operator frames): JOIN,
 INVITE, CHANGE and their replies.
 
 Rules: as in requests.py, whose strings these are: struct only; every decoder raises MalformedError

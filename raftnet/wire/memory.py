@@ -1,4 +1,4 @@
-"""The bodies of MEMORY and MEMORY_REPLY (peers.md, Frames of operators).
+"""The bodies of MEMORY and MEMORY_REPLY (peers.md, Operator frames).
 
 Rule: MEMORY_REPLY may grow. A reader takes the fields that it knows and leaves the rest alone.
 """

@@ -11,8 +11,8 @@ from typing import Any, NamedTuple, Self
 
 from raftnet.wire.auth import Role
 
-# The highest version of the replicated state that this program knows (peers.md, Programs of several
-# versions). An operation is added with a version of its own, and is refused everywhere until the
+# The highest version of the replicated state that this program knows (peers.md, Mixed versions).
+# An operation is added with a version of its own, and is refused everywhere until the
 # membership says that every member knows that version.
 STATE_VERSION = 4
 

@@ -1,4 +1,4 @@
-"""Bodies of the frames about snapshots, between clients and nodes (peers.md, Frames of operators).
+"""Bodies of the frames about snapshots, between clients and nodes (peers.md, Operator frames).
 
 Rules: struct only; every decoder raises MalformedError on anything that is not exactly the layout.
 How snapshots travel between nodes is in wire/raftmessages.py, what is in them in

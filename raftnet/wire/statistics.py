@@ -1,4 +1,4 @@
-"""The bodies of STATISTICS and STATISTICS_REPLY (peers.md, Frames of operators).
+"""The bodies of STATISTICS and STATISTICS_REPLY (peers.md, Operator frames).
 
 All that is told are numbers in tables. Each table, each column and each row has a name. So later
 versions may add some, and a reader passes over those that it does not know. Behind the last field
@@ -78,7 +78,7 @@ class PeerStatistics(NamedTuple):
 
 class QueueStatistics(NamedTuple):
     """What a queue holds, and how often something happened in it since the node began (peers.md,
-    Numbers of a queue). None: the node does not tell."""
+    Queue statistics). None: the node does not tell."""
 
     name: str                               # bytes that are no UTF-8: as surrogateescape has them
     ready: int | None = None
@@ -130,7 +130,7 @@ class Statistics:
 
     @property
     def numbers(self) -> dict[str, int]:
-        """Counters and gauges of the node (peers.md, Numbers of a node)."""
+        """Counters and gauges of the node (peers.md, Node statistics)."""
         return {name.decode(errors="replace"): value
                 for name, row in self.rows(NUMBERS).items()
                 if (value := row.get("value")) is not None}

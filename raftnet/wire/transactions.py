@@ -1,4 +1,4 @@
-"""TRANSACT: a list of conditions and a list of commands, all or none (protocol.md, Lists).
+"""TRANSACT: a list of conditions and a list of commands, all or none (protocol.md, Transactions).
 
 Rules: as in commands.py. The commands are taken apart here and decoded by whoever performs them;
 which of them may stand in a transaction is the machine's affair.

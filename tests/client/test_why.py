@@ -199,7 +199,7 @@ class WhyTest(unittest.TestCase):
         play.kill(2)
         self.assert_first(self.find(play), "not_heard", "h:2 (voter) is silent for 3 min 5 s",
                           "2 of 3 voters are reachable, 2 are needed: no further one may fail",
-                          AS_BEFORE, "Change the members")
+                          AS_BEFORE, "Add and remove nodes")
         self.assertNotIn(".py", self.findings[0].line)
         play.statuses["h:2"] = "h:2: no answer in time"
         self.assert_first(self.find(play), "not_heard", "hangs or is suspended")

@@ -37,7 +37,7 @@ class States(ReplicaCase):
     def section(self) -> str:
         """Of the page."""
         with open(os.path.join(ROOT, "raftnet/docs/demonstration.md"), encoding="utf-8") as file:
-            return file.read().split("## The states of a node\n")[1].split("\n## ")[0]
+            return file.read().split("## Node states\n")[1].split("\n## ")[0]
 
     def lived(self) -> Watched:
         """Founded, joined, its leader cut off and back, a follower removed."""

@@ -1,4 +1,5 @@
-"""Dequeues that wait: order of asking, every way to end, and what is kept (design.md, Waiting)."""
+"""Dequeues that wait: order of asking, every way to end, and what is kept (design.md,
+Waiting consumers)."""
 
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status

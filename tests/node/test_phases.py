@@ -12,7 +12,7 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)
 class PhasesTest(unittest.TestCase):
     def test_peers_md_has_the_same_table(self):
         with open(os.path.join(ROOT, "raftnet", "docs", "peers.md"), encoding="utf-8") as file:
-            text = file.read().split("## The way into a cluster\n")[1].split("\n### ")[0]
+            text = file.read().split("## Becoming a member\n")[1].split("\n### ")[0]
         rows = re.findall(r"^\| (.+?) \| (.+) \| (.+?) \|$", text, re.MULTILINE)
         found = {(state, event, to) for states, event, to in rows for state in states.split(", ")}
         self.assertEqual(found - {("from", "when", "to")},

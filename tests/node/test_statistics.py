@@ -159,16 +159,16 @@ class NumbersTest(StatisticsCase):
         self.nodes.answer_to(self.leader, Kind.REQUEST, b"short")
         told = self.ask(Page(1))
         found = {"refused_..." if name.startswith("refused_") else name for name in told.numbers}
-        self.assertEqual(found, names_under("Numbers of a node"))
+        self.assertEqual(found, names_under("Node statistics"))
         self.assertEqual({limit.name for limit in told.limits},
-                         names_under("Limits that are told") - {MEMORY})
-        for row in DOCUMENT.tables["Tables of statistics"][0]:
+                         names_under("Reported limits") - {MEMORY})
+        for row in DOCUMENT.tables["Statistics tables"][0]:
             (table,) = [each for each in told.tables if f"`{each.name}`" == row["table"]]
             for name in re.findall(r"`(\w+)`", row["columns"]):
                 self.assertIn(name, table.columns)
             if table.name in ("peers", "limits"):
                 self.assertEqual(re.findall(r"`(\w+)`", row["columns"]), list(table.columns))
-        columns = [name for row in DOCUMENT.tables["Numbers of a queue"][0]
+        columns = [name for row in DOCUMENT.tables["Queue statistics"][0]
                    for name in re.findall(r"`(\w+)`", row["name"])]
         (queues,) = [each for each in told.tables if each.name == "queues"]
         self.assertEqual(columns, list(queues.columns))

@@ -172,8 +172,8 @@ class Version1Test(StoredCase):
 
 
 class Version3Test(StoredCase):
-    """The files of 5a991f6 have every feature of state version 3 (peers.md, Programs of several
-    versions), and a plots file."""
+    """The files of 5a991f6 have every feature of state version 3 (peers.md,
+    Mixed versions), and a plots file."""
 
     release = RELEASES[1]
 

@@ -22,7 +22,7 @@ def names(*headings: str) -> dict[int, str]:
 
 
 KINDS = names("Kinds of frames", "Other kinds of frames")
-OPERATIONS = names("Operations", "Commands of the leader")
+OPERATIONS = names("Operations", "Internal commands")
 STATUSES = names("Statuses")
 _FORMS = names("Forms of a REPLY")
 _ENTRIES = {"BATCH": "Batch", "MEMBERSHIP": "Membership"}

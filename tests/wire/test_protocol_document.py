@@ -43,12 +43,12 @@ from tests.wire.taking_apart import Parts
 # Numbered tables, by their headings; some are in two documents.
 NUMBERS = {
     ("Role of the sender",): {"PEER": requests.ROLE_PEER, "CLIENT": requests.ROLE_CLIENT},
-    ("Error codes", "Errors of nodes and operators"): ErrorCode.__members__,
+    ("Error codes", "Node and operator errors"): ErrorCode.__members__,
     ("Kinds of frames", "Other kinds of frames"): Kind.__members__,
     ("Forms of a REPLY",): {"ENQUEUED": requests.FORM_ENQUEUED, "RESULTS": requests.FORM_RESULTS,
                             "REFUSED": requests.FORM_REFUSED},
     ("Roles",): {role: number for number, role in enumerate(requests.ROLES)},
-    ("Operations", "Commands of the leader"): Operation.__members__,
+    ("Operations", "Internal commands"): Operation.__members__,
     ("Statuses",): Status.__members__,
     ("Roles of tokens",): auth.Role.__members__,
     ("Outcomes",): queueresults.Outcome.__members__,
@@ -57,7 +57,7 @@ NUMBERS = {
     ("Reasons",): queueresults.Reason.__members__,
     ("Kinds of conditions",): kvcommands.ConditionKind.__members__,
     ("Subjects",): transactions.Subject.__members__,
-    ("What is watched",): watches.WatchWhat.__members__,
+    ("Watch targets",): watches.WatchWhat.__members__,
     ("Types of changes",): watches.EventType.__members__,
     ("Operations of a CHANGE",): {
         "REMOVE": joining.CHANGE_REMOVE, "TRANSFER": joining.CHANGE_TRANSFER,
@@ -187,7 +187,7 @@ class TablesTest(unittest.TestCase):
         self.assertEqual(found, {heading for headings in NUMBERS for heading in headings})
 
     def test_errors_say_what_the_program_says(self):
-        for row in DOCUMENT.numbered("Error codes", "Errors of nodes and operators"):
+        for row in DOCUMENT.numbered("Error codes", "Node and operator errors"):
             code = ErrorCode(int(row["number"]))
             with self.subTest(code.name):
                 self.assertEqual(row["meaning, and what to do"], ERROR_MEANING[code])
@@ -202,7 +202,7 @@ class TablesTest(unittest.TestCase):
 
     def test_limits(self):
         # In the two tables, and beside the names elsewhere: `name` (value).
-        found = [(row["name"].strip("`"), row["value"]) for heading in ("Limits", "Limits of nodes")
+        found = [(row["name"].strip("`"), row["value"]) for heading in ("Limits", "Node limits")
                  for row in DOCUMENT.tables[heading][0]]
         found += re.findall(r"`([a-z_]+)` \(([\d,]+)\)", " ".join(DOCUMENT.text.split()))
         expected = dict(OTHER_LIMITS)
@@ -217,8 +217,8 @@ class TablesTest(unittest.TestCase):
         known = {*OTHER_LIMITS, *WireConfig.__dataclass_fields__,
                  *MachineConfig.__dataclass_fields__}
         known |= {row["field"] for rows in DOCUMENT.layouts().values() for row in rows}
-        known |= {name for heading in ("Numbers of a node", "Numbers of a queue",
-                                       "Limits that are told")
+        known |= {name for heading in ("Node statistics", "Queue statistics",
+                                       "Reported limits")
                   for row in DOCUMENT.tables[heading][0]        # test_statistics.py
                   for name in re.findall(r"`(\w+)`", row["name"])}
         named = set(re.findall(r"`([a-z_]+_(?:max|ms|s|bytes))`", DOCUMENT.text))

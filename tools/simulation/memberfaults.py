@@ -5,9 +5,9 @@ Rules: an operator may ask for anything that leaves two voters and a quorum of w
 directory is emptied only where a quorum of whole ones remains (SimulatedCluster.may_lose), and its
 node is started again by the same command, with --join, or as a lone founder. An old copy is put in
 place only where it can be noticed: the directory was started once more since it was taken, and all
-others run and know that later start (peers.md, What nodes guarantee: when nobody can notice it). A
-process that begins remembers nothing, so when one does, an old copy that nobody has noticed yet is
-taken away.
+others run and know that later start (peers.md, Guarantees between nodes: when nobody can notice
+it). A process that begins remembers nothing, so when one does, an old copy that nobody has noticed
+yet is taken away.
 """
 
 from dataclasses import dataclass

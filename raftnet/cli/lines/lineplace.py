@@ -7,7 +7,7 @@
                             SESSION, one command each, numbered from SEQUENCE
 
 MINUTE is wall-clock time. A session idle for longer than LATE_S may have expired. The request then
-only asks for the outcome, so nothing is enqueued twice (protocol.md, To ask for an outcome later).
+only asks for the outcome, so nothing is enqueued twice (protocol.md, Asking for an outcome later).
 """
 
 import argparse

@@ -4,7 +4,7 @@ A token is `session:sequence:number`. The number's last eight hexadecimal digits
 the request, so that no other request is mistaken for it. The digits before them are the send time
 in wall-clock minutes; tokens of earlier versions have none. While the session certainly exists, the
 request is resent unchanged, and executed if it never was. Later it only asks: an expired session is
-reported, and nothing is executed twice (protocol.md, To ask for an outcome later).
+reported, and nothing is executed twice (protocol.md, Asking for an outcome later).
 """
 
 import time

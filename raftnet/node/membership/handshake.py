@@ -1,7 +1,7 @@
 """Handshake: how a node greets others, and whom it refuses.
 
 It refuses a node of another cluster, an old copy of a directory and a removed node, with a clear
-line on both sides (peers.md, Greetings of nodes). What greetings mean for a node without a
+line on both sides (peers.md, Handshake between nodes). What greetings mean for a node without a
 cluster is in lifecycle.py.
 """
 

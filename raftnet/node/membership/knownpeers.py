@@ -8,7 +8,7 @@ a random number, so a copy shows in one of three ways:
 - this node had an acknowledgement or a vote of it, and its log ends below that.
 
 Nothing of this is on disk: what no living node remembers cannot be noticed (peers.md,
-What nodes guarantee).
+Guarantees between nodes).
 """
 
 from collections.abc import Collection, Iterable

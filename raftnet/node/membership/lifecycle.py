@@ -1,6 +1,6 @@
 """How a node comes to its cluster: founding, joining, healing, moving.
 
-Rules (peers.md, The way into a cluster): phases.py has the table of all states; what is done in
+Rules (peers.md, Becoming a member): phases.py has the table of all states; what is done in
 each is here. What was founded is dropped where nothing hangs on it yet: when a founder was emptied
 before the founding was complete, and when a lone founder turns out to belong to another cluster. Of
 founders that reach each other for the first time, the first one campaigns at once, for nobody can

@@ -1,6 +1,6 @@
 """How far a node has come: one table of its states and of what leads from one to another.
 
-peers.md (The way into a cluster) has the same table; a test compares the two. What is done in each
+peers.md (Becoming a member) has the same table; a test compares the two. What is done in each
 state is in lifecycle.py.
 """
 

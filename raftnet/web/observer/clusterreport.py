@@ -10,7 +10,7 @@
                     error, commit_index, applied_index, last_index, lag, disk_full, ...), and:
         answered        the time of its last answer; null if it never answered this process
         match_index, next_index, rtt_ms, rtt_slow_ms, loss_permille     as the leader knows it
-        numbers         as in `stats`, by name (peers.md, Numbers of a node): voted_for,
+        numbers         as in `stats`, by name (peers.md, Node statistics): voted_for,
                         disk_free_bytes, ...; {} if the node reports none
         limits          as in `stats`: {name: {used, maximum}}
 

@@ -163,7 +163,7 @@ class Observer:
                      after: QueueStatistics | None = None) -> Object:
         """Return the queues that the leader selects for these arguments of Client.statistics.
 
-        Each of `queues` has the columns of `stats` (peers.md, Numbers of a queue), `queue_base64`
+        Each of `queues` has the columns of `stats` (peers.md, Queue statistics), `queue_base64`
         if its name is not UTF-8, and `rates`: events per second, null if not known yet.
         `all_queues` has the sums of all queues, their number (`queues`) and their `rates`. `time`
         is in seconds since 1970. Raises NoAnswerError if no leader answers."""
