@@ -43,6 +43,7 @@ class Command:
     arguments: tuple[Argument, ...]
     action: Action | None = None
     epilog: str | None = None
+    examples: tuple[str, ...] = ()      # command lines, without the program's name
     at_prompt: bool = True              # also available at the prompt and in tools/encode.py
     takes_text: bool = False            # an argument may be any text, even one like an option
     creates_names: bool = False         # may create a queue or key, so odd names are refused
