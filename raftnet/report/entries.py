@@ -16,10 +16,10 @@ from raftnet.wire.describe import describe_batch
 _REMOVED_SHOWN = 5      # the newest
 
 
-def entry_commands(entry: Entry) -> list[str]:
+def entry_commands(entry: Entry, readable: bool = False) -> list[str]:
     """What the entry does, a text for each command in it (at least one)."""
     if entry.kind == EntryKind.BATCH:
-        return describe_batch(entry.payload) or ["batch of nothing"]
+        return describe_batch(entry.payload, readable) or ["batch of nothing"]
     if entry.kind == EntryKind.MEMBERSHIP:
         try:
             return [describe_membership(decode_membership(entry.payload))]

@@ -3,9 +3,12 @@ parts of a text come from describevalues.py and describeresults.py.
 
 Rules: each text is one printable line, and nothing here raises: what cannot be read is shown as
 what it is. Long messages and long lists are cut, with a note of how much was left out.
+Scripts rely on the default form. The `readable` form is for people: it has the names of the command
+line, and durations and sizes as options accept them.
 """
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
@@ -13,7 +16,8 @@ from raftnet.wire import commands, kvcommands, queuecommands, requests, tokens, 
 from raftnet.wire import describeresults as results
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import (MESSAGES_SHOWN, describe_bytes, describe_list,
-                                         describe_name, describe_rights, describe_settings)
+                                         describe_name, describe_rights, describe_settings,
+                                         describe_time)
 from raftnet.wire.fields import decode_name
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.operations import LISTS, Operation
@@ -25,7 +29,7 @@ _WITH_TEXT = (Status.LIMIT, Status.FULL, Status.IN_USE)     # their payload is t
 # --- commands and results
 
 
-def describe_command(command: bytes) -> str:
+def describe_command(command: bytes, readable: bool = False) -> str:
     """A command without its length, as commands.split_commands gives it."""
     if not command:
         return "malformed command (empty)"
@@ -33,14 +37,18 @@ def describe_command(command: bytes) -> str:
         operation = Operation(command[0])
     except ValueError:
         return f"unknown command {command[0]} ({len(command)} bytes)"
-    name = operation.name.lower()
+    name, reader = operation.name.lower(), _TEXTS[operation].arguments
+    if readable:
+        name = operation.row.display_name.removesuffix("_with")
+        reader = _READABLE.get(reader, reader)
     try:
-        return f"{name} {_TEXTS[operation].arguments(command)}".rstrip()
+        return f"{name} {reader(command)}".rstrip()
     except MalformedError as error:
         return f"malformed {name}: {error}"
 
 
-def describe_result(status: int, payload: bytes, operation: int | None = None) -> str:
+def describe_result(status: int, payload: bytes, operation: int | None = None,
+                    readable: bool = False) -> str:
     """A result; `operation` tells how its payload is laid out, without it that is shown in hex."""
     name = results.describe_status(status)
     if not payload:
@@ -50,6 +58,8 @@ def describe_result(status: int, payload: bytes, operation: int | None = None) -
     reader = results.in_hex
     if texts := _TEXTS.get(operation):
         reader = texts.result if status == Status.OK else texts.failures.get(status, reader)
+    if readable:
+        reader = _READABLE.get(reader, reader)
     try:
         return f"{name} {reader(payload)}".rstrip()
     except MalformedError as error:
@@ -74,9 +84,10 @@ def _enqueue(command: bytes) -> str:
     return f"{describe_name(queue)} {describe_list(map(describe_bytes, messages), len(messages))}"
 
 
-def _dequeue(command: bytes) -> str:
+def _dequeue(command: bytes, readable: bool = False) -> str:
     queue, count, wait_ms = commands.decode_dequeue(command)
-    return f"{describe_name(queue)} {count}" + (f" wait {wait_ms} ms" if wait_ms else "")
+    return (f"{describe_name(queue)} {count}"
+            + (f" wait {describe_time(wait_ms, readable)}" if wait_ms else ""))
 
 
 def _peek(command: bytes) -> str:
@@ -93,21 +104,21 @@ def _queues(command: bytes) -> str:
     return (f"after {describe_name(after)} " if after else "") + f"limit {limit}"
 
 
-def _enqueue_with(command: bytes) -> str:
+def _enqueue_with(command: bytes, readable: bool = False) -> str:
     queue, priority, delay_ms, ttl_ms, dedup, messages = queuecommands.decode_enqueue_with(command)
     text = describe_name(queue)
     text += f" priority {priority}" if priority else ""
-    text += f" delay {delay_ms} ms" if delay_ms else ""
-    text += f" ttl {ttl_ms} ms" if ttl_ms else ""
+    text += f" delay {describe_time(delay_ms, readable)}" if delay_ms else ""
+    text += f" ttl {describe_time(ttl_ms, readable)}" if ttl_ms else ""
     shown = (describe_bytes(message) + (f" (dedup {describe_bytes(dedup_id)})" if dedup_id else "")
              for dedup_id, message in zip(dedup, messages))
     return f"{text} {describe_list(shown, len(messages))}"
 
 
-def _lease(command: bytes) -> str:
+def _lease(command: bytes, readable: bool = False) -> str:
     queue, count, wait_ms, lease_ms, consumer = queuecommands.decode_lease(command)
-    return (f"{describe_name(queue)} {count} for {lease_ms} ms"
-            + (f" wait {wait_ms} ms" if wait_ms else "")
+    return (f"{describe_name(queue)} {count} for {describe_time(lease_ms, readable)}"
+            + (f" wait {describe_time(wait_ms, readable)}" if wait_ms else "")
             + (f" by {describe_name(consumer)}" if consumer else ""))
 
 
@@ -120,21 +131,22 @@ def _ack(command: bytes) -> str:
     return _receipts(queuecommands.decode_ack(command))
 
 
-def _nack(command: bytes) -> str:
+def _nack(command: bytes, readable: bool = False) -> str:
     delay_ms, reason, receipts = queuecommands.decode_nack(command)
-    text = " backoff" if delay_ms is None else f" delay {delay_ms} ms" if delay_ms else ""
+    text = " backoff" if delay_ms is None else ""
+    text += f" delay {describe_time(delay_ms, readable)}" if delay_ms else ""
     text += f" reason {describe_bytes(reason)}" if reason else ""
     return _receipts(receipts) + text
 
 
-def _extend(command: bytes) -> str:
+def _extend(command: bytes, readable: bool = False) -> str:
     lease_ms, receipts = queuecommands.decode_extend(command)
-    return f"{_receipts(receipts)} to {lease_ms} ms"
+    return f"{_receipts(receipts)} to {describe_time(lease_ms, readable)}"
 
 
-def _configure(command: bytes) -> str:
+def _configure(command: bytes, readable: bool = False) -> str:
     queue, settings = queuecommands.decode_configure(command)
-    return f"{describe_name(queue)} {describe_settings(settings)}"
+    return f"{describe_name(queue)} {describe_settings(settings, readable)}"
 
 
 def _limited(command: bytes) -> str:
@@ -147,16 +159,18 @@ def _redrive(command: bytes) -> str:
     return describe_name(queue) + (f" to {describe_name(to)}" if to else "") + f" limit {limit}"
 
 
-def _purge_with(command: bytes) -> str:
+def _purge_with(command: bytes, readable: bool = False) -> str:
     queue, limit, leased = queuecommands.decode_purge_with(command)
-    return f"{describe_name(queue)} limit {limit}" + (" leased ones too" if leased else "")
+    also = " including leased messages" if readable else " leased ones too"
+    return f"{describe_name(queue)} limit {limit}" + (also if leased else "")
 
 
-def _redrive_with(command: bytes) -> str:
+def _redrive_with(command: bytes, readable: bool = False) -> str:
     queue, to, limit, after, ids = queuecommands.decode_redrive_with(command)
     text = describe_name(queue) + (f" to {describe_name(to)}" if to else "") + f" limit {limit}"
     if after is not None:
-        text += f" behind priority {after[0]} place {after[1]}"
+        text += (f" after priority {after[0]} position {after[1]}" if readable else
+                 f" behind priority {after[0]} place {after[1]}")
     return text + (f" ids {describe_list(map(str, ids), len(ids))}" if ids else "")
 
 
@@ -179,10 +193,10 @@ def _if(condition: Condition) -> str:
     return f" if {_condition(condition)}" if condition.kind else ""
 
 
-def _kv_put(command: bytes) -> str:
+def _kv_put(command: bytes, readable: bool = False) -> str:
     key, ttl_ms, condition, value = kvcommands.decode_kv_put(command)
     return (f"{describe_name(key)} {describe_bytes(value)}"
-            + (f" ttl {ttl_ms} ms" if ttl_ms else "") + _if(condition))
+            + (f" ttl {describe_time(ttl_ms, readable)}" if ttl_ms else "") + _if(condition))
 
 
 def _kv_delete(command: bytes) -> str:
@@ -207,21 +221,21 @@ def _token_put(command: bytes) -> str:
 # --- lists of commands
 
 
-def _command_list(inner: list[bytes]) -> str:
+def _command_list(inner: list[bytes], readable: bool = False) -> str:
     shown = []
     for piece in inner[:MESSAGES_SHOWN]:
         # a list inside a list is refused; shown without going deeper than the first
         nested = piece and piece[0] in LISTS
         shown.append(f"{Operation(piece[0]).name.lower()} ..." if nested
-                     else describe_command(piece))
+                     else describe_command(piece, readable))
     return f"[{_clauses(shown, len(inner))}]"
 
 
-def _list(command: bytes) -> str:
+def _list(command: bytes, readable: bool = False) -> str:
     conditions, inner = transactions.decode_list(command)
     shown = [_transact_condition(condition) for condition in conditions[:MESSAGES_SHOWN]]
     return ((f"when [{_clauses(shown, len(conditions))}] " if conditions else "")
-            + _command_list(inner))
+            + _command_list(inner, readable))
 
 
 def _clauses(shown: list[str], count: int) -> str:
@@ -297,12 +311,16 @@ _TEXTS = {
     Operation.TOKENS: _Texts(_queues, results.token_list),
     Operation.FORBIDDEN: _Texts(lambda _: "", results.in_hex),
 }
+# The functions above that have a readable form.
+_READABLE = {reader: partial(reader, readable=True) for reader in (
+    _dequeue, _enqueue_with, _lease, _nack, _extend, _configure, _purge_with, _redrive_with,
+    _kv_put, _list)}
 
 
 # --- batches
 
 
-def describe_batch(payload: bytes) -> list[str]:
+def describe_batch(payload: bytes, readable: bool = False) -> list[str]:
     """A BATCH entry's payload: a line for each command, in the order in which they are applied."""
     try:
         bodies = commands.decode_batch(payload)
@@ -315,5 +333,5 @@ def describe_batch(payload: bytes) -> list[str]:
         except MalformedError as error:
             lines.append(f"malformed request: {error}")
             continue
-        lines += [describe_command(piece) for piece in pieces]
+        lines += [describe_command(piece, readable) for piece in pieces]
     return lines

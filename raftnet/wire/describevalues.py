@@ -9,6 +9,34 @@ from raftnet.wire.queuecommands import Expired, Overflow, Setting
 
 MESSAGE_BYTES_SHOWN = 200
 MESSAGES_SHOWN = 100
+_TIME_UNITS = (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1))
+
+
+def readable_duration(ms: int) -> str:
+    """Return a duration exactly, as options accept it: 250ms, 5m, 1h30m, 2d, 0s."""
+    text = ""
+    for unit, unit_ms in _TIME_UNITS:
+        count, ms = divmod(ms, unit_ms)
+        text += f"{count}{unit}" if count else ""
+    return text or "0s"
+
+
+def readable_size(size: int, exact: bool = False) -> str:
+    """Return a size as options accept it, to one decimal: 512, 64M, 1.5G.
+
+    With `exact`, a size that would have to be rounded is returned as a number of bytes.
+    """
+    for power, unit in enumerate("KMGT", 1):
+        number = round(size / 1024**power, 1)
+        if size >= 1024 and (number < 1024 or unit == "T"):
+            text = f"{number:.1f}".removesuffix(".0") + unit
+            return str(size) if exact and number * 1024**power != size else text
+    return str(size)
+
+
+def describe_time(ms: int, readable: bool) -> str:
+    """Return a duration or a cluster time, for people or in milliseconds."""
+    return readable_duration(ms) if readable else f"{ms} ms"
 
 
 def describe_bytes(data: bytes) -> str:
@@ -45,18 +73,30 @@ def describe_list(texts: Iterable[str], count: int) -> str:
     return " ".join(shown) + (f" ... ({left_out} more)" if left_out else "")
 
 
-def describe_settings(settings: dict[int, int | bytes]) -> str:
-    """`name value` of each."""
+def describe_settings(settings: dict[int, int | bytes], readable: bool = False) -> str:
+    """`name value` of each; if `readable`, as the options of `configure` have them."""
     texts = []
     for setting, value in settings.items():
+        name = describe_number(Setting, setting)
         if setting == Setting.DEAD_LETTER:
             value = describe_name(value) if value else "default"
         elif setting == Setting.OVERFLOW:
             value = describe_number(Overflow, value)
         elif setting == Setting.EXPIRED:
             value = describe_number(Expired, value)
-        texts.append(f"{describe_number(Setting, setting)} {value}")
+        texts.append(_readable_setting(name, value) if readable else f"{name} {value}")
     return " ".join(texts)
+
+
+def _readable_setting(name: str, value: int | str) -> str:
+    if name.endswith("_ms"):
+        value = readable_duration(value)
+    elif name == "bytes_max":
+        value = readable_size(value, exact=True)
+    elif name in ("overflow", "expired"):
+        value = value.replace("_", "-")
+    name = {"messages_max": "max_messages", "bytes_max": "max_bytes"}.get(name, name)
+    return f"{name.removesuffix('_ms').replace('_', '-')} {value}"
 
 
 def describe_rights(role: int, prefix: bytes, expires_ms: int) -> str:
