@@ -213,11 +213,15 @@ class NoAnswerError(RaftnetError):
     """No answer within the time limit (client library).
 
     `known` is True where the request was not executed; else `resume` is the
-    `session:sequence` under which the outcome can still be asked for.
+    `session:sequence` under which the outcome can still be asked for. After a timeout, `problem`
+    is the cause in a few words, such as "no leader".
     """
 
-    def __init__(self, text: str, known: bool, resume: str | None = None):
+    problem = ""                        # an error pickled by an earlier version has none
+
+    def __init__(self, text: str, known: bool, resume: str | None = None, problem: str = ""):
         super().__init__(text)
+        self.problem = problem
         self.known = known
         self.resume = resume
 

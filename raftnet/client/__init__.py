@@ -1,4 +1,5 @@
-"""The client library of raftnet: queues, keys and transactions of a cluster, exactly once.
+"""The raftnet client library: queues, keys and transactions. Each request is executed at most
+once, even if it is retried.
 
     from raftnet.client import Client
 
@@ -7,32 +8,33 @@
         for message in client.queue("jobs").consume():
             print(message.text)
 
-help(Client) and help(Queue) say what their methods do. Those take and give these, and each has a
-help of its own:
+help(Client) and help(Queue) describe the methods. Their arguments and results use these types,
+each of which has its own help():
 
     messages        Message, LeasedMessage, Receipt, Outcome, Consumer, Enqueued, Purged, Moved
-    a queue         QueueSize, Description, Inspected, Event, Reason, LeaseUnderWay; its settings:
-                    Setting, Overflow, Expired
+    queues          QueueSize, Description, Inspected, Event, Reason, LeaseUnderWay
+    queue settings  Setting, Overflow, Expired
     keys            KeyItem (a KvItem), KeyMapping, Condition, ConditionKind, NO_CONDITION
-    one at a time   Lock, Leadership; to be told of changes: Watching
+    locks           Lock, Leadership
+    watches         Watching
     the cluster     Endpoint, NodeStatus, MemberStatus, Changed, HeldSnapshot, Entry, EntryKind
-    access          Grant, Role, TokenRow, Credential
-    numbers         Statistics, Limit, PeerStatistics, QueueStatistics, Table
+    access control  Grant, Role, TokenRow, Credential
+    statistics      Statistics, Limit, PeerStatistics, QueueStatistics, Table
 
-For asyncio: AsyncClient and AsyncQueue, with the same methods. These give AsyncLeasedMessage,
-AsyncConsumer, AsyncLock, AsyncLeadership and AsyncWatching.
+For asyncio, use AsyncClient and AsyncQueue, which have the same methods. They return
+AsyncLeasedMessage, AsyncConsumer, AsyncLock, AsyncLeadership and AsyncWatching.
 
-All errors are a RaftnetError, and say in one line what to do:
+Every exception is a subclass of RaftnetError, with a one-line message that explains what to do:
 
-    MalformedError      an argument is wrong
-    RefusedError        surely not done; its `code` is an ErrorCode
-    StateRefusedError   the same, because of what the queues or keys hold; its `status` is a Status
-    NoAnswerError       no answer in time; `known` says whether it was surely not done
-    LockError           a lock was not free in time, or was lost
-    StorageError        this machine's disk; DiskFullError where it is full
+    MalformedError      an argument is invalid
+    RefusedError        the request was not executed; `code` is an ErrorCode
+    StateRefusedError   a RefusedError caused by the state of a queue or key; `status` is a Status
+    NoAnswerError       the request timed out; if `known` is false, it may have been executed
+    LockError           waiting for a lock timed out, or the lock was lost
+    StorageError        a local file operation failed; DiskFullError if the disk is full
 
-To watch keys and queues: help("raftnet.client.watching"). Whatever else is in this package may
-change with any version.
+To watch keys and queues, see help("raftnet.client.watching"). Anything else in this package is
+internal and may change in any version.
 """
 
 import sys

@@ -64,8 +64,8 @@ class LockState:
     def _begin_acquire(self) -> tuple[LockClaim, float]:
         """Return a new claim and the deadline for acquiring it."""
         if self._renewing is not None and self._forks == forks.count:
-            raise LockError(f"this object has the lock {self._name} already: whoever else wants it "
-                            "needs a lock object of its own")
+            raise LockError(f"this object already holds the lock {self._name}: create a separate "
+                            "lock object for each thread or task")
         return self._new_claim(), math.inf if self._wait_s is None else clock() + self._wait_s
 
     def _is_free(self, found: KeyItem | None) -> bool:
@@ -73,8 +73,8 @@ class LockState:
         if found is None:
             return True
         if not found.expires_ms:
-            raise LockError(f"the key {self._name} has a value that stays for ever, and no lock "
-                            "does: another name is needed")
+            raise LockError(f"the key {self._name} cannot be used as a lock, because it holds a "
+                            "value without a time to live: choose another name")
         self._holder = found.text.partition(" ")[0]
         return False
 
@@ -84,8 +84,8 @@ class LockState:
         self.lost.clear()
 
     def _timeout_error(self) -> LockError:
-        return LockError(f"the lock {self._name} was not free within {self._wait_s:g} s: "
-                         f"{self._holder} has it")
+        return LockError(f"timed out after {self._wait_s:g} s waiting for the lock {self._name}, "
+                         f"which is held by {self._holder}")
 
     # --- renewing
 
@@ -102,8 +102,8 @@ class LockState:
 
     def _report_loss(self) -> None:
         if self._refusal:
-            raise LockError(f"the lock {self._name} was lost before its block ended: "
+            raise LockError(f"the lock {self._name} was lost before the end of its `with` block: "
                             f"{self._refusal}")
-        raise LockError(f"the lock {self._name} was lost before its block ended, and others may "
-                        f"have had it meanwhile: was this program, or the network, held up for "
-                        f"{self._ttl_s:g} s?")
+        raise LockError(f"the lock {self._name} was lost before the end of its `with` block, so "
+                        "another owner may have acquired it; this process or the network may have "
+                        f"stalled for {self._ttl_s:g} s")

@@ -66,7 +66,7 @@ class Queue:
         if json is not ...:
             messages = json_list(messages, json)
         elif messages is None:
-            raise MalformedError("a list of messages is needed, or json=")
+            raise MalformedError("pass either a list of messages or json=")
         return self._perform(enqueues.enqueue_batch(
             self._name, messages, priority, delay_s, ttl_s, dedup))
 

@@ -49,6 +49,7 @@ def split_document(document: object) -> tuple[list[dict], list[dict] | None]:
     check_twice(document)
     strange = sorted(set(document) - {"when", "do"}, key=str)
     if strange or "do" not in document:
-        raise MalformedError('a list is needed, or an object with "do" and perhaps "when"'
-                             + (f", not {', '.join(map(repr, strange))}" if strange else ""))
+        found = f"; unexpected field {', '.join(map(repr, strange))}" if strange else ""
+        raise MalformedError('a transaction must be a list of operations, or an object with "do" '
+                             f'and optionally "when"{found}')
     return document["do"], document.get("when", [])

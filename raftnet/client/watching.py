@@ -134,10 +134,10 @@ class WatchExchange:
                 return None
             return Refusal(code, text, leader)
         if kind != Kind.WATCH_EVENT:
-            raise MalformedError(f"a frame of kind {kind} does not answer that")
+            raise MalformedError(f"unexpected reply: a frame of kind {kind}")
         index, changes = decode_watch_event(body)
         if changes is None:
-            raise MalformedError("WATCH_EVENT: it ends a watch that is wanted still")
+            raise MalformedError("WATCH_EVENT: the node ended a watch that was not cancelled")
         found, newest, counted = self._news(changes)
         told = max(self.told, index, 1)     # from 0 on would be from now on
         # Ctrl-C comes between calls: before all of this or behind it.
@@ -212,8 +212,8 @@ class WatchExchange:
             if until > first:
                 ahead |= {name: version for name, version, _ in page}
             after = page[-1][0] if page else b""
-        text = (f"changes after index {self.told} were missed ({self.gone}): listing all as of "
-                f"index {first}")
+        text = (f"missed the changes after index {self.told} ({self.gone}); listing the current "
+                f"state as of index {first}")
         # Whoever ends within the listing needs all of it again: from before the gap. An index that
         # the cluster has not reached would come to mean something; before entry 2 no key changes.
         before = self.taken if 0 < self.taken <= first else 1
@@ -273,8 +273,8 @@ class Outages:
         if self._lost_at is None:
             self._lost_at = now
         elif now - self._lost_at > OUTAGE_S:
-            self._say(f"no node answers; the watch continues from index {self.index} when a leader "
-                      "is there")
+            self._say(f"cluster unavailable; the watch resumes from index {self.index} as soon as "
+                      "there is a leader")
             self._lost_at = math.inf
 
 
@@ -367,10 +367,10 @@ def named(key: str | bytes | None, prefix: str | bytes | None,
           queue: str | None) -> tuple[int, bytes]:
     """(what, name) of the one that is given; raises MalformedError."""
     if [key, prefix, queue].count(None) != 2:
-        raise MalformedError("watch takes one of key, prefix, queue")
+        raise MalformedError("watch requires exactly one of key, prefix and queue")
     if queue is not None:
         return QUEUE, queue_name(queue)
-    return (KEY, key_name(key)) if key is not None else (PREFIX, short_text(prefix, "a prefix"))
+    return (KEY, key_name(key)) if key is not None else (PREFIX, short_text(prefix, "prefix"))
 
 
 def watch(client, what: int, name: bytes, from_index: int = 0, local: str | None = None,

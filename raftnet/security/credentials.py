@@ -30,7 +30,7 @@ def read_token(token: str) -> tuple[str, int]:
     """Return a token's name and id. Raises MalformedError if it does not have a token's form."""
     match = _TOKEN.fullmatch(token)
     if match is None:
-        raise MalformedError(f"a token is a name, a dot and 48 hex digits: {_ADVICE}")
+        raise MalformedError(f"a token must be a name, a dot and 48 hex digits: {_ADVICE}")
     return match[1], int(match[2], 16)
 
 
@@ -45,11 +45,13 @@ def read_url(text: str) -> tuple[list[str], Credential]:
     """Return the addresses and the credential of a URL. Raises MalformedError."""
     token, at, rest = text.strip(AROUND)[len(_SCHEME):].partition("@")
     if not is_url(text) or not at:
-        raise MalformedError(f"a URL has the form {_SCHEME}TOKEN@HOST:PORT,.../PIN: {_ADVICE}")
+        raise MalformedError(f"a URL must have the form {_SCHEME}TOKEN@HOST:PORT,.../PIN: "
+                             f"{_ADVICE}")
     read_token(token)
     addresses, _, pin = rest.rstrip("/").partition("/")
     if not _PIN.fullmatch(pin):
-        raise MalformedError(f"a URL ends with a slash and a pin of 32 hex digits: {_ADVICE}")
+        raise MalformedError("a URL must end with a slash and a certificate pin of 32 hex digits: "
+                             f"{_ADVICE}")
     return read_addresses(addresses), Credential(pin, token)
 
 

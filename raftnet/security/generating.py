@@ -41,15 +41,15 @@ def _openssl(folder: str, *arguments: str) -> bytes:
         done = subprocess.run(["openssl", *arguments], cwd=folder, stdin=subprocess.DEVNULL,
                               capture_output=True, timeout=_OPENSSL_S_MAX, check=False)
     except FileNotFoundError as error:
-        raise RaftnetError("the program `openssl` is needed to make a certificate: install the "
-                           "package openssl, or make the file on another machine") from error
+        raise RaftnetError("creating a certificate requires the program `openssl`: install it, or "
+                           "create the file on another machine") from error
     except subprocess.TimeoutExpired as error:
-        raise RaftnetError(f"`openssl {arguments[0]}` did not finish: check that it works"
+        raise RaftnetError(f"`openssl {arguments[0]}` timed out: check your openssl installation"
                            ) from error
     if done.returncode or not done.stdout:
         said = " ".join(done.stderr.decode(errors="replace").split())[:200]
         raise RaftnetError(f"`openssl {arguments[0]}` failed ({said}): install a current openssl, "
-                           "or make the file on another machine")
+                           "or create the file on another machine")
     return done.stdout
 
 
@@ -77,11 +77,11 @@ def create_secret(path: str) -> None:
         _try_handshake(data)
         write_private(path, data)
     except FileExistsError as error:
-        raise RaftnetError(f"{path!r} exists, and a secret file is never replaced: choose another "
-                           "name") from error
+        raise RaftnetError(f"{path!r} already exists, and a secret file is never overwritten: "
+                           "choose another name") from error
     except OSError as error:
-        raise RaftnetError(f"cannot write the secret file {path!r}: {os_error_text(error)}; "
-                           "check its folder and the free space") from error
+        raise RaftnetError(f"cannot write the secret file {path!r}: {os_error_text(error)}; check "
+                           "the directory and its free space") from error
 
 
 def _try_handshake(data: bytes) -> None:
@@ -94,5 +94,6 @@ def _try_handshake(data: bytes) -> None:
             server, client = Certificates([secret]).accept(), Tls.client([secret.credential()])
             server.handshake(client.handshake(server.handshake(client.handshake())))
         except RaftnetError as error:
-            raise RaftnetError("this `openssl` makes keys that Python cannot use: install a "
-                               "current one, or make the file on another machine") from error
+            raise RaftnetError("the installed `openssl` creates keys that Python cannot use: "
+                               "install a current version, or create the file on another "
+                               "machine") from error

@@ -54,8 +54,8 @@ def read_secret(path: str | os.PathLike[str]) -> Secret:
             mode, data = os.fstat(file.fileno()).st_mode, file.read(_FILE_BYTES_MAX)
     except (OSError, ValueError) as error:
         why = os_error_text(error) if isinstance(error, OSError) else error
-        raise MalformedError(f"cannot read the secret file {path!r}: {why}; give the path of the "
-                             "file that `raftnet secret new` made") from error
+        raise MalformedError(f"cannot read the secret file {path!r}: {why}; pass the path of the "
+                             "file created by `raftnet secret new`") from error
     _read_block(path, data, "EC PRIVATE KEY")
     pin = pin_of(_read_block(path, data, "CERTIFICATE"))
     key = _read_block(path, data, SECRET_LABEL)
@@ -69,7 +69,7 @@ def read_secret(path: str | os.PathLike[str]) -> Secret:
 def damaged(path: str, reason: str) -> MalformedError:
     """Return the error for a secret file that cannot be used."""
     return MalformedError(f"{path!r} is not a complete secret file ({reason}): copy it again from "
-                          "another node, or from where `raftnet secret new` made it")
+                          "another node, or from the machine where you ran `raftnet secret new`")
 
 
 def _read_block(path: str, data: bytes, label: str) -> bytes:

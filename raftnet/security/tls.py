@@ -56,7 +56,7 @@ class Tls:
         if data and self._is_fresh:
             self._is_fresh = False
             if self._credentials and data[0] == 0:
-                raise PinError("it has no secret and answers without TLS", is_plain=True)
+                raise PinError("the node has no secret and does not use TLS", is_plain=True)
         self._incoming.write(data)
         try:
             self._ssl.do_handshake()
@@ -68,7 +68,7 @@ class Tls:
             pin = pin_of(self._ssl.getpeercert(binary_form=True) or b"")
             self.credential = next((one for one in self._credentials if one.pin == pin), None)
             if self.credential is None:
-                raise PinError(f"it has another secret (pin {pin})")
+                raise PinError(f"the node has a different secret (pin {pin})")
         self.is_established = True
         return self._outgoing.read()
 

@@ -20,24 +20,25 @@ def parse_address(text: str) -> tuple[str, int]:
     if text.startswith("["):
         host, bracket, port = text[1:].partition("]")
         if not bracket or not port.startswith(":"):
-            raise MalformedError(f"{text!r} is not an address: IPv6 is written [::1]:5001")
+            raise MalformedError(f"{text!r} is not an address: write an IPv6 address as [::1]:5001")
         port = port[1:]
         if ":" not in host:
-            raise MalformedError(f"{text!r} is not an address: brackets are for IPv6 alone")
+            raise MalformedError(f"{text!r} is not an address: brackets are only for IPv6 "
+                                 "addresses")
     else:
         host, colon, port = text.rpartition(":")
         if not colon:
-            raise MalformedError(f"{text!r} is not an address: host:port is needed, like "
+            raise MalformedError(f"{text!r} is not an address: expected host:port, such as "
                                  "127.0.0.1:5001")
         if ":" in host:
-            raise MalformedError(f"{text!r} is not an address: IPv6 is written [::1]:5001")
+            raise MalformedError(f"{text!r} is not an address: write an IPv6 address as [::1]:5001")
     if not host or len(host.encode("utf-8", "replace")) > HOST_BYTES_MAX \
             or any(c.isspace() or not c.isprintable() or c in "[]," for c in host):
-        raise MalformedError(f"{text!r} is not an address: the host is missing or no host name")
+        raise MalformedError(f"{text!r} is not an address: the host name is missing or invalid")
     if ":" not in host and any(not 1 <= len(label.encode()) <= LABEL_BYTES_MAX
                                for label in host.removesuffix(".").split(".")):
-        raise MalformedError(f"{text!r} is not an address: between the dots of a host name are 1 "
-                             f"to {LABEL_BYTES_MAX} letters")
+        raise MalformedError(f"{text!r} is not an address: each dot-separated part of a host name "
+                             f"must have 1 to {LABEL_BYTES_MAX} characters")
     if not (port.isascii() and port.isdigit() and len(port) <= 5):
         raise MalformedError(f"{text!r} is not an address: the port must be a number")
     if not 1 <= int(port) <= PORT_MAX:
@@ -50,7 +51,7 @@ def check_address(text: str) -> None:
     text. Raises MalformedError."""
     kept = format_address(*parse_address(text))
     if kept != text:
-        raise MalformedError(f"{text[:HOST_BYTES_MAX]!r} is written {kept}")
+        raise MalformedError(f"the address {text[:HOST_BYTES_MAX]!r} must be written as {kept}")
 
 
 def format_address(host: str, port: int) -> str:

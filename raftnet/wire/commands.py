@@ -341,14 +341,14 @@ def decode_messages(payload: bytes) -> list[tuple[int, bytes]]:
         if offset + length == len(payload):
             return [(message_id, payload[offset:])]
     if len(payload) < offset:
-        raise MalformedError("not a list of messages")
+        raise MalformedError("the list of messages is truncated")
     numbers = struct.unpack_from(f">{count}Q{count}I", payload, 4)
     messages = []
     for message_id, length in zip(numbers[:count], numbers[count:]):
         messages.append((message_id, payload[offset:offset + length]))
         offset += length
     if offset != len(payload):
-        raise MalformedError("the messages do not fit their lengths")
+        raise MalformedError("the messages do not match their declared lengths")
     return messages
 
 
@@ -363,17 +363,17 @@ def encode_queue_list(queues: list[tuple[bytes, int]]) -> bytes:
 def decode_queue_list(payload: bytes) -> list[tuple[bytes, int]]:
     """[(name, messages)]; raises MalformedError."""
     if len(payload) < 4:
-        raise MalformedError("not a list of queues")
+        raise MalformedError("the list of queues is truncated")
     offset = 4
     queues = []
     for _ in range(_U32.unpack_from(payload)[0]):
         name, offset = take_name(payload, offset)
         if offset + 8 > len(payload):
-            raise MalformedError("a queue is cut short")
+            raise MalformedError("an entry in the list of queues is truncated")
         queues.append((name, _U64.unpack_from(payload, offset)[0]))
         offset += 8
     if offset != len(payload):
-        raise MalformedError("bytes follow the queues")
+        raise MalformedError("unexpected bytes after the list of queues")
     return queues
 
 
@@ -385,7 +385,7 @@ def encode_size_result(messages: int, size_bytes: int) -> bytes:
 def decode_size_result(payload: bytes) -> tuple[int, int]:
     """(messages, bytes); raises MalformedError."""
     if len(payload) != 16:
-        raise MalformedError("not a size")
+        raise MalformedError("the queue size in the reply has the wrong length")
     return _SIZE.unpack(payload)
 
 
@@ -400,10 +400,10 @@ def encode_execute_result(results: list[tuple[int, bytes]]) -> bytes:
 def decode_execute_result(payload: bytes) -> list[tuple[int, bytes]]:
     """[(status, result)], one for each command of the list; raises MalformedError."""
     if len(payload) < 4:
-        raise MalformedError("not a list of results")
+        raise MalformedError("the list of results is truncated")
     results, end = decode_results(payload, 4, _U32.unpack_from(payload)[0])
     if end != len(payload):
-        raise MalformedError("bytes follow the results")
+        raise MalformedError("unexpected bytes after the list of results")
     return results
 
 
@@ -415,5 +415,5 @@ def encode_enqueue_result(first_id: int) -> bytes:
 def decode_enqueue_result(payload: bytes) -> int:
     """The id of the first message; raises MalformedError."""
     if len(payload) != 8:
-        raise MalformedError("not a message id")
+        raise MalformedError("the message id in the reply has the wrong length")
     return _U64.unpack(payload)[0]

@@ -123,10 +123,11 @@ class FrameReader:
                 break
             body = data[behind:stop]
             if crc32(body, crc32(data[start + CHECKED_FROM:behind])) != checksum:
-                self.error = FrameError("the frame's checksum does not match its bytes")
+                self.error = FrameError("the frame's checksum does not match its contents")
                 break
             if version != VERSION:
-                self.error = FrameError(f"protocol version {version}: this side speaks {VERSION}",
+                self.error = FrameError(f"unsupported protocol version {version} (expected "
+                                        f"{VERSION})",
                                         ErrorCode.WRONG_VERSION)
                 break
             frames.append((kind, request_id, body))
@@ -187,7 +188,7 @@ def _describe_length(need: int, bytes_max: int) -> str:
     """What is wrong with a length that no frame may have: mostly, that there is no frame."""
     begins = (need - LENGTH_COUNTS_FROM).to_bytes(LENGTH_COUNTS_FROM, "big")
     if begins.isascii() and begins.decode().isprintable():
-        server = ", as a web server's answer" if begins == b"HTTP" else ""
-        return ("the other side is no raftnet program: what it sends begins with "
+        server = ", like a web server's response" if begins == b"HTTP" else ""
+        return ("the other side does not use the raftnet protocol: its data starts with "
                 f"{begins.decode()!r}{server}")
-    return f"a frame of {need} bytes: {HEADER_BYTES} to {bytes_max} are allowed"
+    return f"a frame must be {HEADER_BYTES} to {bytes_max} bytes long, not {need}"

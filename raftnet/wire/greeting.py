@@ -16,9 +16,10 @@ def read_reply(address: str, frame: tuple[int, int, bytes]) -> requests.Hello:
     kind, _, body = frame
     if kind == Kind.ERROR:
         code, leader, text = requests.decode_error(body)
-        raise RefusedError(code, f"{address} refuses the greeting: {text}", leader or None)
+        raise RefusedError(code, f"{address} refused the handshake: {text}", leader or None)
     if kind != Kind.HELLO_REPLY:
-        raise FrameError(f"{address} answers the greeting with a frame of kind {kind}")
+        raise FrameError(f"{address} replied to the handshake with an unexpected frame of kind "
+                         f"{kind}")
     try:
         node = requests.decode_hello(body)
     except MalformedError as error:
@@ -26,6 +27,6 @@ def read_reply(address: str, frame: tuple[int, int, bytes]) -> requests.Hello:
     if not node.version_min <= frames.VERSION <= node.version_max:
         raise RefusedError(
             ErrorCode.WRONG_VERSION,
-            f"{address} speaks protocol versions {node.version_min} to {node.version_max}, this "
-            f"client {frames.VERSION}")
+            f"{address} supports protocol versions {node.version_min} to {node.version_max}, but "
+            f"this client uses version {frames.VERSION}")
     return node

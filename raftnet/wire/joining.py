@@ -33,9 +33,9 @@ def decode_join(body: bytes) -> tuple[int, str, int]:
     address, end = unpack_string(body, _JOIN.size)
     check_end(end, body, "JOIN")
     if node_id == 0 or not address:
-        raise MalformedError("JOIN: a node id and an address are needed")
+        raise MalformedError("JOIN: the node id or the address is missing")
     if flags & ~(JOIN_STAYS | JOIN_RETURNING):
-        raise MalformedError(f"JOIN: flags {flags} are unknown")
+        raise MalformedError(f"JOIN: unknown flags {flags}")
     return node_id, address, flags
 
 
@@ -47,7 +47,7 @@ def encode_join_reply(cluster_id: bytes) -> bytes:
 def decode_join_reply(body: bytes) -> bytes:
     """The cluster id; raises MalformedError."""
     if len(body) != 16:
-        raise MalformedError("JOIN_REPLY: 16 bytes are needed")
+        raise MalformedError(f"JOIN_REPLY: expected 16 bytes, got {len(body)}")
     return body
 
 
@@ -63,7 +63,8 @@ def decode_invite(body: bytes) -> tuple[bytes, str, int]:
     contact, end = unpack_string(body, _INVITE.size)
     check_end(end, body, "INVITE")
     if not contact or flags & ~JOIN_STAYS:
-        raise MalformedError("INVITE: a contact, and no flag but 1, are needed")
+        raise MalformedError("INVITE: the contact address is missing, or a flag other than 1 is "
+                             "set")
     return cluster_id, contact, flags
 
 
@@ -93,7 +94,7 @@ def decode_change(body: bytes) -> tuple[int, list[str]]:
     if operation not in (CHANGE_REMOVE, CHANGE_TRANSFER, CHANGE_SET):
         raise MalformedError(f"CHANGE: operation {operation} is unknown")
     if not 1 <= count <= CHANGE_ADDRESSES_MAX or (operation != CHANGE_SET and count != 1):
-        raise MalformedError(f"CHANGE: {count} addresses cannot be")
+        raise MalformedError(f"CHANGE: wrong number of addresses ({count})")
     return operation, addresses
 
 

@@ -165,7 +165,7 @@ def encode_version_result(version: int) -> bytes:
 def decode_version_result(payload: bytes) -> int:
     """The version."""
     if len(payload) != _U64.size:
-        raise MalformedError("not a version")
+        raise MalformedError("the key version in the reply has the wrong length")
     return _U64.unpack(payload)[0]
 
 

@@ -24,41 +24,42 @@ class _Words(NamedTuple):
 
 _WORDS = {
     "sessions_max": _Words(
-        "sessions", "new clients are refused", "let each program keep one client, and close it at "
-        "its end; a session that nobody uses ends after 10 minutes", True),
+        "sessions", "new clients are refused", "reuse one client per program and close it on "
+        "exit; an idle session expires after 10 minutes", True),
     "kept_reply_bytes_max": _Words(
-        "MB for replies that are kept for retries", "new clients are refused", "let clients ask "
-        "for less at once, and close those that are done", True),
+        "MB for stored replies", "new clients are refused", "request fewer items at once, and "
+        "close clients that have finished", True),
     "waiters_max": _Words(
-        "waiting dequeues", "further ones are refused", "let fewer consumers wait at a time", True),
+        "slots for waiting dequeues", "new waiting dequeues are refused", "reduce the number of "
+        "waiting consumers", True),
     "leases_max": _Words(
-        "leases", "no further message is leased", "acknowledge messages sooner, and take fewer at "
-        "once", True),
+        "leases", "no more messages can be leased", "acknowledge messages sooner, and lease fewer "
+        "at once", True),
     "settings_max": _Words(
-        "configured queues", "no further queue can be configured", "delete queues that nobody "
-        "needs", True),
+        "slots for configured queues", "no more queues can be configured", "delete unused queues",
+        True),
     "dedup_ids_max": _Words(
-        "deduplication ids", "enqueues with further ones are refused", "configure shorter "
-        "deduplication windows", True),
+        "deduplication ids", "enqueues with new ids are refused", "configure a shorter "
+        "dedup-window", True),
     "keys_max": _Words(
-        "keys", "new keys are refused", "delete some, or give them a time to live", True),
+        "keys", "new keys are refused", "delete unused keys, or set a time to live on them", True),
     "watches_max": _Words(
-        "watches", "further ones are refused", "watch a prefix instead of many keys, or ask other "
-        "nodes with --local"),
+        "watches", "new watches are refused", "watch a prefix instead of many keys, or watch on "
+        "other nodes with --local"),
     "connections_max": _Words(
-        "places for clients", "further clients must wait", "end connections that nobody needs, or "
-        "let the node open more files (ulimit -n)"),
+        "connection slots", "new clients must wait", "close unused connections, or raise the "
+        "node's limit on open files (ulimit -n)"),
     "buffer_bytes_max": _Words(
-        "MB for frames and answers of clients", "the connections that take most of it are ended",
-        "let clients read their answers, and send and ask for less at once"),
+        "MB for client buffers", "the connections with the largest buffers are closed",
+        "make sure that clients read their replies, and send and request less at once"),
     "waiting_bytes_max": _Words(
-        "MB for requests that wait", "further requests are refused", "send less at once; if it "
-        "stays so, look for a slow disk or network"),
+        "MB for pending requests", "new requests are refused", "send less at once; if this "
+        "persists, check for a slow disk or network"),
     "reads_waiting_max": _Words(
-        "waiting reads", "further ones are refused", "let clients wait for an answer before they "
-        "ask again"),
+        "slots for pending reads", "new reads are refused", "make clients wait for a reply before "
+        "they send more reads"),
     DISK: _Words(
-        "MB of the disk", "writes are refused", "free space there"),
+        "MB of disk space", "writes are refused", "free some space on that disk"),
 }
 
 
@@ -77,12 +78,12 @@ def is_shared(name: str) -> bool:
 
 def limit_text(limit: Limit) -> str:
     """How much is used, and what happens at the limit."""
-    words = _WORDS.get(limit.name, _Words("of a limit that this program does not know", "something "
-                                          "is refused", ""))
+    words = _WORDS.get(limit.name, _Words("units of a limit unknown to this version",
+                                          "requests may be refused", ""))
     used, maximum = f"{limit.used:,}", f"{limit.maximum:,}"
     if words.things.startswith("MB"):
         used, maximum = f"{limit.used / _MB:,.1f}", f"{limit.maximum / _MB:,.1f}"
-    at_limit = "now" if limit.used >= limit.maximum else "at the limit"
+    at_limit = "now" if limit.used >= limit.maximum else "at the limit,"
     return f"{used} of {maximum} {words.things} are used ({limit.name}); {at_limit} {words.refused}"
 
 

@@ -144,11 +144,11 @@ def decode_enqueue_with_result(payload: bytes) -> list[tuple[int, bool]]:
             return [(message_id, flag == 1)]
     (count,), offset = take(_U32, payload, 0)
     if len(payload) != 4 + 9 * count:
-        raise MalformedError("not the ids of an enqueue")
+        raise MalformedError("the list of enqueued ids has the wrong length")
     ids = struct.unpack_from(f">{count}Q", payload, offset)
     flags = payload[4 + 8 * count:]
     if count and max(flags) > 1:
-        raise MalformedError("a flag is 0 or 1")
+        raise MalformedError("a flag must be 0 or 1")
     return list(zip(ids, map(bool, flags)))
 
 
@@ -169,7 +169,7 @@ def decode_lease_result(payload: bytes) -> list[Leased]:
     (count,), offset = take(_U32, payload, 0)
     body = offset + 24 * count
     if body > len(payload):
-        raise MalformedError("not a list of deliveries")
+        raise MalformedError("the list of leased messages is truncated")
     leased = []
     for message_id, delivery, deliveries, length in _LEASED.iter_unpack(payload[offset:body]):
         leased.append(Leased(message_id, delivery, deliveries, payload[body:body + length]))
@@ -199,7 +199,8 @@ def decode_lease_with_result(payload: bytes) -> tuple[int, list[LeasedWith]]:
         (_, message_id, delivery, deliveries, sent_ms, _), _ = take(_LEASED_WITH, payload, offset)
         message, _ = take_counted(row, _LEASED_WITH.size - 2 * _U32.size)
         if not (message_id and delivery and deliveries):
-            raise MalformedError("no delivery has such numbers")
+            raise MalformedError("a leased message has an id, delivery number or delivery count of "
+                                 "0")
         found = LeasedWith(message_id, delivery, deliveries, message)
         found.sent_ms = sent_ms
         leased.append(found)
@@ -260,7 +261,7 @@ def decode_describe_result(payload: bytes) -> Description:
     dead_letter, offset = take_text(payload, offset)
     check_end(payload, offset)
     if configured > 1:
-        raise MalformedError("a flag is 0 or 1")
+        raise MalformedError("a flag must be 0 or 1")
     settings: dict[int, int | bytes] = {int(Setting.DEAD_LETTER): dead_letter}
     settings.update(zip(_DESCRIBED, numbers[7:]))
     return Description(bool(configured), *numbers[:7], settings)
@@ -285,7 +286,7 @@ def decode_describe_with_result(payload: bytes) -> Description:
             found[setting] = value
     dead_letter, _ = take_text(payload, offset)
     if configured > 1:
-        raise MalformedError("a flag is 0 or 1")
+        raise MalformedError("a flag must be 0 or 1")
     return Description(bool(configured), *numbers, {int(Setting.DEAD_LETTER): dead_letter} | found)
 
 
@@ -320,7 +321,7 @@ def encode_history(history: tuple[tuple, ...]) -> bytes:
 def take_history(data: bytes, offset: int) -> tuple[tuple[Event, ...], int]:
     """The events at `offset`, and the offset behind them."""
     if offset >= len(data):
-        raise MalformedError("a history is missing")
+        raise MalformedError("the message history is missing")
     count, offset = data[offset], offset + 1
     history = []
     for _ in range(count):

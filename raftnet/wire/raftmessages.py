@@ -46,13 +46,13 @@ def decode_message(kind: int, body: bytes) -> Message:
     """The message in a frame of one of the kinds from 64 on; raises MalformedError."""
     decode = _DECODERS.get(kind)
     if decode is None:
-        raise MalformedError(f"no message between nodes has kind {kind}")
+        raise MalformedError(f"frame kind {kind} is not a Raft message")
     return decode(body)
 
 
 def _exactly(layout: struct.Struct, body: bytes) -> tuple:
     if len(body) != layout.size:
-        raise MalformedError(f"{len(body)} bytes where {layout.size} are needed")
+        raise MalformedError(f"expected {layout.size} bytes, got {len(body)}")
     return layout.unpack(body)
 
 
@@ -64,10 +64,10 @@ def _encode_append(m: Append) -> tuple[int, bytes]:
 
 def _decode_append(body: bytes) -> Append:
     if len(body) < _APPEND.size:
-        raise MalformedError("APPEND is cut short")
+        raise MalformedError("APPEND is truncated")
     term, prev_index, prev_term, commit, count = _APPEND.unpack_from(body)
     if (prev_index == 0) != (prev_term == 0):
-        raise MalformedError("APPEND: index 0 and term 0 belong together")
+        raise MalformedError("APPEND: the previous index and term must be both 0 or both non-zero")
     entries, offset, end = [], _APPEND.size, len(body)
     index, last_term = prev_index, prev_term
     for _ in range(count):
@@ -82,16 +82,16 @@ def _decode_append(body: bytes) -> Append:
             decode_entry(body, offset)
         index += 1
         if entry_index != index or not last_term <= entry_term <= term or not entry_term:
-            raise MalformedError("APPEND: the entries do not follow each other")
+            raise MalformedError("APPEND: the entries have out-of-order indexes or terms")
         if kind == _BATCH:
             if len(data) < _BATCH_BYTES_MIN:
-                raise MalformedError("APPEND: a batch has no stamp")
+                raise MalformedError("APPEND: a batch has no timestamp")
         elif kind == _MEMBERSHIP:
             decode_membership(data[HEADER_BYTES:])
         entries.append(Entry(index, entry_term, kind, data))
         offset, last_term = stop, entry_term
     if offset != end:
-        raise MalformedError(f"{end - offset} bytes follow the last entry")
+        raise MalformedError(f"{end - offset} unexpected bytes after the last entry")
     return Append(term, prev_index, prev_term, commit, entries)
 
 
@@ -122,15 +122,15 @@ def _encode_snapshot(m: Snapshot) -> tuple[int, bytes]:
 
 def _decode_snapshot(body: bytes) -> Snapshot:
     if len(body) < _SNAPSHOT.size:
-        raise MalformedError("SNAPSHOT is cut short")
+        raise MalformedError("SNAPSHOT is truncated")
     term, index, snapshot_term, size, checksum, offset, count = _SNAPSHOT.unpack_from(body)
     data = body[_SNAPSHOT.size:]
     if len(data) != count:
-        raise MalformedError(f"SNAPSHOT: {len(data)} bytes of data where {count} are announced")
+        raise MalformedError(f"SNAPSHOT: expected {count} bytes of data, got {len(data)}")
     if not 0 < index or not 0 < snapshot_term <= term:
-        raise MalformedError("SNAPSHOT: an entry that no log holds")
+        raise MalformedError("SNAPSHOT: invalid index or term")
     if not 0 < size or offset + count > size:
-        raise MalformedError("SNAPSHOT: the chunk is not in the file")
+        raise MalformedError("SNAPSHOT: the chunk is outside the snapshot file")
     return Snapshot(term, index, snapshot_term, size, checksum, offset, data)
 
 

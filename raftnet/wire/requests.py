@@ -57,7 +57,7 @@ def unpack_string(body: bytes, offset: int) -> tuple[str, int]:
             raise MalformedError("a string is longer than its frame")
         return body[offset + 2:end].decode(), end
     except (struct.error, UnicodeDecodeError) as error:
-        raise MalformedError(f"not a string: {error}") from error
+        raise MalformedError(f"invalid string: {error}") from error
 
 
 def unpack_strings(body: bytes, offset: int, what: str) -> tuple[list[str], int]:
@@ -76,21 +76,21 @@ def unpack_strings(body: bytes, offset: int, what: str) -> tuple[list[str], int]
 def unpack_head(layout: struct.Struct, body: bytes, what: str) -> tuple:
     """The fields that open a body; raises MalformedError if it is shorter than they are."""
     if len(body) < layout.size:
-        raise MalformedError(f"{what}: {len(body)} bytes, at least {layout.size} are needed")
+        raise MalformedError(f"{what}: expected at least {layout.size} bytes, got {len(body)}")
     return layout.unpack_from(body)
 
 
 def unpack_flag(value: int) -> bool:
     """A byte that is 0 or 1; raises MalformedError."""
     if value > 1:
-        raise MalformedError(f"a flag is 0 or 1, not {value}")
+        raise MalformedError(f"a flag must be 0 or 1, not {value}")
     return value == 1
 
 
 def check_end(offset: int, body: bytes, what: str) -> None:
     """Raises MalformedError unless the body ends at `offset`."""
     if offset != len(body):
-        raise MalformedError(f"{what}: {len(body) - offset} bytes too many")
+        raise MalformedError(f"{what}: {len(body) - offset} unexpected bytes at the end")
 
 
 # --- greeting
@@ -130,7 +130,7 @@ def decode_hello(body: bytes) -> Hello:
     address, end = unpack_string(body, _HELLO.size)
     check_end(end, body, "HELLO")
     if role not in (ROLE_PEER, ROLE_CLIENT) or (role == ROLE_PEER and node_id == 0):
-        raise MalformedError("HELLO: neither a node nor a client")
+        raise MalformedError("HELLO: the sender is neither a node nor a client")
     return Hello(role, cluster_id, node_id, boot, founders, address, process, start_term,
                  start_log_term, start_index, state_version, low, high)
 
@@ -222,7 +222,7 @@ def decode_reply(body: bytes) -> Reply:
     first, count, form = unpack_head(_REPLY, body, "REPLY")
     offset = _REPLY.size
     if form == FORM_ENQUEUED:
-        raise MalformedError(f"REPLY: {len(body)} bytes, {_REPLY_ENQUEUED.size} are needed")
+        raise MalformedError(f"REPLY: expected {_REPLY_ENQUEUED.size} bytes, got {len(body)}")
     if form == FORM_RESULTS:
         results, end = decode_results(body, offset, count)
         check_end(end, body, "REPLY")
@@ -262,7 +262,7 @@ def decode_results(body: bytes, offset: int, count: int) -> tuple[list[tuple[int
     results = []
     for _ in range(count):
         if offset + 5 > len(body):
-            raise MalformedError("a result is cut short")
+            raise MalformedError("a result is truncated")
         length, status = _RESULT.unpack_from(body, offset)
         end = offset + 4 + length
         if length < 1 or end > len(body):
@@ -283,7 +283,7 @@ def encode_read(local: bool, command: bytes) -> bytes:
 def decode_read(body: bytes) -> tuple[bool, bytes]:
     """(local, command); raises MalformedError."""
     if len(body) < 2:
-        raise MalformedError("READ: a flag and a command are needed")
+        raise MalformedError("READ: expected a flag and a command")
     return unpack_flag(body[0]), body[1:]
 
 
@@ -427,7 +427,7 @@ def decode_status(body: bytes) -> NodeStatus:
     members = []
     for _ in range(count):
         if offset + _MEMBER_STATUS.size > len(body):
-            raise MalformedError("STATUS_REPLY: a member is cut short")
+            raise MalformedError("STATUS_REPLY: a member is truncated")
         fields = _MEMBER_STATUS.unpack_from(body, offset)
         member_address, offset = unpack_string(body, offset + _MEMBER_STATUS.size)
         members.append(MemberStatus(fields[0], member_address, unpack_flag(fields[1]),

@@ -73,7 +73,7 @@ def decode_read_snapshot(body: bytes) -> tuple[int, int, int]:
     index, offset, count = unpack_head(_READ, body, "READ_SNAPSHOT")
     check_end(_READ.size, body, "READ_SNAPSHOT")
     if not count:
-        raise MalformedError("READ_SNAPSHOT: a count of at least 1 is needed")
+        raise MalformedError("READ_SNAPSHOT: the count must be at least 1")
     return index, offset, count
 
 
@@ -88,7 +88,7 @@ def decode_snapshot_part(body: bytes) -> Part:
     index, size, offset = unpack_head(_PART, body, "SNAPSHOT_PART")
     data = body[_PART.size:]
     if offset + len(data) > size:
-        raise MalformedError("SNAPSHOT_PART: more bytes than the snapshot has")
+        raise MalformedError("SNAPSHOT_PART: the part extends past the end of the snapshot")
     if not data and offset < size:
-        raise MalformedError("SNAPSHOT_PART: empty, and not at the end of the snapshot")
+        raise MalformedError("SNAPSHOT_PART: only the last part of a snapshot may be empty")
     return Part(index, size, offset, data)

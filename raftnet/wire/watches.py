@@ -78,11 +78,11 @@ def decode_watch(body: bytes) -> Watch:
     name, end = take_text(body, _WATCH.size)
     check_end(end, body, "WATCH")
     if flags & ~WATCH_LOCAL:
-        raise MalformedError(f"WATCH: flags {flags} are unknown")
+        raise MalformedError(f"WATCH: unknown flags {flags}")
     if not WatchWhat.KEY <= what <= WatchWhat.QUEUE:
-        raise MalformedError(f"WATCH: nothing has the number {what}")
+        raise MalformedError(f"WATCH: unknown watch type {what}")
     if not name and what != WatchWhat.PREFIX:
-        raise MalformedError("WATCH: the name of a key or a queue is not empty")
+        raise MalformedError("WATCH: a key or queue name must not be empty")
     return Watch(bool(flags), what, from_index, name)
 
 
@@ -113,10 +113,10 @@ def decode_watch_event(body: bytes) -> WatchEvent:
     changes = []
     for _ in range(count):
         if offset >= len(body):
-            raise MalformedError("WATCH_EVENT: a change is cut short")
+            raise MalformedError("WATCH_EVENT: a change is truncated")
         kind = body[offset]
         if not EventType.PUT <= kind <= EventType.SIZE:
-            raise MalformedError(f"WATCH_EVENT: nothing that happens has the number {kind}")
+            raise MalformedError(f"WATCH_EVENT: unknown event type {kind}")
         name, offset = take_name(body, offset + 1)
         (version, changed, _), offset = take(_CHANGE, body, offset)
         value, offset = take_counted(body, offset - 4)

@@ -46,7 +46,7 @@ class Answers:
         perform = {"get": self._get, "append": self._append, "config": self._config,
                    "diagnostic": self._diagnostic}.get(kind if isinstance(kind, str) else "")
         if perform is None:
-            raise MalformedError(f"{asked!r:.80} is no request of a zatt client")
+            raise MalformedError(f"{asked!r:.80} is not a valid zatt request")
         client = self._client
         try:
             return await perform(asked)
@@ -65,7 +65,7 @@ class Answers:
             members, pairs = await asyncio.gather(self._client.members(), self._pairs())
             return _dictionary(members, pairs)
         except NoAnswerError as error:
-            self._say(f"a read is answered with what this node has: {error}")
+            self._say(f"serving a read from this node's local data, which may be stale: {error}")
         own = self._endpoint.address
         try:
             status = await self._client.status(own)
@@ -97,7 +97,7 @@ class Answers:
             data = asked["data"]
             action, key = data["action"], data["key"]
             if action not in (_CHANGE, _DELETE):
-                raise MalformedError(f"{action!r} is no action")
+                raise MalformedError(f"unknown action {action!r}")
             if key == stored.CLUSTER:
                 await self._check_members(data.get("value"))
             elif action == _CHANGE:
@@ -105,20 +105,21 @@ class Answers:
             else:
                 await self._client.kv_delete(stored.key_name(key))
         except _NOT_DONE as error:
-            return self._not_done(f"a write of the key {key!r:.80}", error)
+            return self._not_done(f"a write to the key {key!r:.80}", error)
         return _RESULTS[True]
 
     async def _check_members(self, value: object) -> None:
         """A client writes back what it has read when it copies the dictionary."""
         if not are_members(value, members_of(await self._client.members())):
-            raise MalformedError("it names the members, which only config_cluster changes")
+            raise MalformedError("this key lists the cluster's members and can be changed only "
+                                 "with config_cluster")
 
     async def _config(self, asked: dict[str, Any]) -> bytes:
         try:
             place = asked["address"], asked["port"]
             return _RESULTS[await asyncio.to_thread(self._configure, asked["action"], place)]
         except _NOT_DONE as error:
-            return self._not_done("a change of the members", error)
+            return self._not_done("a membership change", error)
 
     def _configure(self, action: str, place: cluster.Place) -> bool:
         with Client(self._endpoint) as client:     # its usual time limit: a change takes longer
@@ -127,7 +128,7 @@ class Answers:
     def _not_done(self, what: str, error: Exception) -> bytes:
         if cluster.is_elsewhere(error):
             raise error
-        self._say(f"{what} is refused: {error}")
+        self._say(f"{what} failed: {error}")
         return _RESULTS[False]
 
 

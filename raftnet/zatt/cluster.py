@@ -33,7 +33,7 @@ _AT_ONCE = 1_000            # keys in one request
 _AT_ONCE_BYTES = 1 << 20    # and how large it is, unless one key alone is larger
 _ADD, _DELETE = "add", "delete"
 _WAS_ELSEWHERE: dict[int, str] = {ErrorCode.REMOVED: "was removed from its cluster",
-                                  ErrorCode.NOT_EMPTY: "has data of its own"}
+                                  ErrorCode.NOT_EMPTY: "already has data"}
 
 Result = TypeVar("Result")
 Place = tuple[str, int]     # (address, port), as programs have it
@@ -52,10 +52,10 @@ def place_of(addr: str, port: int | None) -> Place:
     """Return the place for a host and a port, or for a URL alone. Raises MalformedError."""
     if "@" not in str(addr):
         if port is None:
-            raise MalformedError(hide_tokens(f"{addr!r} is not a URL: give a port too"))
+            raise MalformedError(hide_tokens(f"{addr!r} is not a URL, so a port is required"))
         return addr, port
     if port is not None:
-        raise MalformedError(f"a URL contains its ports: leave out the port {port!r}")
+        raise MalformedError(f"a URL already contains the ports: omit the port {port!r}")
     endpoint = endpoint_of(addr)
     place = UrlPlace(parse_address(endpoint.address))
     place.endpoint = endpoint
@@ -75,7 +75,7 @@ def address_of(place: Place) -> str:
 
 
 def _refuse(text: str) -> None:
-    raise ConnectionRefusedError(errno.ECONNREFUSED, text.partition("; trying")[0])
+    raise ConnectionRefusedError(errno.ECONNREFUSED, text.partition("; retrying")[0])
 
 
 def connect(place: Place) -> Client:
@@ -182,7 +182,7 @@ def configure(client: Client, action: str, place: Place) -> dict[str, Any]:
     """Add or delete a member, as zatt's clients ask for it; `success` is False where there was
     nothing to do. Raises RefusedError with the reason where it cannot be done."""
     if action not in (_ADD, _DELETE):
-        raise MalformedError(f"{_ADD!r} or {_DELETE!r} is needed, not {action!r}")
+        raise MalformedError(f"action must be {_ADD!r} or {_DELETE!r}, not {action!r}")
     address = address_of(place)
     is_member = any(each.address == address for each in client.members())
     if is_member == (action == _ADD):
@@ -195,7 +195,7 @@ def configure(client: Client, action: str, place: Place) -> dict[str, Any]:
                 raise
             # The client's advice is the command line of a node that serves no zatt client.
             raise RefusedError(error.code, f"{address} {_WAS_ELSEWHERE[error.code]}: stop it, "
-                               "remove its folder, start it as before, and add it again") from error
+                               "delete its data directory, restart it, and add it again") from error
     else:
         client.remove(address)
     return {"type": "result", "success": True}

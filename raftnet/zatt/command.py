@@ -37,11 +37,11 @@ def run(words: list[str]) -> NoReturn:
     if not (plan.insecure or secrets or is_loopback(parse_address(plan.address)[0])):
         parser.error(f"{plan.address} is not a loopback address, so this node needs a secret: run "
                      "`raftnet secret new FILE` once and add --secret FILE on every node, or add "
-                     '--insecure (or "insecure": true in the file) if you trust everybody who can '
-                     "reach it")
+                     '--insecure (or "insecure": true in the configuration file) if you trust '
+                     "everyone who can reach the node")
     if any(os.path.isfile(os.path.join(plan.storage, name)) for name in _OF_ZATT):
-        print(f"zattd: {plan.storage} has the data of a zatt node, which stays as it is and is not "
-              f"read. When the cluster runs, this copies it there: {CLIENT_COMMAND} zatt import "
+        print(f"zattd: {plan.storage} contains zatt data, which this node neither reads nor "
+              f"changes. To import it once the cluster is running: {CLIENT_COMMAND} zatt import "
               f"{shlex.join([plan.storage, '-s', plan.address, *secrets])}", file=sys.stderr)
     run_node([plan.address, *(["--cluster", ",".join(plan.founders)] if len(plan.founders) > 1
                               else []),
@@ -55,5 +55,5 @@ def _check_options(options: list[str]) -> None:
     for word in options:
         option = word.partition("=")[0]
         if option.startswith("--") and not any(name.startswith(option) for name in names):
-            raise MalformedError(f"{option.strip('-')!r} is an option neither of zattd nor of "
-                                 "raftnet node: is it spelled right? --help lists those of zattd")
+            raise MalformedError(f"{option.strip('-')!r} is not an option of zattd or raftnet "
+                                 "node: check the spelling, or see --help")

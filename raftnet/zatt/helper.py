@@ -61,7 +61,8 @@ class Helper:
             for descriptor in descriptors:
                 sock = socket.socket(fileno=descriptor)
                 if len(self._under_way) >= _CONNECTIONS_MAX:
-                    self.say(f"more than {_CONNECTIONS_MAX} zatt clients at once: one is refused")
+                    self.say(f"refused a zatt client: the limit of {_CONNECTIONS_MAX} connections "
+                             "is reached")
                     sock.close()
                     continue
                 task = asyncio.create_task(self._serve(sock))
@@ -74,18 +75,18 @@ class Helper:
         try:
             request = await _read(reader)
             if request is None:
-                self.say(f"a request of more than {REQUEST_BYTES_MAX} bytes is refused")
+                self.say(f"refused a request larger than {REQUEST_BYTES_MAX} bytes")
                 await _write(writer, _TOO_LARGE)
                 writer.write_eof()
                 await _ignore(reader)       # or the system would take the answer back
             else:
                 await _write(writer, await self._answers.answer(request))
         except TimeoutError:
-            self.say("a zatt client is too slow: its connection is closed")
+            self.say("a zatt client timed out; closing its connection")
         except EOFError:
             pass                # it has changed its mind
         except (OSError, RaftnetError) as error:
-            self.say(f"a zatt client gets no answer: {error}")
+            self.say(f"cannot reply to a zatt client: {error}")
         finally:
             await _close(writer)
 

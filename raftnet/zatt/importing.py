@@ -34,8 +34,8 @@ def import_all(client: Client, data: Mapping[Any, Any], overwrite: bool) -> Impo
         try:
             name, its = stored.key_name(key), stored.value_data(value)
             if len(its) > stored.VALUE_BYTES_MAX:
-                raise MalformedError(f"its value has {len(its)} bytes, and "
-                                     f"{stored.VALUE_BYTES_MAX} are the most")
+                raise MalformedError(f"the value is too large: {len(its)} bytes (maximum: "
+                                     f"{stored.VALUE_BYTES_MAX})")
         except _REFUSED as error:
             done.refused[key] = str(error)
         else:

@@ -13,7 +13,7 @@ from raftnet.errors import MalformedError
 
 DEPTH_MAX = 200             # lists and maps within each other
 INT_MIN, INT_MAX = -2**63, 2**64 - 1
-_CUT = "the bytes end in the midst of a value"
+_CUT = "the data ends in the middle of a value"
 _DOUBLE = struct.Struct(">d")
 _SINGLE = struct.Struct(">f")
 
@@ -50,10 +50,10 @@ def _pack(value: object, add: Callable[[bytes], None], depth: int) -> None:
         add(_head(len(data), 0, 0, (0xC4, 0xC5, 0xC6)))
         add(data)
     elif not isinstance(value, (list, tuple, dict)):
-        raise TypeError(f"zatt carries texts, bytes, numbers, true, false, None, lists and dicts, "
-                        f"not {type(value).__name__}: {value!r:.80}")
+        raise TypeError("zatt can store only strings, bytes, numbers, booleans, None, lists and "
+                        f"dicts, not {type(value).__name__}: {value!r:.80}")
     elif not depth:
-        raise MalformedError(f"at most {DEPTH_MAX} lists and dicts may be within each other")
+        raise MalformedError(f"lists and dicts can be nested at most {DEPTH_MAX} levels deep")
     elif isinstance(value, dict):
         add(map_head(len(value)))
         for key, its in value.items():
@@ -79,14 +79,14 @@ def _head(size: int, short: int, short_end: int, marks: tuple[int, int, int]) ->
         return struct.pack(">BH", marks[1], size)
     if size < 0x1_0000_0000:
         return struct.pack(">BI", marks[2], size)
-    raise OverflowError(f"{size} bytes or items are more than MessagePack can carry")
+    raise OverflowError(f"{size} bytes or items exceed the size limit of MessagePack")
 
 
 def _pack_int(value: int) -> bytes:
     if -0x20 <= value < 0x80:
         return bytes((value & 0xFF,))
     if not INT_MIN <= value <= INT_MAX:
-        raise OverflowError("zatt carries whole numbers from -2**63 to 2**64 - 1 only")
+        raise OverflowError("zatt can store only integers from -2**63 to 2**64 - 1")
     place = 0           # 1, 2, 4 or 8 bytes
     while not (value < 1 << (8 << place) if value > 0 else value >= -1 << ((8 << place) - 1)):
         place += 1
@@ -101,7 +101,7 @@ def unpack(data: bytes) -> object:
     """The value that these bytes are."""
     value, end = unpack_from(data, 0)
     if end != len(data):
-        raise MalformedError(f"{len(data) - end} bytes stand behind the value")
+        raise MalformedError(f"{len(data) - end} unexpected bytes after the value")
     return value
 
 
@@ -117,7 +117,7 @@ def unpack_from(data: bytes, at: int, depth: int = DEPTH_MAX) -> tuple[object, i
     if not items and not _is_container(mark):
         return _scalar(mark, data[begin:end]), end
     if not depth:
-        raise MalformedError(f"more than {DEPTH_MAX} lists and maps are within each other")
+        raise MalformedError(f"lists and maps are nested more than {DEPTH_MAX} levels deep")
     if 0x90 <= mark <= 0x9F or mark in (0xDC, 0xDD):
         found = []
         for _ in range(items):
@@ -129,7 +129,7 @@ def unpack_from(data: bytes, at: int, depth: int = DEPTH_MAX) -> tuple[object, i
         key, end = unpack_from(data, end, depth - 1)
         value, end = unpack_from(data, end, depth - 1)
         if isinstance(key, (list, dict)):
-            raise MalformedError("a list or a map is the key of a map")
+            raise MalformedError("a map key must not be a list or a map")
         pairs[key] = value
     return pairs, end
 
@@ -161,7 +161,7 @@ def _scalar(mark: int, data: bytes) -> object:
         return (_SINGLE if mark == 0xCA else _DOUBLE).unpack(data)[0]
     if 0xCC <= mark <= 0xD3:
         return int.from_bytes(data, "big", signed=mark >= 0xD0)
-    raise MalformedError(f"byte {mark:#x} begins a value of a type that zatt does not use")
+    raise MalformedError(f"byte {mark:#x} starts a MessagePack type that zatt does not use")
 
 
 _CONSTANTS = {0xC0: None, 0xC2: False, 0xC3: True}
@@ -183,7 +183,7 @@ def _extent(data: bytes | bytearray, at: int) -> tuple[int, int, int] | None:
     if mark < 0xC0:
         return at + 1, mark & 0x1F, 0
     if mark == 0xC1:
-        raise MalformedError("byte 0xc1 begins no value")
+        raise MalformedError("byte 0xc1 is not valid in MessagePack")
     width = _LENGTHS.get(mark)
     if width is None:
         return at + 1, _SIZES.get(mark, 0), 0

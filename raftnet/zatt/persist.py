@@ -38,8 +38,8 @@ def read(directory: str) -> Persisted:
         inner = [name for name in _folders(directory)
                  if os.path.exists(os.path.join(directory, name, _LOG))]
         raise MalformedError(
-            f"{directory}: no node of zatt kept its data here: a folder with the files {_COMPACT} "
-            f"or {_LOG} is needed"
+            f"{directory} contains no zatt data: expected a directory with a file named {_COMPACT} "
+            f"or {_LOG}"
             + (f", such as {os.path.join(directory, inner[0])}" if inner else ""))
     data: dict[Any, Any] = {}
     if compact is not None:
@@ -47,12 +47,14 @@ def read(directory: str) -> Persisted:
         try:
             found = messagepack.unpack(compact)
         except MalformedError as error:
-            raise MalformedError(f"{path} is damaged: {error}: take the folder of another node"
+            raise MalformedError(f"{path} is damaged: {error}; import another node's directory "
+                                 "instead"
                                  ) from error
         if not isinstance(found, dict) or not isinstance(found.get("data"), dict):
-            raise MalformedError(f"{path} has no dictionary: take the folder of another node")
+            raise MalformedError(f"{path} contains no dictionary; import another node's directory "
+                                 "instead")
         data |= found["data"]
-    damage = "it is missing" if log is None else _replay(log, data)
+    damage = "the file is missing" if log is None else _replay(log, data)
     data.pop(CLUSTER, None)
     return Persisted(data, damage and f"{os.path.join(directory, _LOG)} is damaged: {damage}")
 
@@ -80,7 +82,7 @@ def _replay(log: bytes, data: dict[Any, Any]) -> str:
     """Make the changes of the log; gives what is wrong with it, up to which all are made."""
     count = _count(log[:_HEAD_BYTES])
     if count is None:
-        return "it does not begin as a log of zatt"
+        return "the file does not start like a zatt log"
     at = _HEAD_BYTES
     for number in range(1, count + 1):
         try:
@@ -105,7 +107,7 @@ def _count(head: bytes) -> int | None:
 def _change(entry: object, data: dict[Any, Any]) -> None:
     change = entry.get("data") if isinstance(entry, dict) else None
     if not isinstance(change, dict) or change.get("action") not in _ACTIONS or "key" not in change:
-        raise MalformedError("it is no change of a dictionary")
+        raise MalformedError("the entry is not a dictionary update")
     key = change["key"]
     if isinstance(key, (list, dict)):
         return                  # a tuple as a key, which zatt has lost too

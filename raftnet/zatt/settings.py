@@ -74,27 +74,29 @@ class Plan(NamedTuple):
 def parser() -> argparse.ArgumentParser:
     """Of zattd's command line."""
     made = RepeatWarningParser(
-        prog="zattd", description="Run a node of a raftnet cluster for programs that were written "
-        "for zatt, with the command line and the files of zatt's own zattd.",
-        epilog="Options of `raftnet node` (--memory, --bind, ...) are taken too, here and by name "
-        "in the file.")
+        prog="zattd", description="Run a raftnet node for programs written for zatt. Accepts the "
+                                  "command line and configuration files of the original zattd.",
+        epilog="The options of `raftnet node` (--memory, --bind, ...) are also accepted, on the "
+               "command line and in the configuration file.")
     add = made.add_argument
-    add("-c", "--config", metavar="PATH", help="JSON: the nodes of the cluster (default: "
-        f"{_CONFIG_NAME} in the storage, if it is there)")
-    add("-s", "--storage", metavar="PATH", help="folder for what the node keeps; several nodes may "
-        f"share it (default: {STORAGE})")
-    add("-a", "--address", metavar="IP", help=f"of this node (default: {HOST})")
-    add("-p", "--port", metavar="N", type=int, help=f"of this node (default: {PORT})")
-    add("--id", metavar="N", help="which node of the file this is")
+    add("-c", "--config", metavar="PATH", help="JSON configuration file that lists the nodes "
+        f"(default: {_CONFIG_NAME} in the storage directory, if it exists)")
+    add("-s", "--storage", metavar="PATH", help="storage directory; several nodes may share it "
+        f"(default: {STORAGE})")
+    add("-a", "--address", metavar="IP", help=f"IP address of this node (default: {HOST})")
+    add("-p", "--port", metavar="N", type=int, help=f"port of this node (default: {PORT})")
+    add("--id", metavar="N", help="id of this node in the configuration file")
     add("--remote-address", metavar="IP", action="append", default=[],
-        help="of another node, with --remote-port behind it; once for each")
-    add("--remote-port", metavar="N", type=int, action="append", default=[])
-    add("--debug", action="store_true", help="log acknowledgements too")
-    add("--secret", metavar="FILE", action="append", default=[], help="the cluster's secret file, "
-        "from `raftnet secret new`: require TLS and a token; twice (new, then old) while the "
-        f"secret is being changed (default: ${SECRET_VARIABLE})")
-    add("--insecure", action="store_true", help="trust everybody who can reach this node: allows "
-        "an address other than loopback without --secret, and zatt's own client with it")
+        help="IP address of another node; repeat for each node")
+    add("--remote-port", metavar="N", type=int, action="append", default=[],
+        help="port of another node; one for each --remote-address")
+    add("--debug", action="store_true", help="also log acknowledgements")
+    add("--secret", metavar="FILE", action="append", default=[], help="require TLS and tokens, "
+        "using this file from `raftnet secret new`; to rotate the secret, pass the option twice, "
+        f"new file first (default: ${SECRET_VARIABLE})")
+    add("--insecure", action="store_true", help="trust everyone who can reach this node: allow a "
+        "non-loopback address without --secret, and allow zatt's original client even with "
+        "--secret")
     return made
 
 
@@ -150,12 +152,12 @@ def _place(address: object, port: int | None) -> tuple[str | None, int | None]:
 def _of_id(members: Mapping[str, str], node_id: str, beside: Layer) -> str:
     found = members.get(node_id)
     if found is None:
-        raise MalformedError(f"no node of the file has the id {node_id}: "
-                             f"{_listed(members) or 'it lists none'}")
+        raise MalformedError(f"the configuration file has no node with id {node_id}: "
+                             f"{_listed(members) or 'it lists no nodes'}")
     host, port = parse_address(found)
     if beside.host not in (None, host) or beside.port not in (None, port):
-        raise MalformedError(f"node {node_id} is {found}, and another address or port is given "
-                             "beside it: leave one of them out")
+        raise MalformedError(f"node {node_id} has the address {found}, but a different address or "
+                             "port was also specified: omit either the id or the address and port")
     return found
 
 
@@ -174,7 +176,7 @@ def _own(given: Layer, host: str | None, port: int | None) -> str:
         return fitting[0]
     if not given.has_ids and (host, port) != (None, None):
         return usual                # zatt adds the node itself to such a list
-    raise MalformedError(f"which of these nodes is this one? {_listed(members)}: add --id, or "
+    raise MalformedError(f"cannot tell which node to start ({_listed(members)}): add --id, or "
                          "--address and --port")
 
 
@@ -201,8 +203,8 @@ def _address(host: str, port: int) -> str:
 
 def _remotes(hosts: list[str], ports: list[int], host_name: str, port_name: str) -> dict[str, str]:
     if len(hosts) != len(ports):
-        raise MalformedError(f"{len(hosts)} {host_name} and {len(ports)} {port_name}: each other "
-                             "node needs both")
+        raise MalformedError(f"got {len(hosts)} {host_name} and {len(ports)} {port_name} values: "
+                             "each remote node needs one of each")
     return {str(place): _address(host, port)
             for place, (host, port) in enumerate(zip(hosts, ports, strict=True))}
 
@@ -231,7 +233,7 @@ def _port(name: str, value: object) -> int:
     if isinstance(value, str) and value.isdecimal():
         return int(value)
     if not isinstance(value, int) or isinstance(value, bool):
-        raise MalformedError(f"{name}: a port is a number, not {value!r}")
+        raise MalformedError(f"{name} must be a port number, not {value!r}")
     return value
 
 
@@ -249,9 +251,9 @@ def _of_file(path: str | None, storage: str, has_others: bool, say: Callable[[st
         if not named:
             return Layer()
         if not has_others:
-            raise MalformedError(f"{path}: no such file. Without it this node would be alone: name "
-                                 "the right one, or leave out -c if that is meant") from None
-        say(f"{path}: no such file: going on without it")
+            raise MalformedError(f"{path}: no such file; correct the path, or omit -c to run a "
+                                 "single node") from None
+        say(f"{path}: no such file; continuing without it")
         return Layer()
     except OSError as error:
         raise MalformedError(f"{path}: {error.strerror}") from error
@@ -263,7 +265,7 @@ def _of_file(path: str | None, storage: str, has_others: bool, say: Callable[[st
 
 def _of_settings(settings: object) -> Layer:
     if not isinstance(settings, dict):
-        raise MalformedError('an object is needed: {"cluster": ...}')
+        raise MalformedError('expected a JSON object such as {"cluster": ...}')
     node_id, address, port = (settings.pop(name, None) for name in ("id", "address", "port"))
     found = Layer(None if node_id is None else str(node_id),
                   *_place(address, None if port is None else _port('"port"', port)))
@@ -273,23 +275,24 @@ def _of_settings(settings: object) -> Layer:
             found.has_ids = isinstance(value, dict)
         elif name == "storage":
             if not isinstance(value, str):
-                raise MalformedError(f'"storage" is the name of a folder, not {value!r}')
+                raise MalformedError(f'"storage" must be the path of a directory, not {value!r}')
             found.storage = value
         elif name == "secret" and value is not None:
             found.secrets = value if isinstance(value, list) else [value]
             if not all(isinstance(path, str) for path in found.secrets):
-                raise MalformedError('"secret" is the path of a secret file, or a list of them '
-                                     f"with the newest first, not {value!r}")
+                raise MalformedError('"secret" must be the path of a secret file, or a list of '
+                                     f"paths with the newest first, not {value!r}")
         elif name in ("debug", "insecure"):
             if not isinstance(value, bool):
-                raise MalformedError(f"{name!r} is true or false, not {value!r}")
+                raise MalformedError(f"{name!r} must be true or false, not {value!r}")
             setattr(found, name, value)
         elif value is True:
             found.others.append(f"--{name.replace('_', '-')}")
         elif isinstance(value, (str, int, float)) and value is not False:
             found.others.append(f"--{name.replace('_', '-')}={value}")
         elif value not in (None, False):
-            raise MalformedError(f"{name!r} cannot be {value!r}")
+            raise MalformedError(f"{name!r} must be a string, a number, true or false, not "
+                                 f"{value!r}")
     return found
 
 
@@ -297,10 +300,10 @@ def _read_members(value: object) -> dict[str, str]:
     if isinstance(value, str):
         value = read_addresses(value)
     if not isinstance(value, (dict, list)):
-        raise MalformedError('"cluster" lists the nodes: [["127.0.0.1", 5254], ...] or {"0": '
-                             '["127.0.0.1", 5254], ...}')
+        raise MalformedError('"cluster" must list the nodes, as [["127.0.0.1", 5254], ...] or '
+                             '{"0": ["127.0.0.1", 5254], ...}')
     pairs = value.items() if isinstance(value, dict) else enumerate(value)
     found = {str(name): _address(*parse_address(read_founder(each))) for name, each in pairs}
     if len(set(found.values())) < len(found) and isinstance(value, dict):
-        raise MalformedError(f"an address is given twice: {_listed(found)}")
+        raise MalformedError(f"two nodes have the same address: {_listed(found)}")
     return found

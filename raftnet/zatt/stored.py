@@ -42,11 +42,11 @@ def key_name(key: object) -> bytes:
     elif isinstance(key, (int, float)) and not math.isnan(key):
         text = _OTHER + _number_text(key)
     else:
-        raise TypeError(f"a key is a text or a number, not {key!r:.80}")
+        raise TypeError(f"a key must be a string or a number, not {key!r:.80}")
     name = text.encode()
     if len(name) > KEY_BYTES_MAX:
-        raise MalformedError(f"a key has at most {KEY_BYTES_MAX} bytes, and {text[:20]!r}... has "
-                             f"{len(name)}: shorten it, and keep the rest in the value")
+        raise MalformedError(f"the key {text[:20]!r}... is too long: {len(name)} bytes (maximum: "
+                             f"{KEY_BYTES_MAX}); shorten it, and store the rest in the value")
     return PREFIX + name
 
 
@@ -70,7 +70,7 @@ def key_of(name: bytes) -> object:
             return key
     except (ValueError, OverflowError, TypeError):
         pass
-    raise MalformedError(f"{name!r} is no key of the dictionary")
+    raise MalformedError(f"{name!r} is not a valid key of a zatt dictionary")
 
 
 def _other_key(text: str) -> object:

@@ -16,7 +16,8 @@ def main() -> NoReturn:
     except ModuleNotFoundError as error:
         if error.name not in ("fcntl", "resource", "termios"):
             raise
-        sys.exit("zattd: a node needs Linux, macOS or WSL; raftnet.zatt runs here too")
+        sys.exit("zattd: a node requires Linux, macOS or WSL; only the client library raftnet.zatt "
+                 "works on this system")
     run(sys.argv[1:])
 
 

@@ -184,10 +184,10 @@ class Transfer:
             heapq.heappush(self._to_ask, asked)
             return Refusal(code, text, leader)
         if kind != Kind.SNAPSHOT_PART:
-            raise MalformedError(f"a frame of kind {kind} does not answer that")
+            raise MalformedError(f"unexpected reply: a frame of kind {kind}")
         part = decode_snapshot_part(body)
         if (part.index, part.offset) != (self._index, offset) or len(part.data) > count:
-            raise MalformedError("SNAPSHOT_PART: not the part that was asked for")
+            raise MalformedError("SNAPSHOT_PART: the part does not match the request")
         if part.size != self.size:
             self.changed = True
             return None
@@ -231,15 +231,14 @@ class Backups:
             try:
                 held = self._fill(file, link, local is not None, self._watch(progress))
             except NoAnswerError as error:
-                raise NoAnswerError(f"no backup was made: {error}", True) from error
+                raise NoAnswerError(f"no backup was written: {error}", True) from error
             finally:
                 link.close()
             # the file ends with its own checksum, which does not cover itself
             if file.checksum != crc32(held.checksum.to_bytes(4, "big"), held.checksum):
                 raise StorageError(
-                    f"the bytes that {held.address} gave do not have the checksum that it announced"
-                    f" ({held.checksum:08x}): its snapshot is damaged; ask another node with "
-                    "--local")
+                    f"the snapshot from {held.address} is damaged (it does not match its checksum "
+                    f"{held.checksum:08x}): back up from another node with --local")
             file.finish()
             return held
 
@@ -267,14 +266,14 @@ class Backups:
             since = take.sent_at
             if since is None:
                 if working and take.unanswered:
-                    watch.say(f"{working} does not finish it: starting again")
+                    watch.say(f"{working} did not finish the snapshot; retrying")
                 working = ""
             elif link.alive_at - since > max(
                     watch.working_s, 2 * link.timeouts.round_trip_s(link.address)):
                 working = link.address
                 watch.moved = max(watch.moved, link.alive_at)
             if link.connection is not None:
-                watch.tell(f"{link.address} makes a snapshot, for {clock() - began:.0f} s now")
+                watch.tell(f"{link.address} is taking a snapshot ({clock() - began:.0f} s so far)")
         watch.moved = clock()
         taken = take.taken
         return HeldSnapshot(link.address, taken.index, taken.term, taken.size, taken.checksum,
@@ -296,8 +295,9 @@ class Backups:
                 return held
             starts = 1 if file.size else starts + 1
             if starts >= STARTS_MAX:
-                raise RefusedError(ErrorCode.NO_SNAPSHOT, f"tried {starts} times; last: {why}")
-            watch.say(f"{why}: beginning anew")
+                raise RefusedError(ErrorCode.NO_SNAPSHOT, f"the backup failed after {starts} "
+                                   f"attempts; last error: {why}")
+            watch.say(f"{why}; restarting the backup")
             time.sleep(PAUSE_S)
 
     def _read(self, file: PartialFile, held: HeldSnapshot, reading: Link, link: Link | None,
@@ -316,20 +316,20 @@ class Backups:
                     raise
                 leader = self._leader(link, min(watch.deadline, clock() + stall_s))
                 if leader and leader != held.address:
-                    return f"{held.address} is not reachable, and {leader} leads"
+                    return f"{held.address} is unreachable, and {leader} is now the leader"
                 looked = clock()            # the node is tried as long once more
             except RefusedError as error:
                 if error.code not in _ANEW:
                     raise
                 name = requests.describe_error(error.code)
-                return f"{held.address} sends no more of its snapshot ({name})"
+                return f"{held.address} stopped sending its snapshot ({name})"
             came = transfer.received + (reading.connection.held if reading.connection else 0)
             for data in transfer.take():
                 file.write(data)
             if came > most:
                 most, watch.moved = came, clock()
             watch.tell(f"{size_text(file.size)} of {size_text(held.size)}")
-        return f"{held.address} has another snapshot now" if transfer.changed else ""
+        return f"{held.address} has replaced its snapshot" if transfer.changed else ""
 
     def _leader(self, link: Link | None, deadline: float) -> str:
         """The address of whoever leads; "" where that is not known."""

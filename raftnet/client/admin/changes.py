@@ -75,7 +75,7 @@ class Change(Read):
         """Whether it was executed cannot be known here, if it was sent."""
         if self._sent:
             self._sent, self.doubtful = False, True
-            self.problem = "the connection was lost before the answer came"
+            self.problem = "the connection was lost before the reply arrived"
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
         """Take one frame from the node; raises MalformedError for what answers no change."""
@@ -122,9 +122,8 @@ class Changes:
             _check_empty(asked.only(address), node, leader, stays)
             node_id = _invite(asked, leader, stays, deadline)
             if not wait:
-                return Changed(f"{address} (node {node_id:016x}) is joining now; "
-                               "`members` shows its progress", False, 0, node_id,
-                               _addresses(leader))
+                return Changed(f"{address} (node {node_id:016x}) is joining; `members` shows its "
+                               "progress", False, 0, node_id, _addresses(leader))
         else:
             node_id = member.node_id
             _check_kind(address, member, stays)
@@ -132,13 +131,13 @@ class Changes:
                 return Changed(f"{address} (node {node_id:016x}) is already a {_kind(stays)}",
                                True, 0, node_id, _addresses(leader))
             if not wait:
-                return Changed(f"{address} (node {node_id:016x}) is already a learner and becomes "
-                               "a voter by itself", False, 0, node_id, _addresses(leader))
+                return Changed(f"{address} (node {node_id:016x}) is already a learner and will "
+                               "become a voter automatically", False, 0, node_id, _addresses(leader))
         status = self._wait_for(
             lambda s: _is_in(s, node_id, stays), lambda s: _newcomer_text(s, address, node_id),
             lambda member: member.node_id == node_id, progress,
-            f"{address} is not a {_kind(stays)} yet; it goes on by itself")
-        return Changed(f"{address} (node {node_id:016x}) is a {_kind(stays)} now", True,
+            f"{address} is not a {_kind(stays)} yet; the change continues in the background")
+        return Changed(f"{address} (node {node_id:016x}) is now a {_kind(stays)}", True,
                        status.membership_index, node_id, _addresses(status))
 
     # --- remove and transfer
@@ -154,11 +153,11 @@ class Changes:
         index, _ = self._perform(
             joining.CHANGE_REMOVE, words,
             # before it was sent, absence means: no such member, which is the leader's to say
-            lambda s, sent: sent and node_id and _member(s, node_id) is None, f"{who} is removed")
+            lambda s, sent: sent and node_id and _member(s, node_id) is None, f"{who} was removed")
         status = self._leader(clock() + self._timeout_s)
         name = f"{member.address if member else who} (node {words[0]})" if node_id else who
-        return Changed(f"{name} is removed; its process runs until you stop it", True, index,
-                       node_id, _addresses(status))
+        return Changed(f"{name} was removed; its process keeps running until you stop it", True,
+                       index, node_id, _addresses(status))
 
     def transfer(self, address: str) -> Changed:
         """Hand the leadership over to the voter at `address`."""
@@ -170,8 +169,8 @@ class Changes:
                            f"{leader.term})", True, 0, node_id,
                            _addresses(leader))
         index, _ = self._perform(joining.CHANGE_TRANSFER, [address],
-                                 lambda s, _: s.node_id == node_id, f"{address} leads")
-        return Changed(f"{address} leads now", True, index, node_id, _addresses(leader))
+                                 lambda s, _: s.node_id == node_id, f"{address} became leader")
+        return Changed(f"{address} is now the leader", True, index, node_id, _addresses(leader))
 
     # --- set
 
@@ -179,29 +178,30 @@ class Changes:
         """Make exactly these addresses the members, all voters; see Client.set_members."""
         wanted = sorted(format_address(*parse_address(address)) for address in addresses)
         if not wanted or len(set(wanted)) != len(wanted):
-            raise MalformedError("name at least one member, and each only once")
+            raise MalformedError("the list of members must have at least one address and no "
+                                 "duplicates")
         names = ", ".join(wanted)
         index, _ = self._perform(
             joining.CHANGE_SET, wanted,
             lambda s, _: sorted(s.target) == wanted or _are_members(s, wanted),
-            f"{names} will be the members")
+            f"the change of members to {names} was accepted")
         if not wait:
-            return Changed(f"the members will be {names}: the leader works toward it by itself; "
-                           "`members` shows its progress", False, index, 0, ())
+            return Changed(f"changing the members to {names} in the background; `members` shows "
+                           "the progress", False, index, 0, ())
 
         def is_done(status: NodeStatus) -> bool:
             if status.membership_index < index or not _committed(status):
                 return False
             if status.target and sorted(status.target) != wanted:
-                raise RefusedError(ErrorCode.CHANGE_UNDER_WAY, "somebody else asked for other "
-                                   f"members meanwhile: {', '.join(status.target)}")
+                raise RefusedError(ErrorCode.CHANGE_UNDER_WAY, "another client has since requested "
+                                   f"different members: {', '.join(status.target)}")
             return not status.target
         status = self._wait_for(
             is_done, lambda s: (target_text(s, bool(self._endpoint.credentials))
-                                or "the last change is not committed yet"),
+                                or "the last membership change is not committed yet"),
             lambda member: member.address in wanted, progress,
-            f"the members are not {names} yet; the leader goes on by itself (to give up: `members "
-            "--set` with the present ones)")
+            f"the change of members to {names} is not finished and continues in the background (to "
+            "cancel it, run `members --set` with the current members)")
         return Changed(f"the members are {', '.join(_addresses(status))}", True,
                        status.membership_index, 0, _addresses(status))
 
@@ -235,7 +235,7 @@ class Changes:
             if in_effect(status, sent):
                 if _committed(status):
                     return (status.membership_index if sent else 0), ""
-                problem = "it is not committed yet"
+                problem = "the change is not committed yet"
             elif self._clock() < deadline - last_look - (LAST_TRY_S if sent else 0.0):
                 change = Change(body, self._request_id(), doubtful)
                 try:
@@ -265,7 +265,7 @@ class Changes:
             try:
                 status = self._leader(moved + self._timeout_s)
             except NoAnswerError as error:
-                raise NoAnswerError(f"{not_done}. {error}", False) from error
+                raise NoAnswerError(f"{not_done}; {error}", False) from error
             if is_done(status):
                 return status
             text, now = describe(status), clock()
@@ -278,18 +278,18 @@ class Changes:
                 told = now
                 progress(text)
             if self._clock() + pause >= moved + self._timeout_s:
-                raise NoAnswerError(f"{not_done}. For {self._timeout_s:g} s nothing moved: {text}",
-                                    False)
+                raise NoAnswerError(f"{not_done}. The wait timed out after {self._timeout_s:g} s "
+                                    f"without progress: {text}", False)
             time.sleep(pause)
             pause = min(LOOK_S_MAX, 2 * pause)
 
 
 def _no_answer(what: str, doubtful: bool, problem: str) -> NoAnswerError:
-    last = f"; last: {problem}" if problem else ""
+    last = f"; last error: {problem}" if problem else ""
     if doubtful:
-        return NoAnswerError(f"no answer in time; it is unknown whether {what}: `members` shows "
-                             f"it{last}", False)
-    return NoAnswerError(f"no answer in time; not executed{last}", True)
+        return NoAnswerError(f"the request timed out, and it is unknown whether {what}: check with "
+                             f"`members`{last}", False)
+    return NoAnswerError(f"the request timed out and was not executed{last}", True)
 
 
 # --- the node that is to be added
@@ -299,19 +299,21 @@ def _ask_newcomer(node: Endpoint, leader: NodeStatus, stays: bool, deadline: flo
     """Its status; raises RefusedError with the command that starts it where it does not run."""
     address = node.address
     if node.credentials and not node.secret_key:
-        raise RefusedError(ErrorCode.FORBIDDEN, "a new node knows no tokens, so adding it needs "
-                           "the secret file: add --secret FILE")
+        raise RefusedError(ErrorCode.FORBIDDEN, "adding a node requires the secret file, because a "
+                           "new node has no tokens yet: pass --secret FILE")
     try:
         return requests.decode_status(ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline))
     except NoAnswerError as error:
         if any(member.address == address for member in leader.members):
-            way = f"it is a member already, so start it {AS_BEFORE}"
+            way = f"the node is already a member, so start it {AS_BEFORE}"
         else:       # with --join, a permanent learner would become a voter
             command = new_node_command(address, leader.address, joins=not stays,
                                        is_secured=bool(node.credentials))
-            way = (f"start it there with: {command}; then add it again" if stays else
-                   f"start it there with this, and it joins by itself: {command}")
-        raise RefusedError(ErrorCode.NOT_READY, f"no node runs there ({error}): {way}") from error
+            way = (f"start the node on its machine with: {command}; then add it again" if stays else
+                   "start the node on its machine with this command, and it joins automatically: "
+                   f"{command}")
+        raise RefusedError(ErrorCode.NOT_READY, f"the node is unreachable ({error}): {way}"
+                           ) from error
 
 
 def _check_empty(asked: Endpoint, node: NodeStatus, leader: NodeStatus, stays: bool) -> None:
@@ -319,26 +321,28 @@ def _check_empty(asked: Endpoint, node: NodeStatus, leader: NodeStatus, stays: b
     address = asked.address
     if node.cluster_id == leader.cluster_id or node.role == "removed":
         if node.role == "removed":
-            raise RefusedError(ErrorCode.REMOVED, f"{address} was removed from its cluster, and a "
-                               f"removed node does not come back: "
+            raise RefusedError(ErrorCode.REMOVED, f"{address} was removed from its cluster and "
+                               "cannot rejoin with its old data: "
                                + _replace_it(asked, leader, stays))
         return          # on its way in, or its INVITE is answered with why not
     if node.role in _EMPTY_ROLES or node.cluster_id == NO_CLUSTER or len(node.members) <= 1:
         return          # whether a lone founder has acknowledged anything is its own to say
     others = ", ".join(m.address for m in node.members if m.node_id != node.node_id)
-    raise RefusedError(ErrorCode.NOT_EMPTY, f"{address} belongs to another cluster "
-                       f"({node.cluster_id.hex()[:8]}, with {others}), which may need it: add a "
-                       "node at another address, or remove this one from that cluster first")
+    raise RefusedError(ErrorCode.NOT_EMPTY, f"{address} belongs to a different cluster "
+                       f"({node.cluster_id.hex()[:8]}, with {others}), which may depend on it: "
+                       "remove it from that cluster first, or add a node at another address")
 
 
 def _replace_it(node: Endpoint, leader: NodeStatus, stays: bool) -> str:
     """Return the advice for a node whose data keeps it from joining. Its files are kept."""
     address = node.address
     if any(member.address == address for member in leader.members):
-        return f"a member has this address, so stop this node and start the member {AS_BEFORE}"
+        return ("this address belongs to a member, so stop this node and start the member "
+                f"{AS_BEFORE}")
     command = new_node_command(address, leader.address, joins=not stays, has_data=True,
                                is_secured=bool(node.credentials))
-    return f"stop it, and start a new node there: {command}" + "; then add it again" * stays
+    return (f"stop the node and start a new one at that address: {command}"
+            + "; then add it again" * stays)
 
 
 def _check_kind(address: str, member: MemberStatus, stays: bool) -> None:
@@ -371,8 +375,8 @@ def _invite(node: Endpoint, leader: NodeStatus, stays: bool, deadline: float) ->
                                ) from error
         except NoAnswerError as error:
             if clock() + LOOK_S_MAX >= deadline:
-                raise NoAnswerError(f"{error}; it is unknown whether it is joining: "
-                                    "`members` shows it", False) from error
+                raise NoAnswerError(f"{error}; it is unknown whether the node is joining: check "
+                                    "with `members`", False) from error
             time.sleep(LOOK_S_MAX)
 
 
@@ -393,8 +397,9 @@ def _one_at(status: NodeStatus, address: str) -> int:
     found = [member for member in status.members if member.address == address]
     if len(found) > 1:
         names = ", ".join(f"{m.node_id:016x} ({_kind(not m.voter)})" for m in found)
-        raise RefusedError(ErrorCode.BAD_REQUEST, f"two members are at {address}, because its data "
-                           f"directory was emptied: name one by its node id: {names}")
+        raise RefusedError(ErrorCode.BAD_REQUEST, f"two members have the address {address}, "
+                           "because the node there was restarted with an empty data directory; "
+                           f"specify one by its node id: {names}")
     return found[0].node_id if found else 0
 
 
@@ -423,7 +428,8 @@ def _are_members(status: NodeStatus, wanted: list[str]) -> bool:
 def _newcomer_text(status: NodeStatus, address: str, node_id: int) -> str:
     member = _member(status, node_id)
     if member is None:
-        return f"{address} has not joined yet; its log says whom it asks"
+        return f"{address} has not joined yet; its log shows which nodes it is contacting"
     if member.voter or not _committed(status):
-        return f"{address}: the change at index {status.membership_index} is not committed yet"
+        return (f"{address}: the membership change at index {status.membership_index} is not "
+                "committed yet")
     return f"{address}: learner, {held_text(member, status)}"

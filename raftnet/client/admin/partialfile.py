@@ -91,7 +91,7 @@ class PartialFile:
     def _check_place(self) -> None:
         """Raises StorageError where `path` is taken, or can be none."""
         if not self.path or "\0" in self.path:
-            raise StorageError(f"{self.path!r} is not a file name")
+            raise StorageError(f"{self.path!r} is not a valid file name")
         try:
             found = os.lstat(self.path)
         except FileNotFoundError:
@@ -99,9 +99,10 @@ class PartialFile:
         except OSError as error:
             raise _storage_error(self.path, error) from error
         if not stat.S_ISREG(found.st_mode):
-            raise StorageError(f"{self.path} exists and is not a file: name another one")
+            raise StorageError(f"{self.path} exists and is not a regular file: choose another name")
         if not self._force:
-            raise StorageError(f"{self.path} exists: name another file, or replace it with --force")
+            raise StorageError(f"{self.path} already exists: choose another name, or overwrite it "
+                               "with --force")
 
     def _check_leftover(self) -> None:
         """Raise StorageError unless the partial file is absent, empty or an interrupted backup."""
@@ -180,5 +181,6 @@ def _is_leftover(path: str) -> bool:
 def _storage_error(path: str, error: OSError) -> StorageError:
     text = f"{path}: {os.strerror(error.errno) if error.errno else error}"
     if error.errno in _FULL:
-        return DiskFullError(f"{text}; nothing is left of it: free space, or name a file elsewhere")
+        return DiskFullError(f"{text}; the partial backup was deleted: free some space, or write "
+                             "to another disk")
     return StorageError(text)

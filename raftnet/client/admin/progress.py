@@ -16,18 +16,18 @@ def share_text(part: int, whole: int) -> str:
 def sending_text(member: MemberStatus) -> str:
     """How far a member is with the snapshot that the leader sends it."""
     if member.snapshot_bytes >= member.snapshot_size:
-        return (f"is behind the log, has all {size_text(member.snapshot_size)} of the snapshot, "
-                "and is verifying it")
-    return ("is behind the log and is being sent the snapshot: "
-            f"{share_text(member.snapshot_bytes, member.snapshot_size)}")
+        return (f"has received the whole snapshot ({size_text(member.snapshot_size)}) and is "
+                "verifying it")
+    return ("is catching up from a snapshot: "
+            f"{share_text(member.snapshot_bytes, member.snapshot_size)} received")
 
 
 def held_text(member: MemberStatus, leader: NodeStatus) -> str:
     """How many of the leader's entries a member holds."""
-    text = f"holds {member.match_index:,} of {leader.last_index:,} entries"
+    text = f"has {member.match_index:,} of {leader.last_index:,} entries"
     if member.snapshot_size:
         text += f", {sending_text(member)}"
-    return text if member.reachable else f"{text}, and is not reachable"
+    return text if member.reachable else f"{text}, and is unreachable"
 
 
 def target_text(leader: NodeStatus, is_secured: bool = False) -> str:
@@ -38,11 +38,11 @@ def target_text(leader: NodeStatus, is_secured: bool = False) -> str:
     for address in leader.target:
         members = [member for member in leader.members if member.address == address]
         if not members:
-            parts.append(f"{address} has not joined yet (if it does not run: "
+            parts.append(f"{address} has not joined yet (if it is not running, start it: "
                          f"{new_node_command(address, leader.address, is_secured=is_secured)})")
         elif not any(member.voter for member in members):
             parts.append(f"{address}: learner, {held_text(members[0], leader)}")
     leaving = [m.address for m in leader.members if m.address not in leader.target]
     if leaving:
-        parts.append(f"to be removed{' then' if parts else ''}: {', '.join(leaving)}")
-    return "; ".join(parts) or "the last change is not committed yet"
+        parts.append(f"to be removed{' afterwards' if parts else ''}: {', '.join(leaving)}")
+    return "; ".join(parts) or "the last membership change is not committed yet"

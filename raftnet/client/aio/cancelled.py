@@ -174,8 +174,7 @@ class CancelledCalls:
         try:
             errors = await asyncio.gather(*futures, return_exceptions=True)
         except asyncio.CancelledError:
-            self._report_unknown([slot for slot in slots if slot.session.unanswered],
-                                 "no answer in time")
+            self._report_unknown([slot for slot in slots if slot.session.unanswered], "timed out")
             raise
         finally:
             other.close()
@@ -193,8 +192,8 @@ class CancelledCalls:
                 await self.run_internal(command)
         except (RaftnetError, asyncio.CancelledError) as error:
             if request.command[OPERATION_AT] == Operation.DEQUEUE:      # a lease expires anyway
-                self._report([request], "took messages that could not all be put back: "
-                             f"{error or 'no answer in time'}", commands.decode_messages(payload))
+                self._report([request], "removed messages that could not all be returned to the "
+                             f"queue: {error or 'timed out'}", commands.decode_messages(payload))
             if not isinstance(error, RaftnetError):
                 raise
 
@@ -231,7 +230,7 @@ class CancelledCalls:
         taken = [slot.request for slot in slots if slot.request is not None
                  and slot.request.command[OPERATION_AT] == Operation.DEQUEUE]
         if taken:
-            self._report(taken, f"may have taken messages, which are lost then: {why}")
+            self._report(taken, f"may have removed messages; if so, they are lost: {why}")
 
     def _report(self, requests: list[Command], text: str,
                 messages: Iterable[tuple[int, bytes]] = ()) -> None:
@@ -250,14 +249,14 @@ class CancelledCalls:
             if future is None or future.done() or slot.number in self._internal:
                 continue
             if exchange.known:
-                error = NoAnswerError("the client was closed meanwhile", True)
+                error = NoAnswerError("the client was closed during the call", True)
             elif slot.request is not None and returns.takes(slot.request.command):
-                error = NoAnswerError("the client was closed meanwhile", True)
+                error = NoAnswerError("the client was closed during the call", True)
                 slot.future = None
                 self._park(slot)
             else:
-                error = NoAnswerError("the client was closed meanwhile; it is unknown whether it "
-                                      "was executed", False, exchange.resume)
+                error = NoAnswerError("the client was closed during the call; the request may have "
+                                      "been executed (outcome unknown)", False, exchange.resume)
             future.set_exception(error)
             if slot.streaming:
                 future.exception()          # mark as retrieved: the caller checks it later

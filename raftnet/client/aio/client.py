@@ -133,8 +133,8 @@ class AsyncClient(AsyncRunner):
         return AsyncWatching(self, what, name, from_index, local, say)
 
     if not TYPE_CHECKING:
-        kv = absent("only a blocking client has keys as a dict, as kv[key] can't be awaited: "
-                    "use `await client.kv_get(key)`, kv_put, kv_delete, kv_list")
+        kv = absent("AsyncClient has no `kv` mapping, because kv[key] cannot be awaited: use "
+                    "`await client.kv_get(key)`, kv_put, kv_delete or kv_list")
 
     # --- locks
 

@@ -205,7 +205,7 @@ async def dial(endpoint: Endpoint, limit_s: float, dial_s: float = math.inf) -> 
     try:
         sock = await _connect(address, min(limit_s, dial_s))
     except UnicodeError as error:       # the IDNA codec rejects names such as a..b
-        raise MalformedError(f"{address} is not an address: {error}") from error
+        raise MalformedError(f"{address} is not a valid address: {error}") from error
     try:
         send_promptly(sock)
         await asyncio.get_running_loop().create_connection(lambda: connection, sock=sock)

@@ -136,8 +136,8 @@ class _MessageIterator:
         """Raise NoAnswerError in another event loop or process, or after the client was closed."""
         self._keeper.link.check_owner()
         if self._client._cancelled is not self._keeper.cancelled:
-            raise NoAnswerError("the client was closed before this loop ended: what was not "
-                                "acknowledged comes back when its lease ends", True)
+            raise NoAnswerError("the client was closed while consume() was running; unacknowledged "
+                                "messages are redelivered when their leases expire", True)
 
     def __del__(self) -> None:
         keeper = self.__dict__.get("_keeper")       # missing if __init__ raised

@@ -106,21 +106,21 @@ class IdempotentClient(AsyncClient):
 
     @property
     def _for_this_loop(self) -> CancelledCalls:
-        raise _refusal("this")
+        raise _refusal("this operation")
 
     async def _ask(self, question: Question[Any]) -> Any:
         return await self._client._ask(question)
 
     async def _send(self, request: Command[Any]) -> Any:
         if next(self._commands):
-            raise RaftnetError("a second command under one key: a fault of this program, which "
-                               "executed the first one")
+            raise RaftnetError("bug in raftnet: two commands were sent with one idempotency key; "
+                               "only the first was executed")
         return await self._perform_once(request)
 
 
 def _refusal(what: str) -> MalformedError:
-    return MalformedError(f"{what} takes more than one step, and a key is for one: leave out the "
-                          "key")
+    return MalformedError(f"{what} takes several requests, but an idempotency key covers only one: "
+                          "omit the key")
 
 
 def _refused(what: str) -> Any:
@@ -150,12 +150,12 @@ class IdempotentQueue(AsyncQueue):
                     consumer: str | None = None) -> list[AsyncLeasedMessage]:
         """Lease messages, like Queue.lease. A repeat omits those whose lease has ended since."""
         return await self._perform(leases.lease_once(
-            self._caller, self._name, to_seconds(lease_s, "lease"), check_count(count),
+            self._caller, self._name, to_seconds(lease_s, "lease_s"), check_count(count),
             _one_wait(wait_s), consumer))
 
-    dequeue_pieces = lease_pieces = _refused("taking in pieces")
+    dequeue_pieces = lease_pieces = _refused("dequeuing or leasing in batches")
     enqueue_many = enqueue_stream = _refused("a stream of messages")
-    consume = _refused("a loop")
+    consume = _refused("a consume loop")
     purge = _refused("a purge")
     redrive = _refused("a redrive")
 

@@ -77,7 +77,7 @@ class AsyncLink(LoopOwner, SlotPool):
             return ""
         if self._connection is None:
             return f"a connection to {self._dialled}" if self._dialled else ""
-        return f"an answer from {self._connection.address}"
+        return f"a reply from {self._connection.address}"
 
     # --- calls
 
@@ -151,7 +151,7 @@ class AsyncLink(LoopOwner, SlotPool):
     def _out_of_time(self, slot: CallSlot) -> None:
         trouble = slot.trouble or self.search.trouble
         if self._connection is None and self._dialled and not trouble.problem:
-            trouble.problem = f"{self._dialled}: no answer in time"
+            trouble.problem = f"{self._dialled}: timed out"
         self.end(slot, trouble.out_of_time(slot.exchange))
 
     # --- incoming frames

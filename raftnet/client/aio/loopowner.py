@@ -26,8 +26,8 @@ class LoopOwner:
         if self.forks != forks.count:
             raise NoAnswerError(forks.FORKED, False)
         if self.loop is not asyncio.get_running_loop():
-            raise NoAnswerError("this began in another event loop, and goes on there: start again "
-                                "here", False)
+            raise NoAnswerError("this operation belongs to another event loop: start it again in "
+                                "this loop", False)
 
     def call_from_any_thread(self, callback: Callable[..., object], *args: object) -> None:
         """Schedule the callback in the owning loop, unless that is closed or this is a fork."""

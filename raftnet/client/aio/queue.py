@@ -103,8 +103,8 @@ class AsyncQueue:
                              auto_ack)
 
     if not TYPE_CHECKING:
-        work = absent("only a blocking client has pools of processes: use work() of a queue of "
-                      "client.blocking(), or consume() here")
+        work = absent("AsyncQueue has no worker pool: use consume(), or call work() on a queue of "
+                      "client.blocking()")
 
     # --- inspecting
 

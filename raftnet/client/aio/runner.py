@@ -86,8 +86,8 @@ class AsyncRunner(ClientBase):
 
     def _move_to_this_loop(self, old: CancelledCalls | None) -> CancelledCalls:
         if old is not None and old.link.belongs_to_other_loop:
-            raise MalformedError("this AsyncClient is used by another event loop: make one for "
-                                 "each loop, or close that loop first")
+            raise MalformedError("this AsyncClient is in use by another event loop: create one "
+                                 "client per loop, or close the other loop first")
         cancelled = self._cancelled = CancelledCalls(self._nodes, self._timeout_s)
         self._nodes.awaited = cancelled.link.awaited
         return cancelled

@@ -103,7 +103,7 @@ class Connection:
         try:
             self._socket = _connect(address, limit if dial_s is None else min(limit, dial_s))
         except UnicodeError as error:   # what the encoding of host names says of a..b
-            raise MalformedError(f"{address} is not an address: {error}") from error
+            raise MalformedError(f"{address} is not a valid address: {error}") from error
         try:
             self._socket.setblocking(False)
             # Windows has no poll, and eventlet removes it when it patches the module.

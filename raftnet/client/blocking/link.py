@@ -25,7 +25,7 @@ from raftnet.wire import requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import Reply
 
-_ANSWER = "an answer"
+_ANSWER = "a reply"
 
 
 class Link:
@@ -58,9 +58,9 @@ class Link:
         if connection is None:
             return f"a connection to {self._dialled}" if self._dialled else ""
         if refused == ErrorCode.NOT_LEADER:
-            return f"a leader ({connection.address} knows none)"
+            return f"a leader ({connection.address} has no leader)"
         if refused:
-            return f"{connection.address}, which says {requests.describe_error(refused)}"
+            return f"{connection.address}, which replied {requests.describe_error(refused)}"
         return f"{_ANSWER} from {connection.address}"
 
     def awaited_message(self) -> str:

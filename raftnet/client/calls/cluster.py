@@ -49,8 +49,8 @@ def statistics(address: str | None, queues: int, order: str, prefix: str | bytes
     except RefusedError as error:
         if error.code != ErrorCode.UNKNOWN_KIND:
             raise
-        raise RefusedError(error.code, f"{address}: its program is too old to tell statistics: "
-                           "upgrade that node", error.leader) from error
+        raise RefusedError(error.code, f"{address} runs a version of raftnet that has no "
+                           "statistics: upgrade that node", error.leader) from error
 
 
 def log(from_index: int, limit: int | None, local: str | None) -> ItemSteps:

@@ -46,10 +46,10 @@ class ConsumeLoop:
                  ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
                  auto_ack: bool = True):
         lease_ms = bounded_milliseconds(lease_s, "lease_s", "lease_ms_max")
-        bounded_count(prefetch, "dequeue_count_max")
+        bounded_count(prefetch, "dequeue_count_max", "prefetch")
         short_text(consumer or "", "consumer")
         if not isinstance(auto_ack, bool):
-            raise MalformedError(f"auto_ack: True or False is needed, not {auto_ack!r}")
+            raise MalformedError(f"auto_ack must be True or False, not {auto_ack!r}")
         self.held = HeldLeases(lease_ms / 1000, say)
         self.extend_every_s = lease_ms / 1000 / EXTENDS
         self._caller = caller
@@ -111,9 +111,9 @@ class ConsumeLoop:
             if (not self._told_stuck and clock() > stuck_at and len(self.held) >= self._prefetch
                     and not any(message._in_block for message in self.held.messages())):
                 self._told_stuck = True
-                self._say(f"consume(auto_ack=False) has waited {self._lease_s:g} s because "
-                          f"{self._prefetch} messages (prefetch) are unsettled: call ack() or "
-                          "nack() on each, or use `with message:`")
+                self._say(f"consume(auto_ack=False) has been blocked for {self._lease_s:g} s "
+                          f"because {self._prefetch} messages (the prefetch limit) are "
+                          "unacknowledged: call ack() or nack() on each, or use `with message:`")
         return room
 
     def _lease(self, count: int) -> Steps[list[LeasedMessage]]:
@@ -142,11 +142,12 @@ class ConsumeLoop:
                 if not self._began:
                     raise
                 if not is_unauthenticated(error.__cause__):     # the next attempt raises that
-                    self._say(f"{error}; trying on")
+                    problem = f"cluster unavailable ({error.problem})" if error.problem else error
+                    self._say(f"{problem}; retrying")
             except RefusedError as error:
                 if error.code not in _TRANSIENT or not self._began:
                     raise
-                self._say(f"{error}; trying on")
+                self._say(f"{error}; retrying")
             else:
                 self._began = True
                 return found

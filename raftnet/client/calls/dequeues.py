@@ -50,7 +50,7 @@ def dequeue(queue: bytes, wait_s: Time) -> Steps[Message | None]:
 def _read_one(status: int, payload: bytes) -> _Found:
     found = read_messages(status, payload)
     if len(found) > 1:
-        raise MalformedError(f"{len(found)} messages, and 1 was asked for")
+        raise MalformedError(f"the reply has {len(found)} messages, but only 1 was requested")
     return None if status == Status.CANCELLED else found
 
 
@@ -81,7 +81,8 @@ def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[in
     def read_some(status: int, payload: bytes) -> _Found:
         found = read_taken(status, payload)
         if len(found) > count:
-            raise MalformedError(f"{len(found)} messages, and {count} were asked for")
+            raise MalformedError(f"the reply has {len(found)} messages, but the request was for "
+                                 f"{count}")
         return None if status == Status.CANCELLED else found
 
     def ask(form: bytes) -> _Asked:

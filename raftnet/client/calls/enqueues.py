@@ -51,7 +51,8 @@ def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
         command = commands.encode_enqueue(queue, data)
     else:
         command = queuecommands.encode_enqueue_with(
-            queue, data, priority, milliseconds(delay_s, "delay"), milliseconds(ttl_s, "ttl"), ids)
+            queue, data, priority, milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s"),
+            ids)
     check_request_bytes(len(command))
     return command
 
@@ -61,7 +62,7 @@ def stream_encoder(queue: bytes, priority: int, delay_s: Time,
     """Return the function that encodes the command for each message of a stream."""
     if _is_plain(priority, delay_s, ttl_s):
         return enqueue_encoder(queue)
-    delay_ms, ttl_ms = milliseconds(delay_s, "delay"), milliseconds(ttl_s, "ttl")
+    delay_ms, ttl_ms = milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s")
     return queuecommands.enqueue_with_encoder(queue, priority, delay_ms, ttl_ms)
 
 
@@ -70,12 +71,12 @@ def _is_plain(priority: int, delay_s: Time, ttl_s: Time) -> bool:
     if (not (priority or delay_s or ttl_s) and type(priority) is int
             and type(delay_s) is type(ttl_s) is float):         # the defaults
         return True
-    delay_ms, ttl_ms = milliseconds(delay_s, "delay"), milliseconds(ttl_s, "ttl")
+    delay_ms, ttl_ms = milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s")
     return not (check_priority(priority) or delay_ms or ttl_ms)
 
 
 def _read_enqueued(payload: bytes, count: int) -> Enqueued:
     found = Enqueued(queueresults.decode_enqueue_with_result(payload))
     if len(found) != count:
-        raise MalformedError(f"{len(found)} ids for {count} messages")
+        raise MalformedError(f"the reply has {len(found)} ids for {count} messages")
     return found

@@ -105,6 +105,6 @@ class HeldLeases:
         for message in reversed(lost):      # a loop that sees one lost must not start the next
             message.note_end(lost=True)
         for message in lost:
-            self._say(f"message {message.id}: its lease ended before the work did, and others "
-                      "get it: was this program, or the network, held up for longer than "
-                      f"{self._lease_s:g} s?")
+            self._say(f"the lease of message {message.id} expired before the job finished, so the "
+                      "message may be redelivered; this process or the network may have stalled "
+                      f"for more than {self._lease_s:g} s")

@@ -36,7 +36,7 @@ def put(key: str | bytes, value: str | bytes, ttl_s: Time,
     if condition.__class__ is not Condition:
         condition = key_condition(condition, name)
     command = kvcommands.encode_kv_put(
-        name, message_data(value, "value"), milliseconds(ttl_s, "ttl"), condition)
+        name, message_data(value, "value"), milliseconds(ttl_s, "ttl_s"), condition)
     return Command(command, _read_version)
 
 
@@ -68,7 +68,7 @@ def page(prefix: str | bytes, after: str | bytes, limit: int,
          local: str | None) -> Question[tuple[bool, list[tuple[bytes, int, bytes]]]]:
     """Return whether more follow, and up to `limit` items after the key `after`."""
     return read(kvcommands.encode_kv_list(short_text(prefix, "prefix"), short_text(after, "after"),
-                                          check_count(limit)), _read_page, local)
+                                          check_count(limit, "limit")), _read_page, local)
 
 
 def time_left_ms(key: str | bytes, expires_ms: int, index: int, wait_s: float,

@@ -48,7 +48,7 @@ def lease_once(caller: CallerState, queue: bytes, lease_s: float, count: int, wa
                consumer: str | None) -> Steps[list[LeasedMessage]]:
     """Lease with a single wait of at most WAIT_PIECE_S, for a loop that retries by itself. Returns
     [] if the wait ends without a message, for any reason."""
-    name, lease_ms = _consumer(consumer), milliseconds(lease_s, "lease")
+    name, lease_ms = _consumer(consumer), milliseconds(lease_s, "lease_s")
     command = queuecommands.encode_lease(queue, lease_ms, count, round(wait_s * 1000), name)
     read = functools.partial(read_leased, client=caller.client_state.client(), lease_s=lease_s)
     return in_newest_form(caller, command, lambda form: Command(form, read, wait_s, command))
@@ -62,8 +62,8 @@ def lease_pieces(caller: CallerState, queue: bytes, lease_s: Time, count: int | 
 
 def _taking(caller: CallerState, queue: bytes, lease_s: Time,
             consumer: str | None) -> dequeues.Take:
-    lease_s = to_seconds(lease_s, "lease")
-    lease_ms = milliseconds(lease_s, "lease")
+    lease_s = to_seconds(lease_s, "lease_s")
+    lease_ms = milliseconds(lease_s, "lease_s")
     name = _consumer(consumer)
     given = b"" if consumer is None else name
 
@@ -107,7 +107,7 @@ def ack(receipts: Receipts) -> Command[list[Outcome]]:
 
 def nack(receipts: Receipts, delay_s: Time | None, reason: str) -> Command[list[Outcome]]:
     """Give the messages back to their queue."""
-    delay_ms = None if delay_s is None else milliseconds(delay_s, "delay")
+    delay_ms = None if delay_s is None else milliseconds(delay_s, "delay_s")
     pairs = parse_receipts(receipts)
     return _settle(queuecommands.encode_nack(pairs, delay_ms, reason_text(reason)), receipts)
 
@@ -115,7 +115,7 @@ def nack(receipts: Receipts, delay_s: Time | None, reason: str) -> Command[list[
 def extend(receipts: Receipts, lease_s: Time) -> Command[list[Outcome]]:
     """Make the leases end `lease_s` from now."""
     pairs = parse_receipts(receipts)
-    return _settle(queuecommands.encode_extend(pairs, milliseconds(lease_s, "lease")), receipts,
+    return _settle(queuecommands.encode_extend(pairs, milliseconds(lease_s, "lease_s")), receipts,
                    ends=False)
 
 
@@ -128,6 +128,6 @@ def _read_outcomes(receipts: Receipts, ends: bool, _: int, payload: bytes) -> li
     found = queueresults.decode_outcomes_result(payload)
     count = len(receipts) if isinstance(receipts, list) else 1
     if len(found) != count or max(found) > max(Outcome):
-        raise MalformedError(f"{len(found)} outcomes for {count} receipts")
+        raise MalformedError(f"the reply has {len(found)} outcomes for {count} receipts")
     note_outcomes(receipts, found, ends)
     return list(map(Outcome, found))

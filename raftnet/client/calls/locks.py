@@ -28,8 +28,8 @@ class LockClaim:
 
     def __init__(self, key: str | bytes, owner: str, ttl_s: float) -> None:
         if not bounded_milliseconds(ttl_s, "ttl_s", "ttl_ms_max"):
-            raise MalformedError("ttl_s: a time above 0 is needed, or a dead owner would have it "
-                                 "for ever")
+            raise MalformedError("ttl_s must be greater than 0; otherwise the lock would never be "
+                                 "released if its owner crashed")
         self.key = key
         self.owner = owner
         self.number = 0
@@ -51,8 +51,8 @@ class LockClaim:
                 return True
         with contextlib.suppress(StateRefusedError):    # it has expired already
             yield self.release()
-        raise LockError(f"ttl_s {self._ttl_s:g} is too short for the lock {self.key!r}: the "
-                        "cluster takes more than half of it to answer; give a longer ttl_s")
+        raise LockError(f"ttl_s {self._ttl_s:g} is too short for the lock {self.key!r}, because "
+                        "the cluster takes more than half that time to reply: increase ttl_s")
 
     def _create(self) -> Steps[bool]:
         sent = clock()

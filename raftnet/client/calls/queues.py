@@ -59,7 +59,7 @@ def names(local: str | None) -> Steps[list[tuple[str, int]]]:
 def page(after: str | bytes, limit: int, local: str | None) -> Steps[tuple[Names, bytes]]:
     """Return up to `limit` queues after the name `after`, possibly none, and the `after` of the
     next page, which is empty at the end."""
-    command = commands.encode_queues(short_text(after, "after"), check_count(limit))
+    command = commands.encode_queues(short_text(after, "after"), check_count(limit, "limit"))
     found = yield read(command, _read_names, local)
     if not found:               # a page may end early, so only an empty one is the last
         return [], b""
@@ -120,7 +120,7 @@ def _with_names(found: Description) -> Description:
 def leases(caller: CallerState, queue: bytes, limit: int,
            local: str | None) -> Steps[tuple[int, list[LeaseUnderWay]]]:
     """Return the replicated time in ms and the oldest active leases."""
-    return _read_with_time(caller, queuecommands.encode_leases(queue, check_count(limit)),
+    return _read_with_time(caller, queuecommands.encode_leases(queue, check_count(limit, "limit")),
                            _read_leases, local)
 
 
@@ -131,7 +131,7 @@ def _read_leases(status: int, payload: bytes) -> tuple[int, list[LeaseUnderWay]]
 def inspect(caller: CallerState, queue: bytes, limit: int,
             local: str | None) -> Steps[tuple[int, list[Inspected]]]:
     """Return the replicated time in ms and the first messages with their details."""
-    return _read_with_time(caller, queuecommands.encode_inspect(queue, check_count(limit)),
+    return _read_with_time(caller, queuecommands.encode_inspect(queue, check_count(limit, "limit")),
                            _read_inspected, local)
 
 
@@ -155,7 +155,8 @@ def _read_with_time(caller: CallerState, command: bytes, result: Callable[[int, 
             return (yield from in_newest_form(caller, command, lambda form: Command(form, result)))
         except NoAnswerError as error:      # executed or not, it changed nothing
             caller.newest = None
-            raise NoAnswerError(f"{error}; nothing was changed: ask again", True) from error
+            raise NoAnswerError(f"{error}; this request only reads, so it is safe to retry",
+                                True) from error
         except RefusedError as error:       # the role is not known before the first connection
             if error.code != ErrorCode.FORBIDDEN or nodes.grant.role != Role.READ:
                 raise
@@ -189,7 +190,7 @@ def delete(queue: bytes) -> Command[bool]:
 
 def _read_nothing(status: int, payload: bytes) -> bool:
     if payload:
-        raise MalformedError("a result where none was expected")
+        raise MalformedError("the reply has an unexpected result")
     return status == Status.OK
 
 
@@ -275,8 +276,7 @@ def _piece(caller: CallerState, command: bytes, result: Callable[[int, bytes], t
     except NoAnswerError as error:
         if not is_continuation:
             raise
-        raise NoAnswerError(f"{done} messages were dealt with; the others: {error}",
-                            error.known) from error
+        raise NoAnswerError(f"stopped after {done} messages: {error}", error.known) from error
     if is_continuation:
         caller.newest = None
     return found

@@ -63,8 +63,8 @@ class ClientState:
         """Keep the earlier request for another call, because its reply does not fit the command
         that was sent. Returns the error to raise."""
         self.resumed.append(resumed)
-        return MalformedError("that is not the earlier request: its reply does not fit, and stays "
-                              f"where it is ({error})")
+        return MalformedError("the resume token belongs to a different request: its stored reply "
+                              f"does not match this command and is still available ({error})")
 
 
 class CallerState:

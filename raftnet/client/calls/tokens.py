@@ -43,11 +43,11 @@ def create(endpoint: Endpoint, name: str, role: str | Role, prefix: str | bytes,
     secret, its_prefix = _secret_of(endpoint), short_text(prefix, "prefix")
     its_role = role if isinstance(role, Role) else Role.__members__.get(str(role).upper())
     if its_role is None:
-        raise MalformedError(f"role: read, write or admin is needed, not {role!r}")
+        raise MalformedError(f"role must be read, write or admin, not {role!r}")
     _check(name, its_role, its_prefix)
     life_ms = 0 if expires is None else milliseconds(expires, "expires")
     if expires is not None and not life_ms:
-        raise MalformedError(f"expires: a time above 0 is needed, not {expires!r}; omit it for a "
+        raise MalformedError(f"expires must be greater than 0, not {expires!r}; omit it for a "
                              "token that never expires")
     members = (yield leader_status()).members
     expires_ms = life_ms and round(now_s * 1000) + life_ms
@@ -59,8 +59,8 @@ def create(endpoint: Endpoint, name: str, role: str | Role, prefix: str | bytes,
     except RefusedError as error:
         if error.status != Status.IN_USE:
             raise
-        raise StateRefusedError(Status.IN_USE, f"a token named {name} exists: revoke it, choose "
-                                "another name, or print its URL with `token url`") from None
+        raise StateRefusedError(Status.IN_USE, f"a token named {name} already exists: revoke it, "
+                                "choose another name, or print its URL with `token url`") from None
     return format_url([member.address for member in members], secret.credential(name, token_id))
 
 
@@ -70,8 +70,8 @@ def url(endpoint: Endpoint, name: str) -> Steps[str]:
     _check(name)
     row = next((row for row in (yield from listing()) if row.name == name), None)
     if row is None:
-        raise StateRefusedError(Status.EMPTY, f"no token is named {name}: `token list` shows the "
-                                "names")
+        raise StateRefusedError(Status.EMPTY, f"there is no token named {name}: `token list` shows "
+                                "all tokens")
     members = (yield leader_status()).members
     return format_url([member.address for member in members], secret.credential(name, row.id))
 
@@ -89,8 +89,8 @@ def _check(name: str, role: Role = Role.WRITE, prefix: bytes = b"") -> None:
 
 def _secret_of(endpoint: Endpoint) -> "Secret":
     if not endpoint.secret_key:
-        raise MalformedError("a token's URL is derived from the cluster's secret file: give it "
-                             f"with --secret FILE, secret= in Python, or {SECRET_VARIABLE}")
+        raise MalformedError("a token's URL is derived from the cluster's secret file: pass the "
+                             f"file with --secret FILE, secret= in Python, or {SECRET_VARIABLE}")
     from raftnet.security.secret import Secret  # importing hashlib is slow
     return Secret("", endpoint.credentials[0].pin, endpoint.secret_key)
 
@@ -101,6 +101,6 @@ def _send(request: Request) -> Steps[Any]:
     except RefusedError as error:
         if error.code != ErrorCode.UNKNOWN_KIND:
             raise
-        raise RefusedError(error.code, "tokens need state version 4, and some node is too old for "
-                           "it: upgrade raftnet on all nodes (`status` shows their versions)",
-                           status=error.status) from error
+        raise RefusedError(error.code, "tokens require state version 4, which at least one node "
+                           "does not support: upgrade raftnet on all nodes (`status` shows their "
+                           "versions)", status=error.status) from error

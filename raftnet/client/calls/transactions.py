@@ -29,9 +29,9 @@ def encode_list(operations: list[dict], when: list[dict] | None = None,
     """(command, what decode_outcomes needs): an EXECUTE, or with `when` a TRANSACT; raises
     MalformedError naming the place. `newest`: with the newest forms of the operations."""
     if not isinstance(operations, list) or not operations:
-        raise MalformedError("execute takes a list with at least one operation")
+        raise MalformedError("a transaction must be a list of at least one operation")
     if when is not None and not isinstance(when, list):
-        raise MalformedError('"when" is a list of conditions')
+        raise MalformedError('"when" must be a list of conditions')
     conditions = [_placed("condition", place, _condition, condition)
                   for place, condition in enumerate(when or [], 1)]
     found = [_placed("operation", place, _operation, operation)
@@ -52,7 +52,7 @@ class JsonObject(dict):
 
 def check_twice(value: dict) -> None:
     if isinstance(value, JsonObject) and value.twice is not None:
-        raise MalformedError(f'"{value.twice}" is given twice in one object')
+        raise MalformedError(f'"{value.twice}" appears twice in the same object')
 
 
 def decode_outcomes(payload: bytes, readers: list[Reader]) -> list:
@@ -62,7 +62,7 @@ def decode_outcomes(payload: bytes, readers: list[Reader]) -> list:
     """
     results = commands.decode_execute_result(payload)
     if len(results) != len(readers):
-        raise MalformedError(f"{len(results)} results for {len(readers)} operations")
+        raise MalformedError(f"the reply has {len(results)} results for {len(readers)} operations")
     outcomes = []
     for (status, result), reader in zip(results, readers):
         check_status(status, result)
@@ -73,7 +73,7 @@ def decode_outcomes(payload: bytes, readers: list[Reader]) -> list:
 def _placed(noun: str, place: int, function, value: object):
     try:
         if not isinstance(value, dict):
-            raise MalformedError(f"an object is needed, not {value!r}")
+            raise MalformedError(f"expected an object, got {value!r}")
         check_twice(value)
         return function(value)
     except MalformedError as error:
@@ -89,17 +89,17 @@ def _placed(noun: str, place: int, function, value: object):
 def _operation(operation: dict) -> tuple[bytes, Reader]:
     verbs = [key for key in operation if key in _VERBS]
     if len(verbs) != 1:
-        raise MalformedError(f"exactly one of {', '.join(_VERBS)} is needed")
+        raise MalformedError(f"expected exactly one of these fields: {', '.join(_VERBS)}")
     verb = verbs[0]
     encode, optional, needed = _VERBS[verb]
     strange = set(operation) - {verb} - set(optional) - set(needed)
     if strange:
-        known = ", ".join((*needed, *optional)) or "nothing"
-        raise MalformedError(f"{verb} takes no {', '.join(map(repr, sorted(strange, key=str)))}; "
-                             f"beside its name or receipt it takes {known}")
+        known = ", ".join((*needed, *optional)) or "none"
+        names = ", ".join(map(repr, sorted(strange, key=str)))
+        raise MalformedError(f"{verb} does not accept {names} (allowed fields: {known})")
     for name in needed:
         if name not in operation:
-            raise MalformedError(f'{verb} needs "{name}"')
+            raise MalformedError(f'{verb} requires the field "{name}"')
     rest = {name: value for name, value in operation.items() if name != verb}
     return encode(operation[verb], **rest)
 
@@ -109,7 +109,7 @@ def _enqueue(queue, messages=None, priority=0, delay=0, ttl=0, dedup=None,
     if json is not ...:
         messages = json_list(messages, json)
     if not isinstance(messages, list) or not messages:
-        raise MalformedError('"messages" is a list with at least one string')
+        raise MalformedError('"messages" must be a list of at least one string')
     data = [message_data(message) for message in messages]
     if not priority and not delay and not ttl and dedup is None:
         return (commands.encode_enqueue(queue_name(queue), data),
@@ -125,7 +125,8 @@ def check_priority(priority: int) -> int:
     """A priority, from 0 on; raises MalformedError."""
     if not isinstance(priority, int) or isinstance(priority, bool) \
             or not 0 <= priority <= _PRIORITY_MAX:
-        raise MalformedError(f"a priority is a number from 0 to {_PRIORITY_MAX}, not {priority!r}")
+        raise MalformedError(f"priority must be an integer from 0 to {_PRIORITY_MAX}, not "
+                             f"{priority!r}")
     return priority
 
 
@@ -134,8 +135,8 @@ def check_dedup_ids(dedup: list | None, count: int) -> list[bytes] | None:
     if dedup is None:
         return None
     if not isinstance(dedup, list) or len(dedup) != count:
-        raise MalformedError('"dedup" is a list with an id for each message ("" for none)')
-    return [short_text(one, "a deduplication id") for one in dedup]
+        raise MalformedError('"dedup" must be a list with one id per message ("" for no id)')
+    return [short_text(one, "dedup") for one in dedup]
 
 
 def _read_enqueued(_: int, result: bytes) -> Enqueued:
@@ -181,7 +182,7 @@ def _extend(receipts, seconds) -> tuple[bytes, Reader]:
 
 def _receipts(receipts) -> list[tuple[int, int]]:
     if not isinstance(receipts, (str, tuple, list, Message)):
-        raise MalformedError(f'a receipt "ID:DELIVERY", or a list of receipts, is needed, not '
+        raise MalformedError('expected a receipt "ID:DELIVERY" or a list of receipts, got '
                              f"{receipts!r}")
     found = parse_receipts(receipts)
     check_receipt_count(len(found))
@@ -196,7 +197,7 @@ def _put(key, value=None, ttl=0, json=...) -> tuple[bytes, Reader]:
     if json is not ...:
         value = json_data(value, json)
     if value is None:
-        raise MalformedError('put needs "value", a text, or "json"')
+        raise MalformedError('put requires either "value" (a string) or "json"')
     ttl_ms = bounded_milliseconds(ttl, "ttl", "ttl_ms_max")
     return (kvcommands.encode_kv_put(key_name(key), message_data(value, "value"), ttl_ms),
             lambda _, result: kvcommands.decode_version_result(result))
@@ -215,8 +216,8 @@ def _delete(key) -> tuple[bytes, Reader]:
 def _purge(queue, limit=None, leased=False) -> tuple[bytes, Reader]:
     limit = MachineConfig().purge_count_max if limit is None else limit
     if not isinstance(leased, bool):
-        raise MalformedError(f'"leased" is true or false, not {leased!r}')
-    arguments = queue_name(queue), bounded_count(limit, "purge_count_max")
+        raise MalformedError(f'"leased" must be true or false, not {leased!r}')
+    arguments = queue_name(queue), bounded_count(limit, "purge_count_max", "limit")
     return (queuecommands.encode_purge_with(*arguments, True) if leased
             else queuecommands.encode_purge(*arguments)), _read_purged
 
@@ -255,7 +256,7 @@ def _condition(condition: dict) -> TransactCondition:
         receipt = rest.pop("leased")
         _no_more(rest)
         return LeasedCondition(*parse_receipt(receipt))
-    raise MalformedError("one of kv, queue, leased is needed")
+    raise MalformedError("expected one of these fields: kv, queue, leased")
 
 
 def key_condition(condition: dict | Condition, key: bytes) -> Condition:
@@ -264,17 +265,20 @@ def key_condition(condition: dict | Condition, key: bytes) -> Condition:
     if isinstance(condition, Condition):
         return condition
     if not isinstance(condition, dict):
-        raise MalformedError(f"a condition is a dict like {{'equals': 'blue'}}, not {condition!r}")
+        raise MalformedError("condition must be a dict such as {'equals': 'blue'}, not "
+                             f"{condition!r}")
     rest = dict(condition)
     if key_name(rest.pop("kv", key)) != key:
-        raise MalformedError("that condition is about another key: `execute` takes such ones")
+        raise MalformedError("the condition refers to a different key: use `execute` for "
+                             "conditions on other keys")
     return _key_condition(rest)
 
 
 def _key_condition(rest: dict) -> Condition:
     tests = [name for name in ("equals", "absent", "present", "version") if name in rest]
     if len(tests) != 1 or len(rest) != 1:
-        raise MalformedError("exactly one of equals, absent, present, version is needed for a key")
+        raise MalformedError("a condition on a key requires exactly one of these fields: equals, "
+                             "absent, present, version")
     (test,) = tests
     value = rest[test]
     if test == "equals":
@@ -283,13 +287,13 @@ def _key_condition(rest: dict) -> Condition:
         version = _number("version", value)     # no key has 0, which is shown where it is absent
         return Condition(ConditionKind.VERSION, version) if version else ABSENT
     if value is not True:
-        raise MalformedError(f'"{test}" is true, or is not there')
+        raise MalformedError(f'"{test}" must be true or omitted')
     return ABSENT if test == "absent" else Condition(ConditionKind.PRESENT)
 
 
 def _queue_condition(queue: bytes, rest: dict) -> QueueCondition:
     if not rest:
-        raise MalformedError("queue needs at_least or at_most beside it")
+        raise MalformedError("a condition on a queue requires at_least or at_most")
     least = _number("at_least", rest.pop("at_least", 0))
     most = _number("at_most", rest.pop("at_most", U64_MAX))
     _no_more(rest)
@@ -298,10 +302,10 @@ def _queue_condition(queue: bytes, rest: dict) -> QueueCondition:
 
 def _number(name: str, value: object) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= U64_MAX:
-        raise MalformedError(f'"{name}" is a whole number, not {value!r}')
+        raise MalformedError(f'"{name}" must be a non-negative integer, not {value!r}')
     return value
 
 
 def _no_more(rest: dict) -> None:
     if rest:
-        raise MalformedError(f"{', '.join(map(repr, sorted(rest, key=str)))} does not belong there")
+        raise MalformedError(f"unexpected field {', '.join(map(repr, sorted(rest, key=str)))}")

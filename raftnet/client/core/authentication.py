@@ -18,7 +18,7 @@ class TokenTooNewError(FrameError):
     """A node has not executed the token's creation yet. `leader` is an address, or ""."""
 
     def __init__(self, leader: str) -> None:
-        super().__init__("it does not know the token yet (it is behind, or has no leader)")
+        super().__init__("the node does not know the token yet (it is lagging or has no leader)")
         self.leader = leader
 
 
@@ -50,7 +50,7 @@ def read_grant(address: str, frame: Frame) -> auth.Grant:
             raise TokenTooNewError(leader)
         raise RefusedError(code, f"{address}: {text}", leader or None)
     if kind != Kind.AUTH_REPLY:
-        raise FrameError(f"{address} answers AUTH with a frame of kind {kind}")
+        raise FrameError(f"{address} replied to AUTH with an unexpected frame of kind {kind}")
     return auth.decode_auth_reply(body)
 
 
@@ -61,7 +61,7 @@ def read_hello(endpoint: Endpoint, frame: Frame) -> requests.Hello:
     except RefusedError as error:
         if error.code != ErrorCode.UNAUTHENTICATED or endpoint.credentials:
             raise
-        raise TokenNeededError("it needs a token") from None
+        raise TokenNeededError("the node requires a token") from None
 
 
 def has_time_to_redial(began: float, now: float, deadline: float) -> bool:
@@ -89,12 +89,12 @@ def is_unauthenticated(error: BaseException | None) -> bool:
 def mismatch(address: str, error: PinError) -> RefusedError:
     """Return the error for a node whose secret, or lack of one, does not match the client's."""
     if isinstance(error, TokenNeededError):
-        advice = (f"set {URL_VARIABLE} to the URL from `raftnet token create`, or give the secret "
+        advice = (f"set {URL_VARIABLE} to the URL from `raftnet token create`, or pass the secret "
                   "file (--secret FILE, or secret= in Python)")
     elif error.is_plain:
         advice = (f"connect without a URL or secret file (check {URL_VARIABLE} and "
                   f"{SECRET_VARIABLE}), or start the node with --secret")
     else:
-        advice = ("check the address, and use the node's secret file or a URL made with it "
-                  "(`raftnet token url NAME --secret FILE`)")
+        advice = ("check the address, and use the node's secret file or a URL created with that "
+                  "file (`raftnet token url NAME --secret FILE`)")
     return RefusedError(ErrorCode.UNAUTHENTICATED, f"{address}: {error}: {advice}")

@@ -80,7 +80,7 @@ class Read:
         elif kind == self._reply_kind:
             refusal = self._check(body)
         else:
-            raise MalformedError(f"a frame of kind {kind} does not answer that")
+            raise MalformedError(f"unexpected reply: a frame of kind {kind}")
         if refusal is None:
             self.answer = body
         else:
@@ -115,7 +115,7 @@ class EarlierRequest(Read):
         if reply.refusal is not None:
             return Refusal(*reply.refusal, "")
         if reply.first_sequence != self._sequence:
-            raise MalformedError("REPLY: its sequences are not those of the request")
+            raise MalformedError("REPLY: the sequence numbers do not match the request")
         return None
 
 

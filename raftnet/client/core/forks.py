@@ -2,8 +2,8 @@
 
 import os
 
-FORKED = ("this began before the process was forked, and goes on in the parent process: start "
-          "again here")
+FORKED = ("this operation started before the fork and belongs to the parent process: start it "
+          "again in this process")
 
 count = 0
 

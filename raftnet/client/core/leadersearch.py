@@ -16,9 +16,9 @@ from typing import NamedTuple, Protocol
 
 from raftnet.client.core.authentication import TokenTooNewError, mismatch
 from raftnet.client.core.exchange import Exchange
-from raftnet.client.core.networkerrors import describe_os_error
+from raftnet.client.core.networkerrors import NO_ANSWER, describe_os_error
 from raftnet.client.core.nodes import AVOID_S, Nodes
-from raftnet.client.core.session import Refusal
+from raftnet.client.core.session import RETRY_ELSEWHERE, Refusal
 from raftnet.errors import (
     ERROR_MEANING,
     ErrorCode,
@@ -59,12 +59,13 @@ class Step(NamedTuple):
 class FailureState:
     """The failures since the last answer."""
 
-    __slots__ = ("disk_full", "mismatch", "problem", "since")
+    __slots__ = ("disk_full", "leaderless", "mismatch", "problem", "since")
 
     def __init__(self) -> None:
         self.since: float | None = None     # when the first one happened
         self.problem = ""                   # the newest, for the text of a NoAnswerError
         self.disk_full = False
+        self.leaderless = ""                # the address of a running node that has no leader
         self.mismatch = ""                  # about a node with another secret; it may be the leader
 
     def note(self, address: str, refusal: Refusal) -> None:
@@ -72,6 +73,8 @@ class FailureState:
         name = requests.describe_error(refusal.code)
         self.problem = f"{address}: {name}" + (f": {refusal.text}" if refusal.text else "")
         self.disk_full = refusal.code == ErrorCode.DISK_FULL
+        has_no_leader = refusal.code in RETRY_ELSEWHERE and not refusal.leader
+        self.leaderless = address if has_no_leader else ""
 
     def usual_pause_s(self, now: float) -> float:
         """Return the back-off without jitter."""
@@ -92,16 +95,19 @@ class FailureState:
 
     def out_of_time(self, exchange: Exchange) -> RaftnetError:
         """Return the error for an exchange whose time limit is over."""
-        last = f"; last: {self.problem}" if self.problem else ""
+        last = f"; last error: {self.problem}" if self.problem else ""
+        if self.leaderless and not self.problem.startswith(f"{self.leaderless}: "):
+            last = f"; {self.leaderless} has no leader{last}"
         last += f"; {self.mismatch}" if self.mismatch else ""
         if self.disk_full and exchange.known:
-            return RefusedError(ErrorCode.DISK_FULL, f"not executed{last}")
+            return RefusedError(ErrorCode.DISK_FULL, f"the request was not executed{last}")
+        problem = self.mismatch or ("no leader" if self.leaderless else self.problem or NO_ANSWER)
         if exchange.known:
             # "not executed" means nothing for a read
-            surely = "" if exchange.resume is None else "; not executed"
-            return NoAnswerError(f"no answer in time{surely}{last}", True)
-        return NoAnswerError(f"no answer in time; it is unknown whether it was executed{last}",
-                             False, exchange.resume)
+            surely = "" if exchange.resume is None else " and was not executed"
+            return NoAnswerError(f"the request timed out{surely}{last}", True, problem=problem)
+        return NoAnswerError("the request timed out and may have been executed (outcome "
+                             f"unknown){last}", False, exchange.resume, problem)
 
 
 def permanent_error(exchange: Exchange, code: int, text: str, leader: str | None) -> RaftnetError:
@@ -110,8 +116,10 @@ def permanent_error(exchange: Exchange, code: int, text: str, leader: str | None
         return RefusedError(code, text, leader)
     if code in (ErrorCode.SESSION_EXPIRED, ErrorCode.ALREADY_ACKNOWLEDGED):
         # the cluster has kept no reply, so resuming is pointless
-        return NoAnswerError(f"the outcome is lost: {text}", False)
-    error = NoAnswerError(f"it is unknown whether it was executed: {text}", False, exchange.resume)
+        return NoAnswerError("the request may have been executed, but its outcome is no longer "
+                             f"available: {text}", False)
+    error = NoAnswerError(f"the request may have been executed (outcome unknown): {text}", False,
+                          exchange.resume)
     error.__cause__ = RefusedError(code, text, leader)
     return error
 
@@ -194,8 +202,8 @@ class LeaderSearch:
     def _report_unreachable(self, now: float, deadline: float) -> None:
         if self.nodes.nobody is not None and not self._told:
             self._told, self.is_healthy = True, False
-            self.nodes.nobody(f"no node can be reached ({self.nodes.why_unreached()}); trying for "
-                              f"{max(0.0, deadline - now):.0f} s")
+            self.nodes.nobody(f"no node is reachable ({self.nodes.why_unreached()}); retrying for "
+                              f"up to {max(0.0, deadline - now):.0f} s")
 
     def stranger(self, met: Greeted) -> FrameError | None:
         """Return an error if the node belongs to another cluster, else None. Raises RefusedError
@@ -206,8 +214,8 @@ class LeaderSearch:
         pinned = nodes.pin(theirs)
         if theirs == pinned:
             return None
-        problem = (f"{met.address} belongs to cluster {theirs.hex()}, this client has "
-                   f"spoken to cluster {pinned.hex()}")
+        problem = (f"{met.address} belongs to cluster {theirs.hex()}, but this client was "
+                   f"connected to cluster {pinned.hex()}")
         if met.address not in nodes.servers:        # a former member's address
             return FrameError(problem)
         raise RefusedError(ErrorCode.WRONG_CLUSTER, f"{problem}: check the list of servers")
@@ -236,6 +244,8 @@ class LeaderSearch:
         in_time = now < deadline            # otherwise the call's own time limit ended
         if in_time or not self.trouble.problem:
             self.trouble.problem = text if address in text else f"{address}: {text}"
+        if in_time and address == self.trouble.leaderless:
+            self.trouble.leaderless = ""
         nodes = self.nodes
         nodes.left(address, now)
         if isinstance(error, TimeoutError):
@@ -257,7 +267,7 @@ class LeaderSearch:
             if way and way != address:
                 nodes.left(address, now)
                 if nodes.redirected is not None:
-                    nodes.redirected(f"{address} does not lead: going to {way}")
+                    nodes.redirected(f"{address} is not the leader; redirecting to {way}")
                 self.target = way
                 return Step(True, self._step(now))      # two nodes may name each other
         pause_s = self.pause_s(now)

@@ -8,8 +8,7 @@ import signal
 
 from raftnet.errors import os_error_text
 
-NO_ANSWER = "no answer in time"
-_TIMEOUT_ARGS = ((NO_ANSWER,), ("timed out",))      # this library's, and a socket's
+NO_ANSWER = "timed out"         # also the text of a socket's TimeoutError
 
 
 def is_foreign(error: BaseException) -> bool:
@@ -17,7 +16,7 @@ def is_foreign(error: BaseException) -> bool:
     if not error.args or _is_from_signal_handler(error):
         return True
     return (isinstance(error, TimeoutError) and error.errno is None
-            and error.args not in _TIMEOUT_ARGS)
+            and error.args != (NO_ANSWER,))
 
 
 def _is_from_signal_handler(error: BaseException) -> bool:

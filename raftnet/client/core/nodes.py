@@ -17,7 +17,7 @@ from raftnet.wire.address import parse_address
 from raftnet.wire.auth import ROOT_GRANT
 from raftnet.wire.requests import NO_CLUSTER, NodeStatus
 
-NO_SERVER = "no server is given: at least one host:port is needed"
+NO_SERVER = "the list of servers is empty: pass at least one host:port"
 AVOID_S = 1.0               # how long a node is avoided after a timeout
 _LEARNED_MAX = 64           # members that are not among the given servers
 
@@ -132,5 +132,5 @@ class Nodes:
         """Return a text with each address and the reason why it is unreachable."""
         reasons: dict[str, list[str]] = {}
         for address in self.servers + self.learned:
-            reasons.setdefault(self._unreached.get(address, "no answer"), []).append(address)
+            reasons.setdefault(self._unreached.get(address, "no reply"), []).append(address)
         return "; ".join(f"{', '.join(addresses)}: {why}" for why, addresses in reasons.items())

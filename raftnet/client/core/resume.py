@@ -59,10 +59,10 @@ class Resumed:
     def session(self, marked: bytes, request_ids: Iterator[int]) -> ClientSession:
         """Return the session as before the request. Raises MalformedError for another request."""
         if self._forks != forks.count:
-            raise MalformedError("the parent process may resume that request: to do it here, make "
-                                 "a Client with `resume` in this process")
+            raise MalformedError("only the parent process can resume that request: to resume it "
+                                 "here, create a Client with `resume` in this process")
         if not is_of(self._number, marked):
-            raise MalformedError("that is not the earlier request: the same command with the same "
-                                 "arguments is needed; nothing was sent")
+            raise MalformedError("the resume token belongs to a different request, so nothing was "
+                                 "sent: repeat the original command with the same arguments")
         return ClientSession(self._session, self._sequence, request_ids, resumed=True,
                              late=self.sent > 0 and time.time() - self.sent > LATE_S)

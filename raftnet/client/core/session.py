@@ -277,7 +277,7 @@ class ClientSession:
             if reply.refusal is not None:
                 return self._refused(frame, request_id, Refusal(*reply.refusal, ""))
             if reply.first_sequence != frame.first_sequence or reply.count != frame.count:
-                raise MalformedError("REPLY: its sequences are not those of the request")
+                raise MalformedError("REPLY: the sequence numbers do not match the request")
             frame.answer = reply
             frames_ = self._frames
             while frames_ and frames_[0].answer is not None:
@@ -289,7 +289,7 @@ class ClientSession:
         if kind == frames.Kind.ERROR:
             code, leader, text = requests.decode_error(body)
             return self._refused(frame, request_id, Refusal(code, text, leader))
-        raise MalformedError(f"a frame of kind {kind} answers no request")
+        raise MalformedError(f"unexpected reply: a frame of kind {kind}")
 
     def _refused(self, frame: _Frame, request_id: int, refusal: Refusal) -> Refusal | None:
         frame.open -= 1

@@ -14,7 +14,7 @@ from raftnet.client.core.endpoint import SERVERS_DEFAULT
 from raftnet.input.addresses import is_loopback
 from raftnet.wire.address import parse_address
 
-AS_BEFORE = "the way it was started, with its data directory"
+AS_BEFORE = "with its original command and data directory"
 NEW_ADDRESS = "NEW-ADDRESS"         # placeholders, which the operator replaces
 NEW_DIRECTORY = "NEW-DIRECTORY"
 SECRET_FILE = "SECRET-FILE"

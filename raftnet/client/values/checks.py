@@ -26,11 +26,11 @@ _ZERO_TYPES = (float, int)
 def queue_name(name: str) -> bytes:
     """A queue's name as bytes, 1 to 255; raises MalformedError."""
     if not isinstance(name, str):
-        raise MalformedError(f"a queue's name is a text, not {name!r}")
+        raise MalformedError(f"a queue name must be a string, not {name!r}")
     data = to_bytes(name)
     if not 1 <= len(data) <= _LIMITS.queue_name_bytes_max:
         raise MalformedError(
-            f"a queue's name has 1 to {_LIMITS.queue_name_bytes_max} bytes, not {len(data)}")
+            f"a queue name must be 1 to {_LIMITS.queue_name_bytes_max} bytes long, not {len(data)}")
     return data
 
 
@@ -42,7 +42,7 @@ def to_bytes(text: str) -> bytes:
     try:
         return text.encode("utf-8", "surrogateescape")
     except UnicodeEncodeError as error:
-        raise MalformedError(f"no text: {error}") from error
+        raise MalformedError(f"the string cannot be encoded as UTF-8: {error}") from error
 
 
 def message_data(message: str | bytes, noun: str = "message") -> bytes:
@@ -53,11 +53,11 @@ def message_data(message: str | bytes, noun: str = "message") -> bytes:
     if isinstance(message, str):
         message = to_bytes(message)
     elif not isinstance(message, (bytes, bytearray, memoryview)):
-        raise MalformedError(f"a {noun} is str or bytes, not {type(message).__name__}; json= "
-                             "takes lists, dicts, numbers")
+        raise MalformedError(f"a {noun} must be str or bytes, not {type(message).__name__}; use "
+                             "json= for lists, dicts and numbers")
     if len(message) > _LIMITS.message_bytes_max:
-        raise RefusedError(ErrorCode.TOO_LARGE, f"a {noun} of {len(message)} bytes: "
-                           f"at most {_LIMITS.message_bytes_max} are allowed",
+        raise RefusedError(ErrorCode.TOO_LARGE, f"the {noun} is too large: {len(message)} bytes "
+                           f"(maximum: {_LIMITS.message_bytes_max})",
                            status=Status.LIMIT, limit="message_bytes_max")
     return bytes(message)
 
@@ -65,10 +65,10 @@ def message_data(message: str | bytes, noun: str = "message") -> bytes:
 def key_name(key: str | bytes) -> bytes:
     """A key as bytes, 1 to 255; raises MalformedError."""
     if not isinstance(key, (str, bytes)):
-        raise MalformedError(f"a key is a text, not {key!r}")
+        raise MalformedError(f"a key must be a string, not {key!r}")
     data = key if isinstance(key, bytes) else to_bytes(key)
     if not 1 <= len(data) <= _LIMITS.queue_name_bytes_max:
-        raise MalformedError(f"a key has 1 to {_LIMITS.queue_name_bytes_max} bytes, not "
+        raise MalformedError(f"a key must be 1 to {_LIMITS.queue_name_bytes_max} bytes long, not "
                              f"{len(data)}")
     return data
 
@@ -78,8 +78,8 @@ def short_text(text: str | bytes, what: str) -> bytes:
     MalformedError."""
     data = text if isinstance(text, bytes) else to_bytes(text) if isinstance(text, str) else None
     if data is None or len(data) > _LIMITS.queue_name_bytes_max:
-        raise MalformedError(f"{what}: a text of at most {_LIMITS.queue_name_bytes_max} bytes is "
-                             "needed")
+        raise MalformedError(f"{what}: expected a string of at most {_LIMITS.queue_name_bytes_max} "
+                             "bytes")
     return data
 
 
@@ -87,7 +87,7 @@ def reason_text(text: str | bytes) -> bytes:
     """The reason of a nack as bytes; what is longer than 255 is cut, between two characters, and
     ends in dots, as it is written for people. Raises MalformedError for what is no text."""
     if not isinstance(text, (str, bytes)):
-        raise MalformedError(f"a reason is a text, not {text!r}")
+        raise MalformedError(f"reason must be a string, not {text!r}")
     data = text if isinstance(text, bytes) else to_bytes(text)
     if len(data) <= _LIMITS.queue_name_bytes_max:
         return data
@@ -105,7 +105,7 @@ def milliseconds(time: Time, what: str) -> int:
         return 0
     seconds = to_seconds(time, what)
     if isinstance(seconds, bool) or not 0 <= seconds <= _SECONDS_MAX:       # refuses nan too
-        raise MalformedError(f"{what}: {FORMS} is needed, not {time!r}")
+        raise MalformedError(f"{what} must be {FORMS}, not {time!r}")
     return max(round(seconds * 1000), 1) if seconds else 0
 
 
@@ -118,17 +118,17 @@ def bounded_milliseconds(time: Time, what: str, limit: str) -> int:
     return found
 
 
-def check_count(count: int) -> int:
+def check_count(count: int, what: str = "count") -> int:
     """A number of messages asked for, at least 1; raises MalformedError."""
     if not isinstance(count, int) or isinstance(count, bool) or not 1 <= count <= COUNT_MAX:
-        raise MalformedError(f"a count is a whole number of at least 1, not {count!r}")
+        raise MalformedError(f"{what} must be an integer of at least 1, not {count!r}")
     return count
 
 
-def bounded_count(count: int, limit: str) -> int:
+def bounded_count(count: int, limit: str, what: str = "count") -> int:
     """`check_count`, within the limit of that name in LIMIT_MEANING; raises MalformedError."""
-    if check_count(count) > getattr(_MACHINE, limit):
-        raise MalformedError(f"{count}: {LIMIT_MEANING[limit]}")
+    if check_count(count, what) > getattr(_MACHINE, limit):
+        raise MalformedError(f"{what} {count}: {LIMIT_MEANING[limit]}")
     return count
 
 
@@ -142,8 +142,8 @@ def check_request_bytes(command_bytes: int) -> None:
     """Raises RefusedError (TOO_LARGE) for a command that does not fit a request."""
     bytes_max = _LIMITS.request_bytes_max - requests.REQUEST_HEAD_BYTES
     if command_bytes > bytes_max:
-        raise RefusedError(ErrorCode.TOO_LARGE, f"{command_bytes} bytes at once: at most "
-                           f"{bytes_max} are allowed", status=Status.LIMIT,
+        raise RefusedError(ErrorCode.TOO_LARGE, f"the request is too large: {command_bytes} bytes "
+                           f"(maximum: {bytes_max})", status=Status.LIMIT,
                            limit="request_bytes_max")
 
 
@@ -153,6 +153,6 @@ def check_ids(ids: Iterable[int]) -> list[int]:
     for message_id in found:
         if not isinstance(message_id, int) or isinstance(message_id, bool) \
                 or not 1 <= message_id <= U64_MAX:
-            raise MalformedError(f"{message_id!r} is no message's id, which is a whole number of "
-                                 "at least 1, as enqueue and inspect give it")
+            raise MalformedError("a message id must be a positive integer, as returned by enqueue "
+                                 f"and inspect, not {message_id!r}")
     return found

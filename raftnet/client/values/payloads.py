@@ -13,7 +13,7 @@ from raftnet.input.jsontext import write_json
 def json_data(given: object, value: object) -> bytes:
     """Encode a value as JSON. Raises MalformedError, also if a text was `given` too."""
     if given is not None:
-        raise MalformedError("a text (or bytes) or json= is needed, not both")
+        raise MalformedError("pass either a string (or bytes) or json=, not both")
     try:
         return write_json(value).encode("utf-8", "surrogatepass")
     except (TypeError, ValueError, RecursionError) as error:
@@ -23,8 +23,8 @@ def json_data(given: object, value: object) -> bytes:
 def json_list(given: object, values: object) -> list[bytes]:
     """Encode each value of a list as JSON."""
     if given is not None or not isinstance(values, (list, tuple)):
-        raise MalformedError("json= takes a list with a value for each message, instead of "
-                             "messages")
+        raise MalformedError("json= must be a list with one value per message, and cannot be "
+                             "combined with messages")
     return [json_data(None, value) for value in values]
 
 
@@ -33,4 +33,4 @@ def read_json(data: bytes, what: str) -> Any:
     try:
         return json.loads(data)
     except (ValueError, RecursionError) as error:
-        raise MalformedError(f"{what} is not JSON: {error}") from error
+        raise MalformedError(f"{what} is not valid JSON: {error}") from error

@@ -70,8 +70,8 @@ class _Leased(_Taken):
     @property
     def _taker(self) -> Any:
         if self.client is None:
-            raise MalformedError(f"message {self.id} has no client here: client.ack(message) does "
-                                 "the same")
+            raise MalformedError(f"message {self.id} is not attached to a client in this process: "
+                                 "use client.ack(message) instead")
         return self.client
 
     def _warn_if_auto_acked(self, event: str) -> None:
@@ -258,18 +258,18 @@ def parse_receipt(receipt: Receipt) -> tuple[int, int]:
     elif isinstance(receipt, str):
         parts = receipt.split(":")
         if len(parts) == 1 and _is_number(receipt):
-            raise MalformedError(f"{receipt} is a message's id: a receipt is ID:DELIVERY, as "
-                                 "dequeue --lease printed it")
+            raise MalformedError(f"{receipt} is a message id, not a receipt: use the ID:DELIVERY "
+                                 "that dequeue --lease printed")
         if len(parts) != 2 or not all(map(_is_number, parts)):
-            raise MalformedError(f"{receipt[:100]!r} is not a receipt, which is ID:DELIVERY in "
-                                 "digits, as dequeue --lease printed it")
+            raise MalformedError(f"{receipt[:100]!r} is not a receipt: expected ID:DELIVERY (two "
+                                 "numbers), as printed by dequeue --lease")
         numbers = tuple(map(int, parts))
     elif isinstance(receipt, Message):
-        raise MalformedError(f"message {receipt.id} was taken for good, and is gone already: only "
-                             "leased ones are acknowledged, given back or extended")
+        raise MalformedError(f"message {receipt.id} was dequeued without a lease and is already "
+                             "deleted: ack, nack and extend work only on leased messages")
     else:
-        raise MalformedError(f"{receipt!r} is not a receipt: a leased message, or its text "
-                             "ID:DELIVERY, is needed")
+        raise MalformedError(f"{receipt!r} is not a receipt: expected a leased message or a string "
+                             "ID:DELIVERY")
     if not all(isinstance(number, int) and 0 <= number <= U64_MAX for number in numbers):
         raise MalformedError(f"{receipt!r} is not a receipt: its numbers are too large")
     return numbers
@@ -279,7 +279,7 @@ def parse_receipts(receipts: Receipts) -> list[tuple[int, int]]:
     """One or several; raises MalformedError."""
     receipts = receipt_list(receipts)
     if not isinstance(receipts, list) or not receipts:
-        raise MalformedError("at least one receipt is needed")
+        raise MalformedError("expected at least one receipt")
     return [parse_receipt(receipt) for receipt in receipts]
 
 

@@ -59,7 +59,7 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
     """Return (setting, value) as sent on the wire. Raises MalformedError."""
     known = _OLD_NAMES.get(name, name)
     if known not in NAMES:
-        raise MalformedError(f"{name!r} is not a setting; there are {', '.join(NAMES)}")
+        raise MalformedError(f"unknown setting {name!r}; the settings are {', '.join(NAMES)}")
     setting = NAMES[known]
     if setting == Setting.DEAD_LETTER:
         return setting, b"" if value in (None, "", b"") else queue_name(value)
@@ -68,10 +68,10 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
     if isinstance(value, str):
         value = _read(known, value)
     if known in WORDS and value not in WORDS[known].values():
-        raise MalformedError(f"{name}: {' or '.join(map(repr, WORDS[known]))} is needed, not "
+        raise MalformedError(f"{name} must be {' or '.join(map(repr, WORDS[known]))}, not "
                              f"{value!r}")
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= U64_MAX:
-        raise MalformedError(f"{name}: a whole number is needed, not {value!r}")
+        raise MalformedError(f"{name} must be a non-negative integer, not {value!r}")
     return setting, int(value)
 
 
@@ -89,8 +89,9 @@ def setting_values(settings: dict[str, Any]) -> dict[int, int | bytes]:
     """Convert all settings with `setting_value`. Raises MalformedError."""
     values = dict(setting_value(name, value) for name, value in settings.items())
     if not values:
-        raise MalformedError(f"configure needs at least one setting: {', '.join(NAMES)}")
+        raise MalformedError("configure requires at least one of these settings: "
+                             f"{', '.join(NAMES)}")
     if len(values) < len(settings):
-        raise MalformedError("a setting is given twice, by its old name and the new one: "
+        raise MalformedError("a setting was passed twice, under both its old and its new name: "
                              f"{', '.join(settings)}")
     return values

@@ -17,9 +17,9 @@ def encode_question(queues: int, order: str, prefix: str | bytes, part: str | by
                     has_ready: bool, after: QueueStatistics | None) -> bytes:
     """Return the body of a STATISTICS. Raises MalformedError for invalid arguments."""
     if not 0 <= queues <= COUNT_MAX:
-        raise MalformedError(f"queues: a number from 0 to {COUNT_MAX}")
+        raise MalformedError(f"queues must be from 0 to {COUNT_MAX}, not {queues!r}")
     if order not in ORDERS:
-        raise MalformedError(f"order: one of {', '.join(ORDERS)}, not {order!r}")
+        raise MalformedError(f"order must be one of {', '.join(ORDERS)}, not {order!r}")
     behind, number = b"", 0
     if after is not None:
         behind = after.name.encode("utf-8", "surrogateescape")

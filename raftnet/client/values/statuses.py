@@ -5,55 +5,61 @@ from raftnet.errors import ErrorCode, RefusedError, StateRefusedError
 from raftnet.wire import kvcommands, queueresults, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.describeresults import describe_status
+from raftnet.wire.describevalues import readable_duration
 from raftnet.wire.operations import LISTS
 from raftnet.wire.queueresults import Outcome
 
 _LIMITS = WireConfig()
 _MACHINE = MachineConfig()
-TOO_OLD_MEANING = ("some node of the cluster is too old for that: update raftnet on all nodes "
-                   "(status shows their versions); nothing was done")
+TOO_OLD_MEANING = ("not executed, because at least one node is too old to support this: upgrade "
+                   "raftnet on all nodes (`status` shows their versions)")
 _STATUS_MEANING = {
-    Status.MALFORMED: (ErrorCode.BAD_REQUEST, "the node could not read the command"),
+    Status.MALFORMED: (ErrorCode.BAD_REQUEST, "the node could not parse the command"),
     Status.UNKNOWN: (ErrorCode.UNKNOWN_KIND, TOO_OLD_MEANING),
-    Status.LIMIT: (ErrorCode.TOO_LARGE, "over a limit"),
-    Status.REPLY_FULL: (ErrorCode.TOO_LARGE, "the result is too large: ask for less at once"),
+    Status.LIMIT: (ErrorCode.TOO_LARGE, "the request exceeds a limit"),
+    Status.REPLY_FULL: (ErrorCode.TOO_LARGE, "the result is too large: request fewer items at "
+                        "once"),
     Status.FORBIDDEN: (ErrorCode.FORBIDDEN, "the token does not allow this, because a name is "
                        "outside its prefix or its role is too low: use a token with more rights"),
 }
 
-STALE_MEANING = "that lease has ended, and the message was given back or acknowledged meanwhile"
+STALE_MEANING = ("the lease has expired, or the message was already acknowledged or returned to "
+                 "the queue")
 # What the limits of protocol.md are to people: how much may be, and what to do.
 LIMIT_MEANING = {
-    "delay_ms_max": f"a delay or back-off is at most {_MACHINE.delay_ms_max // 1000} s: give less",
-    "lease_ms_max": f"a lease lasts 0.001 to {_MACHINE.lease_ms_max // 1000} s: give less, and "
-                    "extend it before it ends",
-    "ttl_ms_max": "a time to live or a window for ids is at most "
-                  f"{_MACHINE.ttl_ms_max // 1000} s: give less",
-    "wait_ms_max": f"one wait is at most {_MACHINE.wait_ms_max // 1000} s: give less, and ask "
-                   "again",
-    "priorities": f"a priority is a number from 0 to {_MACHINE.priorities - 1}",
-    "message_bytes_max": f"a message or value has at most {_LIMITS.message_bytes_max} bytes",
-    "dequeue_count_max": f"1 to {_MACHINE.dequeue_count_max} messages at once: ask for the rest "
-                         "after these",
-    "shown_count_max": f"1 to {_MACHINE.shown_count_max} are shown at once: ask for less",
-    "list_count_max": f"1 to {_MACHINE.list_count_max} keys at once: ask for the rest after these",
-    "receipts_per_command_max": f"at most {_MACHINE.receipts_per_command_max} receipts at once: "
-                                "give the rest after these",
-    "purge_count_max": f"1 to {_MACHINE.purge_count_max} messages are purged at once: purge again "
-                       "while some are left",
-    "redrive_count_max": f"1 to {_MACHINE.redrive_count_max} messages are sent back at once: "
-                         "redrive again while some are left",
-    "execute_operations_max": f"a list has at most {_MACHINE.execute_operations_max} operations: "
-                              "make several of it",
-    "conditions_max": f"a list has at most {_MACHINE.conditions_max} conditions",
-    "waiters_max": f"{_MACHINE.waiters_max} dequeues and leases wait already, the most allowed: "
-                   "ask without --wait, or later",
-    "leases_max": f"{_MACHINE.leases_max} leases are under way, the most allowed: acknowledge "
-                  "some, or wait until some end",
-    "dedup_ids_max": f"{_MACHINE.dedup_ids_max} deduplication ids are remembered, the most "
-                     "allowed: wait until some windows are over, or have shorter ones (configure)",
-    "settings_max": f"{_MACHINE.settings_max} queues are configured, the most allowed: delete some",
-    "keys_max": f"{_MACHINE.keys_max} keys exist, the most allowed: delete some",
+    "delay_ms_max": f"the maximum delay or backoff is {readable_duration(_MACHINE.delay_ms_max)}",
+    "lease_ms_max": f"a lease must be between 1ms and {readable_duration(_MACHINE.lease_ms_max)}; "
+                    "for longer jobs, extend the lease before it expires",
+    "ttl_ms_max": "the maximum time to live or deduplication window is "
+                  f"{readable_duration(_MACHINE.ttl_ms_max)}",
+    "wait_ms_max": f"the maximum wait per request is {readable_duration(_MACHINE.wait_ms_max)}; "
+                   "repeat the request to wait longer",
+    "priorities": f"priority must be an integer from 0 to {_MACHINE.priorities - 1}",
+    "message_bytes_max": f"the maximum size of a message or value is {_LIMITS.message_bytes_max} "
+                         "bytes",
+    "dequeue_count_max": f"a request can return 1 to {_MACHINE.dequeue_count_max} messages; repeat "
+                         "it to get more",
+    "shown_count_max": f"a request can list 1 to {_MACHINE.shown_count_max} items",
+    "list_count_max": f"a request can list 1 to {_MACHINE.list_count_max} keys; get the rest with "
+                      "further requests",
+    "receipts_per_command_max": f"a request can have at most {_MACHINE.receipts_per_command_max} "
+                                "receipts; split them over several requests",
+    "purge_count_max": f"a request can purge 1 to {_MACHINE.purge_count_max} messages; repeat it "
+                       "to purge more",
+    "redrive_count_max": f"a request can redrive 1 to {_MACHINE.redrive_count_max} messages; "
+                         "repeat it to redrive more",
+    "execute_operations_max": f"a transaction can have at most {_MACHINE.execute_operations_max} "
+                              "operations; split it into several transactions",
+    "conditions_max": f"a transaction can have at most {_MACHINE.conditions_max} conditions",
+    "waiters_max": f"the limit of {_MACHINE.waiters_max} waiting dequeues and leases is reached: "
+                   "retry later, or without --wait",
+    "leases_max": f"the limit of {_MACHINE.leases_max} messages in flight is reached: acknowledge "
+                  "some, or wait for leases to expire",
+    "dedup_ids_max": f"the limit of {_MACHINE.dedup_ids_max} deduplication ids is reached: wait "
+                     "for some to expire, or configure a shorter dedup-window",
+    "settings_max": f"the limit of {_MACHINE.settings_max} configured queues is reached: delete "
+                    "unused queues",
+    "keys_max": f"the limit of {_MACHINE.keys_max} keys is reached: delete unused keys",
 }
 
 
@@ -80,29 +86,30 @@ def check_status(status: int, payload: bytes, operation: int | None = None) -> N
 _STATE_REFUSALS = (Status.STALE, Status.FULL, Status.CONFLICT, Status.IN_USE, Status.ABORTED)
 _MAXIMA = {"messages_max": "max_messages", "bytes_max": "max_bytes"}     # and how users call them
 _LIST_TOO_LARGE = (
-    f"nothing of the list was done: it would remove, lease or send to the dead letters more than "
-    f"{_MACHINE.purge_count_max} messages in all (what one purge removes counts up to its "
-    f'"limit"), or its results are larger than {_LIMITS.result_bytes_max} bytes: give smaller '
-    'limits and counts, or make several lists of it')
+    "the transaction was not executed, because it would remove, lease or dead-letter more than "
+    f'{_MACHINE.purge_count_max} messages in total (each purge counts up to its "limit"), or '
+    f"return more than {_LIMITS.result_bytes_max} bytes: use smaller limits and counts, or split "
+    "the transaction")
 
 
 def _state_refusal(status: int, payload: bytes, operation: int | None) -> StateRefusedError:
     name = describe_status(status)
     if status == Status.CONFLICT and operation in LISTS:
         position = transactions.decode_conflict_result(payload)
-        return StateRefusedError(status, f"{name}: condition {position + 1} does not hold: nothing "
-                                 "was done", position=position)
+        return StateRefusedError(status, f"{name}: condition {position + 1} is not met, so nothing "
+                                 "was changed", position=position)
     if status == Status.CONFLICT:
         version, value = kvcommands.decode_kv_conflict(payload)
-        found = f"has version {version}" if version else "is absent"
-        return StateRefusedError(status, f"{name}: the key {found}: nothing was done; get it and "
-                                 "decide again", version=version, value=value)
+        found = f"has version {version}" if version else "does not exist"
+        return StateRefusedError(status, f"{name}: the condition is not met (the key {found}), so "
+                                 "nothing was changed; read the key again before you retry",
+                                 version=version, value=value)
     if status == Status.ABORTED:
         position, inner_status, inner = transactions.decode_aborted_result(payload)
         cause = _state_refusal(inner_status, inner, None)
-        return StateRefusedError(status, f"{name}: operation {position + 1}: {cause}; nothing of "
-                                 "the list was done", position=position, version=cause.version,
-                                 value=cause.value, limit=cause.limit,
+        return StateRefusedError(status, f"{name}: operation {position + 1} failed, so the "
+                                 f"transaction changed nothing: {cause}", position=position,
+                                 version=cause.version, value=cause.value, limit=cause.limit,
                                  reason=inner_status)
     if status == Status.STALE:
         return StateRefusedError(status, f"{name}: {_stale_text(payload)}")
@@ -111,8 +118,8 @@ def _state_refusal(status: int, payload: bytes, operation: int | None) -> StateR
         return StateRefusedError(status, f"{name}: {_full_text(payload)}",
                                  limit=_MAXIMA.get(payload.decode("utf-8", "backslashreplace")))
     if status == Status.IN_USE:
-        return StateRefusedError(status, f"{name}: the queue holds messages, or somebody waits at "
-                                 f"it{detail}: purge it, or wait for the leases to end")
+        return StateRefusedError(status, f"{name}: the queue has messages or waiting "
+                                 f"consumers{detail}: purge it, or wait for its leases to expire")
     return StateRefusedError(status, f"{name}{detail}")     # of a newer node, inside an ABORTED
 
 
@@ -120,11 +127,10 @@ def _full_text(payload: bytes) -> str:
     """The node names the first maximum that is passed, which may not be the only one."""
     maximum = payload.decode("utf-8", "backslashreplace")
     option = _MAXIMA.get(maximum, "").replace("_", "-")
-    which = (f" ({maximum}, configure --{option})" if option else
-             f" ({maximum})" if maximum else "")
-    return (f"the queue is full{which}: nothing was added; take messages out, or "
-            "raise its limits (configure); an enqueue that alone is more than --max-messages or "
-            "--max-bytes never fits (describe shows both)")
+    which = f" (limit: {option or maximum})" if maximum else ""
+    return (f"the queue is full{which}, so nothing was enqueued: consume messages, or raise the "
+            "limit with `configure`; a single enqueue that exceeds max-messages or max-bytes never "
+            "fits (`describe` shows both)")
 
 
 def _stale_text(payload: bytes) -> str:

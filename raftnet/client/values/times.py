@@ -6,7 +6,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.quantities import read_time
 
 Time = float | str | timedelta
-FORMS = 'a number of seconds, at least 0, a text such as "5m", or a timedelta'
+FORMS = 'a non-negative number of seconds, a string such as "5m", or a timedelta'
 
 
 def to_seconds(time: Time, what: str) -> float:
@@ -23,4 +23,4 @@ def to_seconds(time: Time, what: str) -> float:
             raise MalformedError(f"{what}: {error}") from error
     if hasattr(time, "__float__"):
         return float(time)
-    raise MalformedError(f"{what}: {FORMS} is needed, not {time!r}")
+    raise MalformedError(f"{what} must be {FORMS}, not {time!r}")

@@ -18,7 +18,7 @@ from raftnet.client.values.receipts import reason_of
 from raftnet.errors import MalformedError
 
 Function = Callable[[Any], Any]
-_FORM = "a function is given as module:function, as in tasks:send_mail"
+_FORM = "expected module:function, such as tasks:send_mail"
 _SHOWN_MAX = 20             # function names listed in an error
 
 
@@ -46,8 +46,8 @@ def unpack(packed: str | bytes) -> Function:
     try:
         return pickle.loads(packed)     # trusted: it comes from the pool
     except Exception as error:
-        raise MalformedError("a worker process does not find the function: it must stand in a file "
-                             f"(what is typed at Python's prompt does not): {reason_of(error)}"
+        raise MalformedError("a worker process cannot load the function; define it in a file, not "
+                             f"at the Python prompt: {reason_of(error)}"
                              ) from error
 
 
@@ -63,8 +63,8 @@ def _find(text: str) -> Function:
     if found is None:
         known = [name for name, value in vars(module).items()
                  if inspect.isfunction(value) and value.__module__ == module_name]
-        raise MalformedError(f"the module {module_name} has no function {path}; it has "
-                             + (", ".join(known[:_SHOWN_MAX]) or "none"))
+        raise MalformedError(f"the module {module_name} has no function {path}; available "
+                             "functions: " + (", ".join(known[:_SHOWN_MAX]) or "none"))
     _check(found)
     return found
 
@@ -75,8 +75,8 @@ def _import(name: str, folder: str) -> ModuleType:
     except BaseException as error:
         missing = error.name if isinstance(error, ModuleNotFoundError) else None
         if missing is not None and f"{name}.".startswith(f"{missing}."):
-            raise MalformedError(f"there is no module {missing}: it is looked for in {folder}, and "
-                                 "where Python looks for all") from error
+            raise MalformedError(f"cannot find the module {missing} in {folder} or on Python's "
+                                 "module search path") from error
         place = traceback.extract_tb(error.__traceback__)[-1]
         where = f" ({place.filename}, line {place.lineno})"
         if isinstance(error, SyntaxError):
@@ -87,10 +87,10 @@ def _import(name: str, folder: str) -> ModuleType:
 
 def _check(function: object) -> None:
     if not callable(function):
-        raise MalformedError(f"{function!r} is no function")
+        raise MalformedError(f"{function!r} is not a function")
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise MalformedError(f"{_name(function)} is a generator: nothing of it would run (it has a "
-                             "yield)")
+        raise MalformedError(f"{_name(function)} is a generator (it contains yield), so calling it "
+                             "would not run its body")
 
 
 def _name(function: object) -> str:

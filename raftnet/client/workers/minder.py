@@ -79,7 +79,7 @@ class WorkerThread:
             except WorkerKilledError as error:
                 if self._stop.asked:
                     raise
-                warn(f"{error} while it started; trying again")
+                warn(f"{error} during startup; retrying")
         return self._start_process()
 
     def _work(self) -> None:
@@ -92,7 +92,7 @@ class WorkerThread:
             except RaftnetError as error:       # too many leases, a full disk
                 if isinstance(error, RefusedError) and error.code in _FINAL:
                     raise
-                warn(f"{error}; trying again")
+                warn(f"{error}; retrying")
                 self._pause()
 
     def _ensure_process(self) -> bool:
@@ -101,7 +101,7 @@ class WorkerThread:
             try:
                 self.process = self._start_process()
             except (WorkerDiedError, MalformedError) as error:
-                warn(f"a worker process cannot be replaced: {error}; trying again")
+                warn(f"cannot restart a worker process: {error}; retrying")
                 self._pause()
             if self._stop.asked:
                 return False
@@ -120,7 +120,8 @@ class WorkerThread:
             self.done += 1
             return
         trace = f"\n{self._result.trace.rstrip()}" if self._result.trace else ""
-        warn(f"message {message.id}, delivery {message.deliveries}: {self._result.reason}{trace}")
+        warn(f"message {message.id} failed (delivery {message.deliveries}): "
+             f"{self._result.reason}{trace}")
 
     def _ending(self, message: LeasedMessage) -> Any:
         """Return the operation that settles the current message."""

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 PROCESSES_MAX = 1_000
 _TICK_S = 1.0
 _STOPPED = "stopped"        # an event, like READY
-_GUARD = ("worker processes import the program: it must be a file, with `if __name__ == "
-          '"__main__":` before all that they must not do again')
+_GUARD = ("worker processes import the main program, so it must be a file and its startup code "
+          'must be under `if __name__ == "__main__":`')
 
 
 class WorkerPool:
@@ -35,11 +35,11 @@ class WorkerPool:
     def __init__(self, messages: "Queue", function: Function | str, processes: int = 4,
                  lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0) -> None:
         if not isinstance(processes, int) or not 1 <= processes <= PROCESSES_MAX:
-            raise MalformedError(f"processes: a number from 1 to {PROCESSES_MAX} is needed, not "
+            raise MalformedError(f"processes must be an integer from 1 to {PROCESSES_MAX}, not "
                                  f"{processes!r}")
         grace_s = to_seconds(grace_s, "grace_s")
         if not grace_s >= 0:
-            raise MalformedError(f"grace_s: {FORMS} is needed, not {grace_s!r}")
+            raise MalformedError(f"grace_s must be {FORMS}, not {grace_s!r}")
         self.signal = 0
         self._queue = messages
         self._packed = pack(function)
@@ -67,7 +67,7 @@ class WorkerPool:
         """Until the end; once. Raises RaftnetError if no node answers at first, if a worker process
         cannot load the function, and if the cluster refuses the token."""
         if getattr(multiprocessing.current_process(), "_inheriting", False):
-            raise RaftnetError(f"a worker process came to work() itself: {_GUARD}")
+            raise RaftnetError(f"a worker process called work() itself: {_GUARD}")
         self._queue.size()              # fail before starting any process
         _start_tracker()
         with Signals(self._on_signal):
@@ -80,11 +80,10 @@ class WorkerPool:
                 self._supervise()
                 raise
         if isinstance(self._error, WorkerDiedError):
-            raise RaftnetError(f"{self._error} before it could begin, and may have said why on "
-                               f"stderr; {_GUARD}")
+            raise RaftnetError(f"{self._error} during startup (see stderr for the cause); {_GUARD}")
         if self._error is not None:
             raise self._error
-        tell(f"messages done: {sum(worker.done for worker in self._workers)}")
+        tell(f"stopped; jobs completed: {sum(worker.done for worker in self._workers)}")
 
     def _on_signal(self, number: int) -> None:
         self._hurry = self.signal != 0
@@ -109,7 +108,7 @@ class WorkerPool:
             if not end:
                 end = clock() + self._grace_s
                 if self._error is None:
-                    tell(f"stopping: what is under way has {self._grace_s:g} s")
+                    tell(f"stopping; running jobs have {self._grace_s:g} s to finish")
             if self._hurry or clock() >= end:
                 self._cut_off()
                 break
@@ -126,7 +125,8 @@ class WorkerPool:
                 for worker in self._workers[1:]:
                     worker.thread.start()
             if self._ready == len(self._workers):
-                tell(f"processes at work on the queue {self._queue.name}: {self._ready}")
+                noun = "worker" if self._ready == 1 else "workers"
+                tell(f"started {self._ready} {noun} on {self._queue.name}")
         elif event != _STOPPED:
             self._running -= 1
             if isinstance(event, BaseException):

@@ -43,7 +43,7 @@ class WorkerProcess:
                 self._process.start()
         except OSError as error:
             self._pipe.close()
-            raise WorkerDiedError(f"no process could be started: {error.strerror}") from error
+            raise WorkerDiedError(f"cannot start a worker process: {error.strerror}") from error
         self.pid: int = self._process.pid or 0
         self._has_begun = False
         ready = self._receive()

@@ -14,8 +14,8 @@ from raftnet.zatt.diagnostic import Diagnostic, are_members
 _NOTHING: Any = object()
 _GONE: Any = object()
 _ABSENT = {"absent": True}
-_CLUSTER_IS_KEPT = ("the key 'cluster' names the members: only config_cluster('add' or 'delete', "
-                    "address, port) changes them")
+_CLUSTER_IS_KEPT = ("the key 'cluster' lists the cluster's members and is read-only: use "
+                    "config_cluster('add' or 'delete', address, port) to change them")
 
 
 def _plain(other: Any) -> Any:
