@@ -8,8 +8,8 @@ from raftnet.security.credentials import is_url, read_token, read_url
 from raftnet.web.http.messages import Problem, Request
 
 _BASIC, _BEARER = "basic", "bearer"
-_HOW = ("send `Authorization: Bearer TOKEN`, or log in with any name and the token as the password;"
-        " the token is the part of a raftnet:// URL before the @")
+_HOW = ("send `Authorization: Bearer TOKEN`, or log in with any user name and the token as the "
+        "password; the token is the part of a raftnet:// URL before the @")
 REFUSED = ("the cluster does not accept this token: it is mistyped, revoked, expired or from "
            "another cluster; check it, or get a new one with `raftnet token create`")
 
@@ -28,7 +28,7 @@ def token_of(head: Request) -> str:
     """Return the request's token, which may also be given as a whole URL. Raises Problem."""
     scheme, value = _split(head)
     if scheme not in (_BASIC, _BEARER):
-        raise unauthorized(head, f"a token is needed: {_HOW}")
+        raise unauthorized(head, f"a token is required: {_HOW}")
     try:
         data = value.encode("latin-1")
         if scheme == _BASIC:
@@ -38,7 +38,8 @@ def token_of(head: Request) -> str:
             return read_url(token)[1].token
         read_token(token)
     except (ValueError, MalformedError):
-        raise unauthorized(head, f"a token is a name, a dot and 48 hex digits: {_HOW}") from None
+        raise unauthorized(head, "malformed token (expected a name, a dot and 48 hex digits): "
+                           f"{_HOW}") from None
     return token
 
 

@@ -127,15 +127,17 @@ class Callers:
                     watch.close()
         if is_refused and not is_unreachable:
             return None
-        raise Problem(503, "no node can check the token just now: try again" if is_unreachable else
-                      "the nodes do not have the secret of this web process: see its log", RETRY)
+        raise Problem(503,
+                      "no node is reachable to check the token: retry later" if is_unreachable else
+                      "the nodes do not use the same secret as this web process: see the log of "
+                      "the web process", RETRY)
 
     def _add(self, token: str, watch: TokenWatch) -> Caller:
         if len(self._known) >= CALLERS_MAX:
             idle = next((each for each, caller in self._known.items() if not caller.requests), None)
             if idle is None:
-                raise Problem(503, f"{CALLERS_MAX} other tokens have requests in flight: try "
-                              "again, or start another web process", RETRY)
+                raise Problem(503, f"the limit of {CALLERS_MAX} tokens with requests in flight is "
+                              "reached: retry later, or start another web process", RETRY)
             self.drop(idle)
         assert watch.grant is not None
         _, token_id = read_token(token)     # it stays the same under a new secret
@@ -175,12 +177,14 @@ class Callers:
         watch = self._watch
         self.own_fault = (
             "the cluster refuses the token of this web process (mistyped, revoked or expired): "
-            "restart it with a valid URL" if watch.is_refused else
-            "the nodes have another secret than this web process, or none: restart it with their "
-            "secret file or a URL made with it" if watch.is_locked_out else "")
+            "restart the web process with a valid URL" if watch.is_refused else
+            "the nodes use a different secret from this web process, or none: restart the web "
+            "process with their secret file or a URL created from "
+            "it" if watch.is_locked_out else "")
         warning = self.own_fault or (
-            "the token of this web process has a prefix, so the dashboard and /metrics lack "
-            "figures: restart it with a token without one" if watch.grant and watch.grant.prefix
+            "the token of this web process has a prefix, so the dashboard and /metrics are "
+            "incomplete: restart the web process with a token that has no "
+            "prefix" if watch.grant and watch.grant.prefix
             else "")
         if warning and warning != self._warning:
             _LOG.warning("%s", warning)
@@ -193,4 +197,4 @@ async def _close(service: Service) -> None:
 
 
 def _too_many_checks() -> Problem:
-    return Problem(503, "too many unknown tokens wait for a check: try again", RETRY)
+    return Problem(503, "too many new tokens are waiting to be checked: retry later", RETRY)

@@ -20,7 +20,7 @@ _EVERY_ADDRESS = ("0.0.0.0", "::")
 _SIOCGIFADDR = 0x8915       # Linux: the IPv4 address of an interface
 # Not an authority: a client that trusts this certificate trusts no other because of it.
 _EXTENSIONS = "basicConstraints = critical, CA:FALSE\nextendedKeyUsage = serverAuth\n"
-_ANEW = "or remove both files to get a self-signed pair"
+_ANEW = "or delete both files to get a new self-signed certificate"
 
 
 def load_context(folder: str, host: str, allowed: Iterable[str],
@@ -31,12 +31,12 @@ def load_context(folder: str, host: str, allowed: Iterable[str],
     if not os.path.lexists(certificate) and not os.path.lexists(key):
         names = _names(host, allowed)
         _create(certificate, key, names)
-        say(f"made a self-signed certificate for {', '.join(names)}: clients need {certificate}, "
-            "as in curl --cacert")
+        say(f"created a self-signed certificate for {', '.join(names)}: clients need "
+            f"{certificate}, for example with curl --cacert")
     _check_pem(certificate, "CERTIFICATE")
     if b"ENCRYPTED" in _check_pem(key, "PRIVATE KEY"):
-        raise RaftnetError(f"{key!r} is encrypted, and no passphrase can be given: decrypt it with "
-                           "`openssl pkey`")
+        raise RaftnetError(f"{key!r} is encrypted, and passphrases are not supported: decrypt it "
+                           "with `openssl pkey`")
     try:
         return server_context(certificate, key)
     except OSError as error:
@@ -57,11 +57,11 @@ def _check_pem(path: str, label: str) -> bytes:
             data = file.read(_FILE_BYTES_MAX)
     except OSError as error:
         raise RaftnetError(f"cannot read {path!r}: {os_error_text(error)}; --https needs both "
-                           f"cert.pem and key.pem: provide it, {_ANEW}") from error
+                           f"cert.pem and key.pem: provide the file, {_ANEW}") from error
     marks = re.findall(f"-----(BEGIN|END) [A-Z ]{{0,20}}{label}-----".encode(), data)
     if marks[-1:] != [b"END"]:
-        raise RaftnetError(f"{path!r} has no complete {label} in PEM form: copy it again, convert "
-                           f"it with openssl, {_ANEW}")
+        raise RaftnetError(f"{path!r} contains no complete {label} in PEM format: copy it again, "
+                           f"convert it with openssl, {_ANEW}")
     return data
 
 
@@ -80,7 +80,7 @@ def _create(certificate: str, key: str, names: list[str]) -> None:
         os.chmod(certificate, 0o644)        # clients need it
     except OSError as error:
         raise RaftnetError(f"cannot write a certificate to {folder!r}: {os_error_text(error)}; "
-                           "choose another folder with --https") from error
+                           "choose another directory with --https") from error
 
 
 def _names(host: str, allowed: Iterable[str]) -> list[str]:
@@ -91,8 +91,8 @@ def _names(host: str, allowed: Iterable[str]) -> list[str]:
         with contextlib.suppress(UnicodeError):
             name = name.encode("idna").decode()
         if not _is_usable(name):
-            raise RaftnetError(f"{ALLOW} {given!r} cannot be put into a certificate: give a host "
-                               "name or an IP address, as queue.example.com")
+            raise RaftnetError(f"{ALLOW} {given!r} cannot be used in a certificate: expected an IP "
+                               "address or a host name such as queue.example.com")
         names.append(name)
     names += [socket.gethostname().lower(), "localhost", "127.0.0.1", "::1"]
     return [name for name in dict.fromkeys(names) if _is_usable(name)]

@@ -56,11 +56,13 @@ _HOST, _HOST_6, _PORT = "127.0.0.1", "::1", 8080
 _THREADS_MAX = 1_000            # a look-up of a name may take one of them for half a minute
 _OWN_DESCRIPTORS = 100          # of the client, the log, and clients that are refused
 _CALLER_DESCRIPTORS = 6 * CALLERS_MAX       # one for each of five nodes, and a client
-_EPILOG = """\
-try it, where it says that it listens at 127.0.0.1:8080:
-  curl -d hello localhost:8080/queues/jobs            a message in
-  curl -X POST localhost:8080/queues/jobs/take        and out
-localhost:8080 in a browser shows the cluster, localhost:8080/openapi.json has all addresses.
+_EPILOG = f"""\
+examples:
+  {WEB_COMMAND + " -s 127.0.0.1:5001":<47} # serve on localhost:8080
+  curl -d hello localhost:8080/queues/jobs        # enqueue a message
+  curl -X POST localhost:8080/queues/jobs/take    # dequeue it
+
+The dashboard is at http://localhost:8080/, and /openapi.json lists all routes.
 """
 
 
@@ -76,9 +78,9 @@ def main(argv: list[str]) -> int:
         parser.error(str(error))
     is_open = not is_loopback(host) and not endpoint.credentials
     if is_open and not arguments.insecure:
-        parser.error(f"{format_address(host, port)} is not a loopback address, and without "
-                     "--secret or a URL this does not check who connects: give one of them, or add "
-                     "--insecure if you trust everybody who can reach it")
+        parser.error(f"{format_address(host, port)} is not a loopback address, and clients would "
+                     "not be authenticated: use --secret or a raftnet:// URL, or add --insecure if "
+                     "you trust everyone who can reach that address")
     if arguments.read_only is None:
         arguments.read_only = is_open
     try:
@@ -145,11 +147,12 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace, wrap: Wrap |
 
 def _reason(error: OSError, place: str) -> str:
     if error.errno == errno.EADDRINUSE:
-        return (f"something listens at {place} already: stop it, or choose another port with "
-                "--listen")
+        return (f"{place} is already in use: stop the process that listens there, or choose "
+                "another port with --listen")
     if isinstance(error, socket.gaierror):
-        return f"cannot listen at {place}: no address of this machine has that name"
-    return f"cannot listen at {place}: {os.strerror(error.errno or 0)}"
+        return (f"cannot listen on {place}: the host name does not resolve to an address of this "
+                "machine")
+    return f"cannot listen on {place}: {os.strerror(error.errno or 0)}"
 
 
 def _connections_max(has_tokens: bool) -> int:
@@ -180,36 +183,39 @@ class _Parser(RepeatWarningParser):
 
 def _parser() -> argparse.ArgumentParser:
     parser = _Parser(
-        prog=_PROGRAM, description="Serve a raftnet cluster over HTTP until Ctrl-C: an API for "
-        "curl and any language, and a page that shows the cluster.",
+        prog=_PROGRAM, description="Serve the HTTP API and the dashboard of a raftnet cluster, "
+        "until Ctrl-C.",
         epilog=_EPILOG, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("-s", "--servers", metavar="ADDRESS,...", type=_servers,
-                        help="nodes of the cluster, host:port each, or a raftnet:// URL (default: "
-                        f"${URL_VARIABLE}, ${SERVERS_VARIABLE}, else {SERVERS_DEFAULT})")
+                        help="nodes of the cluster as HOST:PORT,... or a raftnet:// URL (default: "
+                        f"${URL_VARIABLE}, then ${SERVERS_VARIABLE}, then {SERVERS_DEFAULT})")
     parser.add_argument("--secret", metavar="FILE", type=read_path, action="append",
-                        help=f"the cluster's secret file (default: ${SECRET_VARIABLE}); give the "
-                        "new and the old one while it is changed. With this or a URL, every "
-                        "request but /healthz needs a token")
+                        help=f"the cluster's secret file (default: ${SECRET_VARIABLE}). While you "
+                        "change the secret, pass both the new and the old file. With a secret or a "
+                        "URL, every request except /healthz needs a token")
     parser.add_argument("--listen", metavar="ADDRESS", type=_place, default=(_HOST, _PORT),
-                        help="where to serve, host:port or a port alone; port 0 is a free one "
+                        help="address to listen on, as HOST:PORT or PORT; port 0 picks a free port "
                         f"(default: {_HOST}:{_PORT})")
     parser.add_argument("--https", metavar="DIR", type=read_path,
-                        help="serve HTTPS with DIR/cert.pem and DIR/key.pem; if neither exists, "
-                        "make a self-signed pair (default, with tokens on an address other than "
-                        "loopback: web-PORT.https beside the plots)")
+                        help="serve HTTPS with DIR/cert.pem and DIR/key.pem; a self-signed "
+                        "certificate is created if neither file exists. With tokens, HTTPS is the "
+                        "default on a non-loopback address, and DIR is web-PORT.https next to the "
+                        "plots file")
     parser.add_argument(ALLOW, metavar="NAME", action="append", default=[],
-                        help="a name under which a proxy makes this known, as queue.example.com; "
-                        "may be given several times")
+                        help="also accept requests for this host name, such as a proxy's "
+                        "queue.example.com (repeatable)")
     parser.add_argument("--insecure", action="store_true",
-                        help="allow plain HTTP on an address other than loopback; without --secret "
-                        "or a URL, everybody who can reach it is trusted")
+                        help="allow plain HTTP on a non-loopback address; without --secret or a "
+                        "URL, clients are not authenticated")
     parser.add_argument("--read-only", action=argparse.BooleanOptionalAction,
-                        help="refuse all that changes something, from curl too (default: only "
-                        "on an address other than loopback, and without --secret or a URL)")
+                        help="refuse every request that changes data, from the API as well as the "
+                        "dashboard. This is the default on a non-loopback address without --secret "
+                        "or a URL")
     parser.add_argument("--plots", metavar="FILE", type=read_path,
-                        help="where the plots of the last hours outlive this process: 3 MB "
+                        help="file of 3 MB that stores the dashboard's plots across restarts "
                         "(default: web-PORT.plots "
-                        + ("in raftnet-data, if nodes have their data there)" if IS_CHECKOUT else
+                        + ("in raftnet-data, if the nodes store their data "
+                           "there)" if IS_CHECKOUT else
                            "in ~/.local/share/raftnet)"))
     parser.add_argument("--version", action="version", version=f"raftnet {VERSION}")
     return parser

@@ -81,7 +81,7 @@ class Gate:
         """Answer without naming a node."""
         fault = self._callers.own_fault
         if not fault and not (await self._health()).serves:
-            fault = "no leader serves: /status says why"
+            fault = "no leader is available: see /status for the reason"
         response = answers.line(fault or "ok", 503 if fault else 200)
         response.headers = ALWAYS | response.headers
         self._requests[f"GET {HEALTH}", response.status] += 1

@@ -47,8 +47,8 @@ class Guard:
         if not (is_allowed and self._has_tokens and not is_basic(head)):
             self._check_site(head)
         if self._is_read_only and head.method not in _READING:
-            raise Problem(403, f"this web process only shows, and refuses {head.method}: start it "
-                          "with --no-read-only if everybody who reaches it may change things",
+            raise Problem(403, f"this web process is read-only and refuses {head.method}: restart "
+                          "it with --no-read-only to let everyone who can reach it make changes",
                           cors.headers_for(head))
 
     def _check_site(self, head: Request) -> None:
@@ -58,19 +58,19 @@ class Guard:
             return
         if self._has_tokens and _is_of_other_origin(head) and (
                 is_basic(head) or head.method not in _READING):
-            raise Problem(403, "a page of another origin must not ask for this: let it send "
-                          f"`Authorization: Bearer TOKEN`, and name its host with {ALLOW}",
+            raise Problem(403, "a web page from another origin cannot send this request: the page "
+                          "must send `Authorization: Bearer TOKEN`, and its host must be allowed "
+                          f"with {ALLOW}",
                           cors.headers_for(head))
         if site == "cross-site":
-            raise Problem(403, "the page of another site must not ask for this: follow a link, or "
-                          "type the address", cors.headers_for(head))
+            raise Problem(403, "cross-site requests are not allowed: follow a link, or type the "
+                          "URL into the browser", cors.headers_for(head))
 
     def _check_host(self, host: str) -> None:
         name = name_of(host)
         if self._listens_here and not (is_loopback(name) or name in self._allowed):
-            raise Problem(403, f"{name} is not known as a name of this web process: ask for "
-                          f"localhost, or start it with {ALLOW} {name} where a proxy sends that "
-                          "name")
+            raise Problem(403, f"the host name {name} is not allowed: use localhost, or start the "
+                          f"web process with {ALLOW} {name} if a proxy sends that name")
         if len(self._known) < _KNOWN_MAX:
             self._known.add(host)
 
@@ -78,14 +78,14 @@ class Guard:
         """Return whether the origin's name is an allowed one. Raises Problem if it is foreign."""
         match = _ORIGIN.fullmatch(origin)
         if match is None:           # "null" too, which browsers send for files and sandboxed frames
-            raise Problem(403, f"a page of unknown origin must not ask for this: {origin[:80]!a} "
-                          "is not SCHEME://HOST[:PORT]; open it from a web server, not from a file")
+            raise Problem(403, f"Origin must be SCHEME://HOST[:PORT], not {origin[:80]!a}: load "
+                          "the page from a web server, not from a file")
         name = name_of(match[1])
         if name in self._allowed or is_loopback(name) and (self._listens_here or is_loopback(host)):
             return name in self._allowed
         if not name or self._listens_here or name != host:
-            raise Problem(403, f"a page of {name} must not ask for this: start the web process "
-                          f"with {ALLOW} {name} if that page is yours and of the same site")
+            raise Problem(403, f"requests from web pages on {name} are not allowed: if the page is "
+                          f"yours and on the same site, start the web process with {ALLOW} {name}")
         return False
 
 

@@ -83,8 +83,8 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
 
     def _refuse_plain(self) -> None:
         if not self._has_written_end:
-            self._connection.refuse(Problem(400, "this port speaks HTTPS: write https:// instead "
-                                            "of http://"))
+            self._connection.refuse(Problem(400, "this port serves HTTPS: use https:// instead of "
+                                            "http://"))
         self._open()
 
     def _open(self) -> None:

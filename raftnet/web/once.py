@@ -51,8 +51,9 @@ _KEPT_BYTES = 100           # of a reply, beside its results
 _LOOK_S = 1.0               # so old may be what is known of the cluster's room
 _LOOK_KEYS = 1_000          # ... and so many new keys
 _FULL_RETRY_S = 10
-_GONE = ("this Idempotency-Key was used before, and replies are kept for 10 minutes: look what "
-         "became of that request, and take a new key for another one")
+_GONE = ("this Idempotency-Key was used before, and its response is no longer stored (responses "
+         "expire after 10 minutes): check whether that request took effect, and use a new key for "
+         "a new request")
 
 
 def read_key(text: str) -> str:
@@ -65,8 +66,8 @@ def read_key(text: str) -> str:
     else:
         key = ""
     if not key or len(key) > KEY_CHARACTERS_MAX:
-        raise Problem(400, f"Idempotency-Key: 1 to {KEY_CHARACTERS_MAX} visible ASCII characters "
-                      'are needed, best in quotes, and only one key: Idempotency-Key: "order-17"')
+        raise Problem(400, f"Idempotency-Key must be a single key of 1 to {KEY_CHARACTERS_MAX} "
+                      'visible ASCII characters, preferably in quotes, such as "order-17"')
     return key
 
 
@@ -106,13 +107,13 @@ class Once:
         try:
             return result_of(command, reply)
         except MalformedError as error:
-            raise Problem(422, "this Idempotency-Key was used for another request to this path: "
-                          "take a new one") from error
+            raise Problem(422, "this Idempotency-Key was used for a different request to this "
+                          "path: use a new key") from error
 
     def _begin(self, session: bytes, command: Command[Any]) -> "asyncio.Task[Reply]":
         size = len(command.command)
         if self._under_way_bytes and self._under_way_bytes + size > UNDER_WAY_BYTES_MAX:
-            raise Problem(503, "too much is under way here: send it again with the same "
+            raise Problem(503, "too many requests are in flight: retry with the same "
                           "Idempotency-Key", {"Retry-After": "1"})
         self._under_way_bytes += size
         task = self._under_way[session] = asyncio.create_task(self._ask(session, command))
@@ -189,9 +190,9 @@ class _Room:
         since = {"sessions_max": self.sessions, "kept_reply_bytes_max": self.kept_bytes}
         for name, used, maximum in self._limits:
             if name in since and 2 * (used + since[name]) >= maximum:
-                return ("no room for another Idempotency-Key: half of what the cluster has is in "
-                        f"use ({name}); send it again later with the same key; a message with "
-                        "?dedup=ID in the place of the key needs none")
+                return ("no capacity for another Idempotency-Key, because half of the cluster's "
+                        f"{name} is in use: retry later with the same key, or enqueue with "
+                        "?dedup=ID instead of a key")
         return ""
 
     async def _look(self) -> None:

@@ -72,8 +72,8 @@ class Api:
         call = Call(self._service, request, found.names, given, self._service.client)
         try:
             if request.body and not route.body and route.method != "GET":
-                raise Problem(400, f"{route.method} {request.path} takes no body: what it is to do "
-                              "stands behind a question mark, as ?wait=10")
+                raise Problem(400, f"{route.method} {request.path} does not accept a body: pass "
+                              "parameters in the query string, such as ?wait=10")
             if route.body and "content-range" in request.headers:
                 raise Problem(400, "Content-Range is not supported, and nothing was changed: send "
                               "the whole body in one request (curl without -C)")
@@ -107,5 +107,6 @@ def _check_length(head: Request, bytes_max: int) -> None:
     """Raise Problem if Content-Length announces a body that is too large."""
     length = head.headers.get("content-length", "")
     if length.isdecimal() and int(length) > bytes_max:
-        raise Problem(413, f"a body of {length} bytes: at most {bytes_max} are allowed here",
+        raise Problem(413, f"the body has {length} bytes, but the maximum for this request is "
+                      f"{bytes_max}",
                       code=Status.LIMIT.name, limit=_LIMITS.get(bytes_max, "body"))

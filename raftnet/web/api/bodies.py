@@ -29,8 +29,8 @@ def read_lines(call: Call) -> bytes:
     try:
         return b"".join(filter(None, clean_blocks(iter([body]), lambda _: None)))
     except MalformedError as error:
-        raise MalformedError(f"{error}; nothing was enqueued: save it as UTF-8, or keep every byte "
-                             "with ?lines&raw") from error
+        raise MalformedError(f"{error}; nothing was enqueued: convert the text to UTF-8, or keep "
+                             "every byte with ?lines&raw") from error
 
 
 def _uncompressed(call: Call) -> bytes:
@@ -46,5 +46,5 @@ def _read(body: bytes) -> object:
 
 
 def _refuse(_: str) -> None:
-    raise MalformedError("the body is no UTF-8, which JSON is; in a name or a text, a byte FF that "
-                         "is none stands as \\udcff")
+    raise MalformedError("a JSON body must be valid UTF-8: write other bytes as escapes, such as "
+                         "\\udcff for the byte FF")

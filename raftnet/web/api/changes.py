@@ -38,17 +38,17 @@ def _inside(topic: Topic, prefix: bytes) -> Topic:
         return Topic(PREFIX, prefix)
     if not topic.name.startswith(prefix):
         raise Problem(403, f"your token is limited to the prefix {printable(prefix)!r}: watch a "
-                      "name that begins with it", code=ErrorCode.FORBIDDEN.name)
+                      "name that starts with that prefix", code=ErrorCode.FORBIDDEN.name)
     return topic
 
 
 ROUTES = (
-    Route("GET", "/watch", watch, "changes as they happen, of a key, a prefix or a queue",
-          {200: Answer("events, without an end", {_EVENTS: {"type": "string"}})},
-          (Parameter("key", str, "a key: first as it is", SHORT),
-           Parameter("prefix", str, "all keys that begin so; none: all", SHORT),
-           Parameter("queue", str, "the size of a queue", SHORT),
-           Parameter("after", read_place, "first what followed the event with this id, or this "
-                     "entry of the log", _PLACE)),
+    Route("GET", "/watch", watch, "watch a key, a prefix or a queue for changes",
+          {200: Answer("an endless stream of events", {_EVENTS: {"type": "string"}})},
+          (Parameter("key", str, "the key to watch; the first event is its current state", SHORT),
+           Parameter("prefix", str,
+                     "watch all keys that start with this prefix (default: all keys)", SHORT),
+           Parameter("queue", str, "the queue whose size to watch", SHORT),
+           Parameter("after", read_place, "resume after this event id or log index", _PLACE)),
           (_LAST,), ends_with_client=True),
 )

@@ -59,7 +59,8 @@ async def _leased(call: Call, lease_s: float) -> list[Any]:
     except NoAnswerError as error:
         if call.has_key or error.known:
             raise
-        raise Problem(503, f"{error}: ask again; a message that was taken comes back by itself",
+        raise Problem(503, f"{error}; retry the request (if it leased a message, that message is "
+                      "redelivered when the lease expires)",
                       RETRY) from error
 
 
@@ -113,9 +114,11 @@ def _outcomes(receipts: list[str], outcomes: list[Outcome]) -> Response:
              if outcome == Outcome.STALE]
     if not stale:
         return Response(204)
-    of = f" ({len(stale)} of {len(receipts)} receipts; the others are done)" if receipts[1:] else ""
-    raise Problem(410, f"{', '.join(stale[:10])}: {STALE_MEANING}{of}; drop the work if you can, "
-                  "and next time take a longer lease, or extend it in time", code=Status.STALE.name,
+    of = (f" ({len(stale)} of {len(receipts)} receipts; the others "
+          "succeeded)") if receipts[1:] else ""
+    raise Problem(410, f"{', '.join(stale[:10])}: {STALE_MEANING}{of}; abandon the work if you "
+                  "can, and next time use a longer lease or extend it before it expires",
+                  code=Status.STALE.name,
                   outcomes=receipt_objects(receipts, outcomes))
 
 
@@ -123,26 +126,31 @@ def _delay(text: str) -> float | None:
     return None if text == "backoff" else time("delay_ms_max")(text)
 
 
-_STALE = "that lease has ended"
+_STALE = "the receipt is stale"
 _KEY = (IDEMPOTENCY_KEY,)
 ROUTES = (
-    Route("POST", "/queues/{queue}/take", take, "take the first message out, for good",
-          {200: Answer("the message, and its id in the header", ANY_BYTES | as_json(
-              listed("Message")), ("Message-Id",)), 204: "nothing came"}, (WAIT, COUNT), _KEY,
+    Route("POST", "/queues/{queue}/take", take, "dequeue the next message",
+          {200: Answer("the message, with its id in the header `Message-Id`", ANY_BYTES | as_json(
+              listed("Message")), ("Message-Id",)), 204: "no message is "
+           "ready"}, (WAIT, COUNT), _KEY,
           takes=True),
-    Route("POST", "/queues/{queue}/lease", lease, "take it for a time; it comes back then, unless "
-          "it is acknowledged",
-          {200: Answer("the message, and its receipt in the header", ANY_BYTES | as_json(
-              listed("LeasedMessage")), ("Receipt", "Message-Id")), 204: "nothing came"},
+    Route("POST", "/queues/{queue}/lease", lease,
+          "lease the next message; it is redelivered unless it is acknowledged in time",
+          {200: Answer("the message, with its receipt in the header `Receipt`", ANY_BYTES | as_json(
+              listed("LeasedMessage")), ("Receipt", "Message-Id")), 204: "no message is ready"},
           (SECONDS, WAIT, COUNT,
-           Parameter("consumer", short, "who takes it, for others to see", SHORT)), _KEY),
-    Route("POST", "/ack/{receipts}", ack, "it is done with, and gone", {204: "done", 410: _STALE},
+           Parameter("consumer", short,
+                     "name of the consumer, shown in lists of leases", SHORT)), _KEY),
+    Route("POST", "/ack/{receipts}", ack,
+          "acknowledge leased messages, which deletes them", {204: "success", 410: _STALE},
           headers=_KEY),
-    Route("POST", "/nack/{receipts}", nack, "it is to come back",
-          {204: "done", 410: _STALE},
-          (Parameter("delay", _delay, "it can be taken only after so long; `backoff`: after that "
-                     "of the queue", {"anyOf": [seconds("delay_ms_max"), {"const": "backoff"}]}),
-           Parameter("reason", reason_text, "why, for the message's history")), _KEY),
-    Route("POST", "/extend/{receipts}", extend, "its lease is to end later",
-          {204: "done", 410: _STALE}, (SECONDS,), _KEY),
+    Route("POST", "/nack/{receipts}", nack, "return leased messages to their queue",
+          {204: "success", 410: _STALE},
+          (Parameter("delay", _delay, "time before the message is redelivered, or `backoff` to use "
+                     "the queue's backoff",
+                     {"anyOf": [seconds("delay_ms_max"), {"const": "backoff"}]}),
+           Parameter("reason", reason_text,
+                     "reason for the failure, stored in the message's history")), _KEY),
+    Route("POST", "/extend/{receipts}", extend, "extend leases",
+          {204: "success", 410: _STALE}, (SECONDS,), _KEY),
 )

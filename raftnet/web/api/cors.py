@@ -41,5 +41,5 @@ def check_readable(request: Request) -> None:
     removing messages."""
     headers = request.headers
     if headers.get("sec-fetch-mode") == "no-cors" and headers.get("sec-fetch-site") == "same-site":
-        raise Problem(403, 'the browser hides the answer to a request with mode "no-cors", so the '
-                      "messages would be lost: leave that option out")
+        raise Problem(403, 'the browser hides the response to a request with mode "no-cors", so '
+                      "the messages would be lost: remove that option")

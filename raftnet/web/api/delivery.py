@@ -57,8 +57,8 @@ class Delivery:
     def _extend(self) -> None:
         if self._extending is None or self._extending.done():       # else there is no leader
             self._extending = asyncio.create_task(_settle(
-                lambda: self._acks.client.extend(self._messages, LEASE_S), "a slow client may get "
-                "a message that others get again"))
+                lambda: self._acks.client.extend(self._messages, LEASE_S), "cannot extend the "
+                "leases for a slow client, so its messages may be delivered twice"))
         self._wait()
 
     async def told(self, arrived: bool) -> None:
@@ -97,7 +97,7 @@ class Acks:
         waiting, self._waiting = self._waiting, []
         if waiting:
             self._start(_settle(lambda: self.client.ack(waiting),
-                                "messages were taken, and may come again"))
+                                "cannot acknowledge dequeued messages, so they may be redelivered"))
 
     def _start(self, settling: Coroutine[None, None, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(settling)
@@ -110,7 +110,7 @@ class Acks:
         process that stops waits for it."""
         await asyncio.shield(self._start(_settle(
             lambda: self.client.nack(messages, 0.0, _GONE),
-            "messages come back only when their leases end", may_be_stale=True)))
+            "cannot return messages to their queue before their leases expire", may_be_stale=True)))
 
     async def send(self) -> None:
         """Send the pending acknowledgements, so that they precede all later commands."""

@@ -46,8 +46,8 @@ async def enqueue(call: Call) -> Response:
         return await _enqueue_lines(call, options, dedup)
     if not call.has_body:
         path = request.path
-        raise Problem(400, f"the message is missing: POST {path} puts its body into the queue, POST"
-                      f" {path}/take takes a message out (an empty one is put in by curl -d '')")
+        raise Problem(400, f"the request has no body: POST {path} enqueues its body (curl -d '' "
+                      f"for an empty message); to dequeue, use POST {path}/take")
     acks = call.service.acks
     may_get_room = bool(acks.in_flight) and not call.has_key
     try:
@@ -100,7 +100,7 @@ async def _enqueue_lines(call: Call, options: tuple[int, float, float],
                 ids.append(found)
     except RaftnetError as error:
         count = len(ids) - ids.count(None)
-        error.args = (f"{count} lines are enqueued, as `ids` says; of those behind: {error}",)
+        error.args = (f"{count} lines were enqueued (see `ids`), then an error occurred: {error}",)
         problem = problem_of(error)
         problem.more["ids"] = ids
         raise problem from error
@@ -109,8 +109,8 @@ async def _enqueue_lines(call: Call, options: tuple[int, float, float],
             return await asyncio.to_thread(_enqueued, call, ids)    # type: ignore[arg-type]
         return _enqueued(call, ids)         # type: ignore[arg-type]
     line = ids.index(None) + 1
-    text = (f"{ids.count(None)} of {len(ids)} lines are not enqueued, those with null in `ids`; "
-            f"the first is line {line}: {refusal}")
+    text = (f"{ids.count(None)} of {len(ids)} lines were not enqueued (null in `ids`); the first "
+            f"is line {line}: {refusal}")
     refusal.args = (text,)
     problem = problem_of(refusal)
     problem.more["ids"] = ids
@@ -143,12 +143,13 @@ def _check_lines(call: Call, body: bytes) -> None:
     """Raises Problem or RefusedError where one of them can't be a message, before any is enqueued.
     """
     if not call.has_body:
-        raise Problem(400, "the messages are missing: the body has one in each line")
+        raise Problem(400, "the request has no body: send one message per line")
     if body and b"\n" not in body and call.request.headers.get("content-type") == _FORM:
-        raise Problem(400, "no line of the body has an end: curl -d @FILE drops them, take "
-                      "--data-binary @FILE (or leave out lines, for one message)")
+        raise Problem(400, "the body has no line breaks, which curl -d @FILE removes: use "
+                      "--data-binary @FILE, or omit ?lines to send a single message")
     if body.count(b"\n") > LINES_MAX:
-        raise Problem(413, f"at most {LINES_MAX} lines at once: send the rest after these",
+        raise Problem(413,
+                      f"the body has more than {LINES_MAX} lines: split it into several requests",
                       code=Status.LIMIT.name, limit="lines")
     if call.has_key:            # all of them travel in one command, each with its length
         check_request_bytes(len(body) + _LENGTH_BYTES * body.count(b"\n"))
@@ -158,29 +159,31 @@ def _check_lines(call: Call, body: bytes) -> None:
         if end < 0:
             place = body.count(b"\n", 0, start) + 1
             raise RefusedError(
-                ErrorCode.TOO_LARGE, f"line {place} has more than the "
-                f"{_MESSAGE_BYTES_MAX} bytes of a message: nothing was enqueued",
+                ErrorCode.TOO_LARGE, f"line {place} is longer than the maximum message size of "
+                f"{_MESSAGE_BYTES_MAX} bytes: nothing was enqueued",
                 status=Status.LIMIT, limit="message_bytes_max")
         start = end + 1
 
 
 def _dedup(text: str) -> bytes:
     if not text:
-        raise MalformedError("an id of the message is needed: dedup=order-17")
+        raise MalformedError("expected a deduplication id, such as dedup=order-17")
     return short(text)
 
 
 ROUTES = (
-    Route("POST", "/queues/{queue}", enqueue, "put the body into the queue, as a message",
-          {201: Answer("the id", LINES | as_json(ref("Enqueued"))),
-           200: Answer("nothing was added: the id of the message that had the same `dedup`",
+    Route("POST", "/queues/{queue}", enqueue, "enqueue the body as a message",
+          {201: Answer("the id of the new message", LINES | as_json(ref("Enqueued"))),
+           200: Answer("duplicate, not enqueued: the id of the earlier message with the same "
+                       "`dedup`",
                        LINES | as_json(ref("Enqueued")))},
           (PRIORITY, DELAY, TTL,
-           Parameter("dedup", _dedup, "an id of yours: what is sent again with it, within the "
-                     "queue's window of 5 minutes, adds nothing", SHORT | {"minLength": 1}),
-           Parameter("lines", flag, "each line of the body is a message by itself",
+           Parameter("dedup", _dedup, "deduplication id: a message with the same id is not "
+                     "enqueued again within the queue's `dedup-window` (default: 5 minutes)",
+                     SHORT | {"minLength": 1}),
+           Parameter("lines", flag, "enqueue each line of the body as a separate message",
                      {"type": "boolean"}, LINES_BYTES_MAX),
            Parameter("raw", flag, "with `lines`: keep every byte between two line feeds",
                      {"type": "boolean"})),
-          headers=(IDEMPOTENCY_KEY,), body="the message; any bytes"),
+          headers=(IDEMPOTENCY_KEY,), body="the message (any bytes)"),
 )

@@ -58,13 +58,13 @@ async def get_key(call: Call) -> Response:
     if node is not None:
         headers[nodes.APPLIED_INDEX] = str(state.seen)
     if item is not None and wanted is not None and not state.is_among(wanted):
-        raise Problem(412, f"the key has version {item.version}, which {_IF_MATCH} does not name",
+        raise Problem(412, f"the key has version {item.version}, which does not match {_IF_MATCH}",
                       headers, code=Status.CONFLICT.name, version=item.version)
     if known is not None and state.is_among(known):
         return Response(304, headers=headers)
     if item is None:
-        raise Problem(404, f"there is no key {answers.name_text(key, '/')}; with ?wait=60 the "
-                      "answer comes once it is there", headers)
+        raise Problem(404, f"there is no key {answers.name_text(key, '/')}; add ?wait=60 to wait "
+                      "for it", headers)
     if not call.wants_json:
         return answers.value(item.value, headers)
     left_ms = None
@@ -115,8 +115,8 @@ async def _time_left_ms(call: Call, key: bytes, item: KeyItem) -> int | None:
 async def put_key(call: Call) -> Response:
     """Set the key to the request body."""
     if not call.has_body:
-        raise Problem(400, "the value is missing: it is the body, as curl -X PUT -d blue sends it "
-                      "(an empty one: -d '')")
+        raise Problem(400, "the request has no body: send the value as in curl -X PUT -d blue (-d "
+                      "'' for an empty value)")
     condition = await _condition(call)
     version = await call.client.kv_put(call.names["key"], call.request.body,
                                        call.given.get("ttl", 0.0), condition)
@@ -141,11 +141,11 @@ async def _condition(call: Call) -> Condition:
     if none_match is None:
         return found
     if none_match != "*" or call.request.method != "PUT":
-        raise Problem(400, f"{_IF_NONE_MATCH}: only a PUT takes it here, and as *, for a key that "
-                      "is to be absent")
+        raise Problem(400, f"the only write that supports {_IF_NONE_MATCH} is a PUT with the value "
+                      "*, which requires that the key does not exist")
     if found not in (NO_CONDITION, ABSENT):
-        raise Problem(412, f"no key is there ({_IF_MATCH}) and absent ({_IF_NONE_MATCH}): leave "
-                      "one of these headers out")
+        raise Problem(412, f"a key cannot both exist ({_IF_MATCH}) and not exist "
+                      f"({_IF_NONE_MATCH}): remove one of these headers")
     return ABSENT
 
 
@@ -155,8 +155,7 @@ async def _matching(call: Call, text: str) -> Condition:
     tags = (_VERSION.fullmatch(tag.strip()) for tag in text.split(","))
     versions = [int(tag[2]) for tag in tags if tag is not None and int(tag[2]) <= U64_MAX]
     if not versions:
-        raise Problem(400, f"{_IF_MATCH}: a version is needed, as the ETag of an answer has it, "
-                      f'or *: {_IF_MATCH}: "7"')
+        raise Problem(400, f'{_IF_MATCH} must be * or a version from an ETag, such as "7"')
     version = versions[0]
     if len(versions) > 1:
         # A command has one condition, so choose the current version. The command checks it again.
@@ -209,22 +208,23 @@ async def _lines(pages: AsyncIterator[list[tuple[bytes, int, bytes]]]) -> AsyncG
         yield "".join([f"{answers.name_text(key, '/')}\n" for key, _, _ in page]).encode()
 
 
-_CONFLICT = "the key has another version, which `version` and the ETag tell"
+_CONFLICT = "version mismatch: `version` and the ETag hold the current version"
 _CHANGED = Answer("the new version", LINES | as_json(ref("Version")), ("ETag",))
 ROUTES = (
-    Route("GET", "/kv/{key*}", get_key, "its value, and its version as ETag",
+    Route("GET", "/kv/{key*}", get_key, "get a key's value, with its version as the ETag",
           {200: Answer("the value", ANY_BYTES | as_json(ref("KeyState")),
                        ("ETag", nodes.APPLIED_INDEX)),
-           304: Answer("it still has the version of If-None-Match", headers=("ETag",)),
-           404: "it is absent", 412: _CONFLICT},
+           304: Answer("the version still matches If-None-Match", headers=("ETag",)),
+           404: "the key does not exist", 412: _CONFLICT},
           (WAIT, nodes.NODE), (_IF_MATCH, _IF_NONE_MATCH)),
-    Route("PUT", "/kv/{key*}", put_key, "set it to the body", {200: _CHANGED, 412: _CONFLICT},
-          (TTL,), (_IF_MATCH, _IF_NONE_MATCH, IDEMPOTENCY_KEY), "the value; any bytes"),
-    Route("DELETE", "/kv/{key*}", delete_key, "remove it",
-          {204: "done", 404: "it was absent", 412: _CONFLICT},
+    Route("PUT", "/kv/{key*}", put_key,
+          "set a key's value to the body", {200: _CHANGED, 412: _CONFLICT},
+          (TTL,), (_IF_MATCH, _IF_NONE_MATCH, IDEMPOTENCY_KEY), "the value (any bytes)"),
+    Route("DELETE", "/kv/{key*}", delete_key, "delete a key",
+          {204: "success", 404: "the key does not exist", 412: _CONFLICT},
           headers=(_IF_MATCH, IDEMPOTENCY_KEY)),
-    Route("GET", "/kv/", list_keys, "all keys, in byte order",
-          {200: Answer("a key per line; as JSON with their values",
+    Route("GET", "/kv/", list_keys, "list keys in byte order",
+          {200: Answer("one key per line; JSON includes the values",
                        LINES | as_json(listed("Key")))},
           (PREFIX, AFTER, LIMIT)),
 )

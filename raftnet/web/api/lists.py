@@ -35,10 +35,10 @@ def _data_bytes(outcome: Any) -> int:
 
 
 ROUTES = (
-    Route("POST", "/execute", execute, "do all operations of a list, or none",
+    Route("POST", "/execute", execute, "run a transaction",
           {200: Answer("a result for each operation", as_json(listed("Result"))),
-           409: "nothing was done: a condition does not hold, or an operation is refused"},
-          body='operations in JSON, as [{"enqueue": "jobs", "messages": ["x"]}]',
+           409: "nothing was changed, because a condition failed or an operation was refused"},
+          body='the operations as JSON, such as [{"enqueue": "jobs", "messages": ["x"]}]',
           body_bytes_max=JSON_BYTES_MAX, body_schema=ref("Execute"),
           headers=(IDEMPOTENCY_KEY,)),
 )

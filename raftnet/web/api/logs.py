@@ -61,9 +61,9 @@ async def _objects(entries: AsyncIterator[Entry]) -> AsyncIterator[list[dict[str
 
 
 ROUTES = (
-    Route("GET", "/log", read_log, "what the cluster has done, a command per line",
-          {200: Answer("INDEX.N TERM COMMAND, for each command of each entry",
+    Route("GET", "/log", read_log, "read the committed commands in the replicated log",
+          {200: Answer("one line per command: INDEX.N TERM COMMAND",
                        LINES | as_json(listed("LoggedCommand")))},
-          (Parameter("from", _positive, "begin with this entry", _NUMBER),
-           Parameter("limit", _positive, "at most so many entries", _NUMBER), nodes.NODE)),
+          (Parameter("from", _positive, "index of the first log entry to return", _NUMBER),
+           Parameter("limit", _positive, "maximum number of log entries", _NUMBER), nodes.NODE)),
 )

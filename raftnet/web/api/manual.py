@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Route
 from raftnet.web.api.table import ROUTES
 
-_ROUTES = "| route | does | parameters | answers |\n|---|---|---|---|\n"
-_PARAMETERS = "| parameter | of | meaning |\n|---|---|---|\n"
+_ROUTES = "| route | description | parameters | responses |\n|---|---|---|---|\n"
+_PARAMETERS = "| parameter | routes | meaning |\n|---|---|---|\n"
 
 
 def tables(routes: Iterable[Route]) -> str:

@@ -47,17 +47,17 @@ async def _encoded(pieces: Iterator[str]) -> AsyncGenerator[bytes, None]:
 
 def _which_queues(text: str) -> str:
     if text != _ALL:
-        raise MalformedError(f"only {_ALL} can be asked for, not {text[:50]!a}")
+        raise MalformedError(f"expected {_ALL!r}, got {text[:50]!a}")
     return text
 
 
 ROUTES = (
-    Route("GET", "/status", status, "what is wrong, and how each node is",
-          {200: Answer("a report", LINES | as_json({"type": "object"}))}),
-    Route("GET", "/healthz", health, "whether a leader serves, within a second",
-          {200: Answer("it does", LINES), 503: Answer("it does not, and why", LINES)}),
-    Route("GET", "/metrics", metrics, "all metrics, for Prometheus",
-          {200: Answer("version 0.0.4 of its text format", LINES)},
-          (Parameter("queues", _which_queues, "all: each queue by its name, not only the 500 "
-                     "fullest", {"const": _ALL}),)),
+    Route("GET", "/status", status, "report the cluster's problems and the status of each node",
+          {200: Answer("the report", LINES | as_json({"type": "object"}))}),
+    Route("GET", "/healthz", health, "check within one second whether a leader is serving requests",
+          {200: Answer("healthy", LINES), 503: Answer("unhealthy, with the reason", LINES)}),
+    Route("GET", "/metrics", metrics, "get the metrics for Prometheus",
+          {200: Answer("the metrics in Prometheus text format 0.0.4", LINES)},
+          (Parameter("queues", _which_queues, "`all` reports every queue by name, not only the 500 "
+                     "with the most ready messages", {"const": _ALL}),)),
 )

@@ -9,7 +9,8 @@ from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Problem
 
 APPLIED_INDEX = "Applied-Index"
-NODE = Parameter("node", str.strip, "HOST:PORT of a node: what that one has, leader or not",
+NODE = Parameter("node", str.strip, "send the request to this node (HOST:PORT) instead of the "
+                 "leader; a read may be stale",
                  {"type": "string", "maxLength": 255})
 
 
@@ -22,6 +23,6 @@ async def chosen(call: Call) -> str | None:
     known = dict.fromkeys((*call.client.known_nodes,
                            *(member.address for member in report.view.members)))
     if address not in known:
-        raise Problem(404, f"node: {address[:100]!a} is no node of this cluster: choose one of "
+        raise Problem(404, f"node: {address[:100]!a} is not a node of this cluster: choose one of "
                       f"{', '.join(known)}")
     return address

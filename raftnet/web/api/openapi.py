@@ -16,10 +16,10 @@ from raftnet.web.api.schemas import COMPONENTS, ref
 _PROBLEM = {"application/problem+json": {"schema": ref("Problem")}}
 _NAME: Schema = {"type": "string", "minLength": 1, "maxLength": WireConfig().queue_name_bytes_max}
 _PARTS: dict[str, tuple[str, Schema]] = {
-    "queue": ("1 to 255 bytes, any of them; a slash as %2F", _NAME),
-    "key": ("1 to 255 bytes, any of them; a slash may stand as it is", _NAME),
+    "queue": ("the queue name, 1 to 255 arbitrary bytes; write a slash as %2F", _NAME),
+    "key": ("the key, 1 to 255 arbitrary bytes; slashes need no escaping", _NAME),
     "address": ("HOST:PORT of a node", {"type": "string", "maxLength": 255}),
-    "receipts": ("ID:DELIVERY, as a lease gives it; several with commas between them",
+    "receipts": ("one or more receipts (ID:DELIVERY) from a lease, separated by commas",
                  {"type": "string",
                   "pattern": r"^[0-9]{1,18}:[0-9]{1,18}(,[0-9]{1,18}:[0-9]{1,18}){0,99}$"})}
 _NONE, _ONLY_NEW = "If-None-Match", "If-None-Match of a PUT"
@@ -27,27 +27,30 @@ _MATCH, _MATCH_READ = "If-Match", "If-Match of a GET"
 _TAG = r'(W/)?("[0-9]{1,18}"|[0-9]{1,18})'
 _BY_METHOD = {(_NONE, "PUT"): _ONLY_NEW, (_MATCH, "GET"): _MATCH_READ}
 _HEADERS: dict[str, tuple[str, Schema]] = {
-    _MATCH: ("change the key only if it has one of these versions; *: if it exists",
+    _MATCH: ("change the key only if it has one of these versions; * matches any existing key",
              {"type": "string", "pattern": rf"^({_TAG}(, ?{_TAG})*|\*)$"}),
     _MATCH_READ: ("return the value only if it has one of these versions", {"type": "string"}),
-    _NONE: ("the version that is known: the value comes only where it is another one",
+    _NONE: ("the version that the client already has; the value is returned only if its version "
+            "differs",
             {"type": "string"}),
-    _ONLY_NEW: ("do it only where the key is absent", {"const": "*"}),
-    IDEMPOTENCY_KEY: ("what is sent again with the same key is not done twice",
+    _ONLY_NEW: ("set the key only if it does not exist", {"const": "*"}),
+    IDEMPOTENCY_KEY: ("a request that is retried with the same key is executed only once",
                       {"type": "string", "maxLength": once.KEY_CHARACTERS_MAX,
                        "pattern": f"^({once.QUOTED.pattern}|{once.PLAIN.pattern})$"}),
-    "Last-Event-ID": ("go on behind that event", {"type": "string", "pattern": r"^\d{1,18}\.\d+$"})}
+    "Last-Event-ID": ("resume after the event with this id",
+                      {"type": "string", "pattern": r"^\d{1,18}\.\d+$"})}
 _GIVEN: dict[str, tuple[str, Schema]] = {
-    "ETag": ('the key\'s version, in quotes; "0": it is absent', {"type": "string"}),
-    "Receipt": ("for /ack, /nack and /extend; of more than 100 messages it is not there",
+    "ETag": ("the key's version, in quotes; \"0\" if the key does not exist", {"type": "string"}),
+    "Receipt": ("the receipts for /ack, /nack and /extend; omitted if there are more than 100 "
+                "messages",
                 {"type": "string"}),
     "Message-Id": ("", {"type": "integer"}),
-    "Applied-Index": ("the log entry up to which that node had seen everything",
+    "Applied-Index": ("index of the last log entry that the node had applied",
                       {"type": "integer"})}
 _SCHEMES: dict[str, Schema] = {
     "bearer": {"type": "http", "scheme": "bearer", "description": "a token of the cluster"},
     "basic": {"type": "http", "scheme": "basic",
-              "description": "any name, and a token as the password"}}
+              "description": "any user name, with a token as the password"}}
 
 
 def document(routes: Iterable[Route], has_tokens: bool = False) -> dict[str, Any]:
@@ -59,7 +62,7 @@ def document(routes: Iterable[Route], has_tokens: bool = False) -> dict[str, Any
     components = {"schemas": COMPONENTS} | ({"securitySchemes": _SCHEMES} if has_tokens else {})
     return {"openapi": "3.1.0",
             "info": {"title": "raftnet", "version": VERSION, "description":
-                     "Queues, and keys with their values, that a cluster keeps."},
+                     "A replicated message queue and key-value store."},
             "paths": paths, "components": components}
 
 
@@ -68,8 +71,8 @@ def _security(route: Route) -> dict[str, Any]:
         return {"security": []}
     role, allows_prefix = rights.RULES[f"{route.method} {route.path}"]
     return {"security": [{name: []} for name in _SCHEMES],
-            "description": f"Needs a token with at least the role {role.name.lower()}"
-            + ("." if allows_prefix else ", and without a prefix.")}
+            "description": f"Requires a token with at least the {role.name.lower()} role"
+            + ("." if allows_prefix else " and no prefix.")}
 
 
 def _operation(route: Route) -> dict[str, Any]:
@@ -78,7 +81,7 @@ def _operation(route: Route) -> dict[str, Any]:
         "parameters": [*_parts(route), *map(_parameter, route.parameters), *_headers(route)],
         "responses": {str(status): _answer(status, answer)
                       for status, answer in sorted(route.answers.items())}
-        | {"default": {"description": "it was refused, or failed", "content": _PROBLEM}}}
+        | {"default": {"description": "the request was refused or failed", "content": _PROBLEM}}}
     if route.body:
         content = ({"application/json": {"schema": route.body_schema}} if route.body_schema else
                    {"application/octet-stream": {}, "text/plain": {}})

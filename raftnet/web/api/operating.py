@@ -50,7 +50,7 @@ async def remove(call: Call) -> Response:
 async def transfer(call: Call) -> Response:
     """Transfer the leadership to the named voter."""
     if "to" not in call.given:
-        raise Problem(400, "say who is to lead: ?to=HOST:PORT")
+        raise Problem(400, "the new leader is missing: add ?to=HOST:PORT")
     return answers.line((await call.client.transfer(call.given["to"])).text)
 
 
@@ -65,19 +65,26 @@ def _line(text: str) -> dict[int, Answer | str]:
 
 
 ROUTES = (
-    Route("POST", "/queues/{queue}/redrive", redrive, "send the dead letters in this queue back "
-          "to where they came from", _line("how many"),
-          (Parameter("to", str, "all to this queue instead", SHORT),
-           Parameter("limit", _number, "at most so many, the first", _NUMBER),
-           Parameter("ids", _ids, "only the messages with these ids: 3,17", _IDS))),
-    Route("PUT", "/cluster/members/{address}", add, "take in the node that runs there and is empty",
-          _line("what is done now; it votes once it has caught up"),
-          (Parameter("learner", str, "without a vote, for good"),)),
-    Route("DELETE", "/cluster/members/{address}", remove, "remove a node for good",
-          _line("what was done")),
-    Route("POST", "/cluster/leader", transfer, "hand the leadership over", _line("what was done"),
-          (Parameter("to", read_address, "to this voter", _ADDRESS),)),
-    Route("POST", "/cluster/snapshot", snapshot, "have a snapshot made",
-          _line("the log entry up to which it holds everything"),
+    Route("POST", "/queues/{queue}/redrive", redrive,
+          "move the dead letters in this queue back to their original queues", _line("the number "
+                                                                                     "of messages "
+                                                                                     "moved"),
+          (Parameter("to", str, "move the messages to this queue instead", SHORT),
+           Parameter("limit", _number,
+                     "maximum number of messages to move, from the front of the queue", _NUMBER),
+           Parameter("ids", _ids, "move only the messages with these ids, such as `3,17`", _IDS))),
+    Route("PUT", "/cluster/members/{address}", add,
+          "add the node at this address, which must be running with an empty data directory",
+          _line("a summary of the change; the node becomes a voter once it has caught up"),
+          (Parameter("learner", str, "add the node as a permanent learner, which never votes"),)),
+    Route("DELETE", "/cluster/members/{address}", remove, "remove a node permanently",
+          _line("a summary of the change")),
+    Route("POST", "/cluster/leader", transfer,
+          "transfer the leadership to another node", _line("a summary of the "
+                                                                                 "change"),
+          (Parameter("to", read_address,
+                     "address of the voter that becomes the leader", _ADDRESS),)),
+    Route("POST", "/cluster/snapshot", snapshot, "take a snapshot",
+          _line("the index of the last log entry in the snapshot"),
           (nodes.NODE,)),
 )

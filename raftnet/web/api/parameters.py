@@ -52,7 +52,7 @@ def number(limit: str) -> Callable[[str], int]:
     def read(text: str) -> int:
         found = read_whole(text)
         if found is None:
-            raise MalformedError(f"{text[:50]!r} is not a whole number")
+            raise MalformedError(f"expected a whole number, got {text[:50]!r}")
         if not 1 <= found <= most:
             raise _over(text, limit)
         return found
@@ -69,7 +69,7 @@ def positive(most: int) -> Callable[[str], int]:
     def read(text: str) -> int:
         found = read_whole(text)
         if found is None or not 1 <= found <= most:
-            raise MalformedError(f"{text[:50]!a} is not a whole number from 1 on")
+            raise MalformedError(f"expected a whole number from 1 to {most}, got {text[:50]!a}")
         return found
     return read
 
@@ -78,7 +78,7 @@ def flag(text: str) -> bool:
     """Parse a boolean: `?lines`, `?lines=1` and `?lines=true` are all true."""
     word = text.strip().lower()
     if word not in (*_TRUE, *_FALSE):
-        raise MalformedError(f"{text[:50]!r} is neither true nor false")
+        raise MalformedError(f"expected true or false, got {text[:50]!r}")
     return word in _TRUE
 
 
@@ -89,22 +89,26 @@ def _priority(text: str) -> int:
 
 def short(text: str) -> bytes:
     """Encode a text of at most 255 bytes."""
-    return short_text(text, "it is too long")
+    return short_text(text, "the value")
 
 
 SHORT: dict[str, Any] = {"type": "string", "maxLength": _TEXT_MAX}
 
-PRIORITY = Parameter("priority", _priority, "higher ones come first, 0 to 7",
+PRIORITY = Parameter("priority", _priority,
+                     "priority from 0 to 7; higher priorities are delivered first",
                      {"type": "integer", "minimum": 0, "maximum": _LIMITS.priorities - 1})
-DELAY = Parameter("delay", time("delay_ms_max"), "it can be taken only after so long",
+DELAY = Parameter("delay", time("delay_ms_max"), "time before the message can be delivered",
                   seconds("delay_ms_max"))
-TTL = Parameter("ttl", time("ttl_ms_max"), "it vanishes after so long", seconds("ttl_ms_max"))
-WAIT = Parameter("wait", time("wait_ms_max"), "wait so long for something to come, or to change",
+TTL = Parameter("ttl", time("ttl_ms_max"),
+                "time to live, after which the message or key expires", seconds("ttl_ms_max"))
+WAIT = Parameter("wait", time("wait_ms_max"),
+                 "maximum time to wait for a message, or for the key to appear or change",
                  seconds("wait_ms_max"))
-COUNT = Parameter("count", number("dequeue_count_max"), "take up to so many; above 1 they come as "
-                  "a JSON list", numbers("dequeue_count_max"))
-SECONDS = Parameter("seconds", time("lease_ms_max"), "how long the lease lasts, at first 30",
+COUNT = Parameter("count", number("dequeue_count_max"), "maximum number of messages; if above 1, "
+                  "the response is a JSON list", numbers("dequeue_count_max"))
+SECONDS = Parameter("seconds", time("lease_ms_max"), "duration of the lease (default: 30 s)",
                     seconds("lease_ms_max"))
-PREFIX = Parameter("prefix", short, "only names that begin so", SHORT)
-AFTER = Parameter("after", short, "only names behind this one", SHORT)
-LIMIT = Parameter("limit", number("list_count_max"), "at most so many", numbers("list_count_max"))
+PREFIX = Parameter("prefix", short, "only names that start with this prefix", SHORT)
+AFTER = Parameter("after", short, "only names that sort after this name", SHORT)
+LIMIT = Parameter("limit", number("list_count_max"),
+                  "maximum number of results", numbers("list_count_max"))

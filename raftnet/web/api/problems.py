@@ -77,7 +77,9 @@ def _of_state(error: StateRefusedError) -> Problem:
 
 def _of_no_answer(error: NoAnswerError, has_key: bool) -> Problem:
     if error.known:
-        return Problem(_UNAVAILABLE, f"{error}: try again", RETRY)
-    advice = ("send it again with the same Idempotency-Key: it is not done twice" if has_key else
-              "look before you send it again; with an Idempotency-Key nothing can happen twice")
-    return Problem(_UNKNOWN_OUTCOME, f"{error}: {advice}", outcome="unknown")
+        return Problem(_UNAVAILABLE, f"{error}; retry later", RETRY)
+    advice = ("retry with the same Idempotency-Key, and the request will not be executed "
+              "twice" if has_key else
+              "check whether the request took effect before you retry; an Idempotency-Key makes "
+              "retries safe")
+    return Problem(_UNKNOWN_OUTCOME, f"{error}; {advice}", outcome="unknown")

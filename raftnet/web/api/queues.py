@@ -54,7 +54,7 @@ async def describe_queue(call: Call) -> Response:
 def check_another(call: Call, name: object) -> None:
     """Raise Problem if the destination for dead letters is the queue itself."""
     if isinstance(name, str) and name == call.queue.name:
-        raise Problem(422, "a queue's dead letters go to another queue: name that one")
+        raise Problem(422, "a queue cannot send dead letters to itself: name a different queue")
 
 
 async def configure_queue(call: Call) -> Response:
@@ -62,8 +62,8 @@ async def configure_queue(call: Call) -> Response:
     try:
         document = await read_document(call)
     except MalformedError as error:         # perhaps from `curl -T FILE`, which sends a PUT
-        raise MalformedError(f"{error}; PUT changes the queue's settings, and POST puts a message "
-                             "into it") from error
+        raise MalformedError(f"{error}; PUT changes the queue's settings; to enqueue a message, "
+                             "use POST") from error
     settings = _settings(document)
     check_another(call, settings.get("dead_letter"))
     name = call.queue.name
@@ -75,7 +75,7 @@ async def configure_queue(call: Call) -> Response:
 def _settings(document: object) -> dict[str, Any]:
     """Parse the settings. The names in a description are accepted too: `ttl_ms` for `ttl`."""
     if not isinstance(document, JsonObject) or not document:
-        raise MalformedError('an object with settings is needed, as {"max_messages": 1000}')
+        raise MalformedError('expected a JSON object with settings, such as {"max_messages": 1000}')
     if document.twice is not None:
         raise MalformedError(f'"{document.twice}" is given twice')
     found: dict[str, Any] = {}
@@ -84,7 +84,7 @@ def _settings(document: object) -> dict[str, Any]:
         if name.endswith("_ms") and type(value) in (int, float):
             name, value = name.removesuffix("_ms"), value / 1000
         if name in found:
-            raise MalformedError(f'"{name}" is given twice, by two of its names')
+            raise MalformedError(f'"{name}" is given twice, under two of its names')
         found[name] = "" if value is None and name == "dead_letter" else value
     return found
 
@@ -94,7 +94,8 @@ async def delete_queue(call: Call) -> Response:
     await call.service.acks.settled()
     if await call.queue.delete():
         return Response(204)
-    raise Problem(404, "there is no such queue: it is there while it holds messages or settings")
+    raise Problem(404,
+                  "there is no such queue: a queue exists only while it has messages or settings")
 
 
 async def purge_queue(call: Call) -> Response:
@@ -153,23 +154,26 @@ def _peeked(text: str) -> int:
 
 _ABSENT = "there is no such queue"
 ROUTES = (
-    Route("GET", "/queues/{queue}", describe_queue, "what it holds, and its settings",
-          {200: Answer("lines of name and value; with `peek` a list of messages",
+    Route("GET", "/queues/{queue}", describe_queue, "get a queue's message counts and settings",
+          {200: Answer("one name and value per line; with `peek`, a list of messages",
                        LINES | as_json({"anyOf": [ref("Queue"), listed("Message")]}))},
-          (Parameter("peek", _peeked, f"show the first messages and leave them there, "
-                     f"{_PEEKED} if no number is given", numbers("dequeue_count_max")),)),
-    Route("PUT", "/queues/{queue}", configure_queue, "change settings",
-          {200: Answer("those that were changed", as_json(ref("Settings")))},
-          body="settings in JSON, as {\"max_messages\": 1000}", body_bytes_max=JSON_BYTES_MAX,
+          (Parameter("peek", _peeked, "return this many messages from the front of the queue "
+                     f"without removing them ({_PEEKED} if no number is given)",
+                     numbers("dequeue_count_max")),)),
+    Route("PUT", "/queues/{queue}", configure_queue, "change a queue's settings",
+          {200: Answer("the changed settings", as_json(ref("Settings")))},
+          body='the settings as JSON, such as {"max_messages": 1000, "ttl": "5m"}',
+          body_bytes_max=JSON_BYTES_MAX,
           body_schema=ref("GivenSettings"), headers=(IDEMPOTENCY_KEY,)),
-    Route("DELETE", "/queues/{queue}", delete_queue, "forget an empty queue",
-          {204: "done", 404: _ABSENT, 409: "it holds messages, or somebody waits"},
+    Route("DELETE", "/queues/{queue}", delete_queue, "delete an empty queue",
+          {204: "success", 404: _ABSENT, 409: "the queue has messages or waiting consumers"},
           headers=(IDEMPOTENCY_KEY,)),
-    Route("DELETE", "/queues/{queue}/messages", purge_queue, "remove all messages that nobody has",
-          {204: "done"}),
-    Route("GET", "/queues", list_queues, "all queues, in the order of their names",
-          {200: Answer("lines of name and number of ready messages",
+    Route("DELETE", "/queues/{queue}/messages", purge_queue,
+          "purge a queue: delete all messages that are not leased",
+          {204: "success"}),
+    Route("GET", "/queues", list_queues, "list queues, sorted by name",
+          {200: Answer("one line per queue, with its name and number of ready messages",
                        LINES | as_json(listed("ListedQueue")))},
-          (Parameter("search", short, "only names that have this in them", SHORT), PREFIX, AFTER,
+          (Parameter("search", short, "only names that contain this text", SHORT), PREFIX, AFTER,
            LIMIT)),
 )

@@ -44,13 +44,13 @@ def check(grant: Grant, method: str, path: str) -> None:
     """Raise Problem unless the grant allows the route with this method and path pattern."""
     rule = RULES.get(f"{method} {path}")
     if rule is None:
-        text = "no token may use this route, because it has no rule: report this as a bug"
+        text = "this route has no access rule, so no token can use it: report this as a bug"
     elif grant.role < rule.role:
-        text = (f"your token has the role {grant.role.name.lower()}: use one with the role "
-                f"{rule.role.name.lower()} for this")
+        text = (f"your token has the {grant.role.name.lower()} role, but this request needs the "
+                f"{rule.role.name.lower()} role")
     elif grant.prefix and not rule.allows_prefix:
-        text = (f"your token is limited to the prefix {printable(grant.prefix)!r}, and this shows "
-                "the whole cluster: use a token without a prefix")
+        text = (f"your token is limited to the prefix {printable(grant.prefix)!r}, but this route "
+                "covers the whole cluster: use a token without a prefix")
     else:
         return
     raise Problem(403, text, code=ErrorCode.FORBIDDEN.name)

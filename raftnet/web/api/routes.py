@@ -90,11 +90,12 @@ class Router:
                                      for name, part in match.groupdict().items()})
             allowed.append(route.method)
         if not allowed:
-            raise Problem(404, f"there is nothing at {_shown(request.path)}"
-                          f"{self._nearly(request.path)}: /openapi.json lists all paths")
+            raise Problem(404, f"unknown path {_shown(request.path)} (/openapi.json lists all "
+                          f"paths){self._nearly(request.path)}")
         methods = ", ".join(sorted({*allowed, *(["HEAD"] if "GET" in allowed else [])}))
-        raise Problem(405, f"{_shown(request.method)} does nothing at {_shown(request.path)}, which"
-                      f" takes {methods}{self._nearly(request.path, wanted)}", {"Allow": methods})
+        raise Problem(405, f"{_shown(request.method)} is not allowed for {_shown(request.path)}, "
+                      f"which accepts {methods}{self._nearly(request.path, wanted)}",
+                      {"Allow": methods})
 
     def _matches(self, path: str) -> Iterator[tuple[Route, re.Match[str]]]:
         for pattern, route in self._patterns.get(path.split("/", 2)[1] if path[:1] == "/" else "",
@@ -111,7 +112,7 @@ class Router:
                 len(route.words) == len(words) and route.words[:-1] == tuple(words[:-1])
                 and route.words[-1][:1] == "{" and method in ("", route.method)
                 for route in self.routes):
-            return "; a name is missing behind its last slash"
+            return "; a name is missing after the last slash"
         if method:
             return ""
         for other in (path.rstrip("/"), f"{path}/"):
@@ -157,10 +158,10 @@ def read_query(route: Route, query: str) -> dict[str, Any]:
         if name not in known:
             if route.method == "GET":
                 continue
-            raise Problem(400, f"there is no parameter {_shown(name)!r} here: it takes "
-                          f"{', '.join(known) or 'none'}{did_you_mean(name, known)}")
+            raise Problem(400, f"unknown parameter {_shown(name)!r}: this route accepts "
+                          f"{', '.join(known) or 'no parameters'}{did_you_mean(name, known)}")
         if name in given:
-            raise Problem(400, f"the parameter {name} is given twice: leave one out")
+            raise Problem(400, f"the parameter {name} is given twice: remove one")
         try:
             given[name] = known[name].read(value)
         except RaftnetError as error:

@@ -15,7 +15,7 @@ _NUMBER: dict[str, Any] = {"type": "integer", "minimum": 0}
 _U64: Schema = _NUMBER | {"maximum": U64_MAX}
 _TEXT: Schema = {"type": "string"}
 _BASE64: Schema = {"type": "string", "contentEncoding": "base64",
-                   "description": "all bytes, where they are no UTF-8"}
+                   "description": "the exact bytes; present only if they are not valid UTF-8"}
 _MAYBE_NUMBER: Schema = {"type": ["number", "null"]}
 _OUTCOMES = [outcome.name.lower() for outcome in Outcome]
 
@@ -40,7 +40,7 @@ def listed(name: str) -> dict[str, Any]:
 _MESSAGE = {"id": _NUMBER, "text": _TEXT, "base64": _BASE64}
 _VALUE = {"version": _NUMBER, "value": {"type": ["string", "null"]}, "value_base64": _BASE64}
 _KEY = {"key": _TEXT, "key_base64": _BASE64} | _VALUE
-_INDEX = {"index": _NUMBER | {"description": "the log entry up to which that was read"}}
+_INDEX = {"index": _NUMBER | {"description": "index of the last log entry that this read reflects"}}
 _SETTING: dict[str, Schema] = {
     setting.name.lower(): _NUMBER for setting in Setting if setting != Setting.DEAD_LETTER} | {
     "dead_letter": {"type": ["string", "null"]},
@@ -117,8 +117,8 @@ COMPONENTS: dict[str, Schema] = {
         ("id", "text", "receipt", "deliveries", "sent")),
     "Enqueued": record({
         "ids": {"type": "array", "items": _NUMBER},
-        "duplicates": {"type": "array", "items": _NUMBER, "description": "places in `ids`, from 0, "
-                       "of messages that were there before"}}, ("ids",)),
+        "duplicates": {"type": "array", "items": _NUMBER, "description": "zero-based positions in "
+                       "`ids` of the messages that were duplicates"}}, ("ids",)),
     "ListedQueue": record({"queue": _TEXT, "messages": _NUMBER, "queue_base64": _BASE64},
                           ("queue", "messages")),
     "Queue": record({"queue": _TEXT} | dict.fromkeys(Description._fields, _NUMBER) | {
@@ -138,18 +138,23 @@ COMPONENTS: dict[str, Schema] = {
     "Execute": {"anyOf": [ref("Operations"), _exactly(
         {"do": ref("Operations")}, {"when": listed("Condition") | {
             "maxItems": MachineConfig().conditions_max}})]},
-    "Result": {"type": "object", "description": "of one operation: `ids`, `messages`, `outcomes`, "
-               "`version`, `value`, `size`, `removed` or `absent`"},
+    "Result": {"type": "object", "description": "the result of one operation: `ids`, `messages`, "
+               "`outcomes`, `version`, `value`, `size`, `removed` or `absent`"},
     "Problem": record({
         "type": _TEXT, "title": _TEXT, "status": {"type": "integer"},
-        "detail": {"type": "string", "description": "one line that says what to do next"},
-        "code": {"type": "string", "description": "as protocol.md names errors and statuses"},
-        "position": _NUMBER | {"description": "of the condition or operation in its list, from 0"},
-        "limit": {"type": "string", "description": "the limit that is passed"},
-        "version": _NUMBER | {"description": "that the key has; 0: it is absent"},
-        "outcome": {"const": "unknown", "description": "it may have been done, or not"},
-        "ids": {"type": "array", "items": {"type": ["integer", "null"]}, "description": "of "
-                "?lines: null for a line that was refused"},
+        "detail": {"type": "string", "description": "one line that describes the error and what to "
+                   "do next"},
+        "code": {"type": "string", "description": "the name of the error or status, as listed in "
+                 "protocol.md"},
+        "position": _NUMBER | {"description": "zero-based position of the condition or operation "
+                               "that failed"},
+        "limit": {"type": "string", "description": "the name of the limit that was exceeded"},
+        "version": _NUMBER | {"description": "the key's current version; 0 if the key does not "
+                              "exist"},
+        "outcome": {"const": "unknown", "description": "the request may or may not have been "
+                    "executed"},
+        "ids": {"type": "array", "items": {"type": ["integer", "null"]}, "description": "with "
+                "?lines, the id of each line's message, or null if the line was refused"},
         "outcomes": {"type": "array", "items": record({
             "receipt": _TEXT, "outcome": {"enum": _OUTCOMES}})}},
         ("type", "title", "status", "detail")),
@@ -158,7 +163,8 @@ COMPONENTS: dict[str, Schema] = {
 # --- bodies of answers, by content type
 
 ANY_BYTES: Content = {
-    "text/plain": _TEXT, "application/octet-stream": {"description": "bytes that are no UTF-8"}}
+    "text/plain": _TEXT, "application/octet-stream": {"description": "data that is not valid "
+                                                      "UTF-8"}}
 LINES: Content = {"text/plain": _TEXT}
 
 

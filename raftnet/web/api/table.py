@@ -34,6 +34,6 @@ ROUTES: tuple[Route, ...] = (
     *enqueueing.ROUTES, *consuming.ROUTES, *queues.ROUTES, *keys.ROUTES, *lists.ROUTES,
     *changes.ROUTES, *logs.ROUTES, *monitoring.ROUTES,
     *operating.ROUTES,
-    Route("GET", "/openapi.json", describe_api, "this table for programs, as OpenAPI 3.1",
-          {200: Answer("the document", as_json({"type": "object"}))}),
+    Route("GET", "/openapi.json", describe_api, "get the OpenAPI 3.1 description of this API",
+          {200: Answer("the OpenAPI document", as_json({"type": "object"}))}),
 )

@@ -44,7 +44,7 @@ class Heads:
         headers = response.headers
         lines = "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
         if not lines.count("\n") == lines.count("\r") == len(headers):
-            raise ValueError(f"a header of the answer has a line end in it: {headers}")
+            raise ValueError(f"a response header contains a line break: {headers}")
         if length is not None and status not in _WITHOUT_BODY:
             ends = f"Content-Length: {length}\r\n{ends}"
         return f"{begin}{lines}{ends}\r\n".encode("latin-1")

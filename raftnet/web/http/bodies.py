@@ -110,10 +110,10 @@ def body_of(length: int, bytes_max: int) -> Body:
 def too_large(bytes_max: int) -> Problem:
     """For a body of more than that."""
     if not bytes_max:
-        return Problem(413, "this request takes no body: leave it out")
-    return Problem(413, f"the body is too large: this request takes at most {bytes_max} bytes")
+        return Problem(413, "this request must not have a body")
+    return Problem(413, f"the body is too large: the maximum for this request is {bytes_max} bytes")
 
 
 def _bad_chunk() -> Problem:
-    return Problem(400, "the chunks of the body can't be read: each is its length in hexadecimal "
-                   "digits, CR LF, as many bytes, and CR LF")
+    return Problem(400, "malformed chunked body: each chunk must be its length in hexadecimal, CR "
+                   "LF, the data, and CR LF")

@@ -27,8 +27,8 @@ class Phase(Enum):
     """What a connection waits for."""
 
     IDLE = "a request"
-    HEAD = "the rest of a head"
-    BODY = "the rest of a body"
+    HEAD = "the rest of the headers"
+    BODY = "the rest of the body"
     ANSWER = "an answer, and the client to read it"
     LEAVING = "the client to close"
 
@@ -152,7 +152,7 @@ class Connection(asyncio.BufferedProtocol):
         if self._room.now < self._deadline:
             return
         if self._phase in (_HEAD, _BODY):
-            self.refuse(Problem(408, f"{self._phase.value} of the request did not come in time"))
+            self.refuse(Problem(408, f"timed out waiting for {self._phase.value}"))
         else:
             self.give_way()
 
@@ -199,7 +199,8 @@ class Connection(asyncio.BufferedProtocol):
         except Problem as problem:
             refusal = problem
         except Exception:       # noqa: BLE001  # logged; the process goes on
-            _LOG.exception("%s %s could not be begun", head.request.method, head.request.path)
+            _LOG.exception("%s %s: cannot start handling the request",
+                           head.request.method, head.request.path)
             refusal = _fault()
         if refusal is not None:
             work = _refusing(refusal, self._room.limits.small_body_bytes)
@@ -317,10 +318,11 @@ class Connection(asyncio.BufferedProtocol):
             keeps = False                   # the client is gone, or the server stops
         except Problem as problem:          # within a body: the client sees that it has no end
             keeps = False
-            _LOG.warning("%s %s: the answer is cut: %s", request.method, request.path, problem)
+            _LOG.warning("%s %s: the response was cut short: %s",
+                         request.method, request.path, problem)
         except Exception:       # noqa: BLE001  # logged; the process goes on
             keeps = False
-            _LOG.exception("%s %s: the answer could not be written", request.method, request.path)
+            _LOG.exception("%s %s: cannot write the response", request.method, request.path)
             if not out.begun:
                 out.write(_fault().response(), head)
         self._task = None
@@ -349,11 +351,11 @@ class Connection(asyncio.BufferedProtocol):
         if self._room.is_stopping:
             if work.ends_with_client:
                 return _stopping()
-            return Problem(504, "this web process stopped before the answer came: what was asked "
-                           "for may have been done, or may still be", outcome="unknown")
+            return Problem(504, "this web process stopped before the cluster replied: the request "
+                           "may have been executed, or may still be", outcome="unknown")
         if self._out.ended:
             return _hung_up()
-        _LOG.error("a request was cancelled, neither by its client nor by the server")
+        _LOG.error("a request was cancelled unexpectedly, by neither the client nor the server")
         return _fault()
 
     def _go_on(self, keeps: bool) -> None:
@@ -416,18 +418,19 @@ def _refusing(problem: Problem, body_bytes_max: int) -> Work:
 
 
 def _incomplete() -> Problem:
-    return Problem(400, "the request ends in its middle: the client closed its side of the "
-                   "connection before all of it had come")
+    return Problem(400, "incomplete request: the client closed its side of the connection before "
+                   "sending the whole request")
 
 
 def _hung_up() -> Problem:
-    return Problem(400, "the client has closed its side of the connection, and this request ends "
-                   "with that: keep it open until the answer (nc without -N)")
+    return Problem(400, "the request was cancelled because the client closed its side of the "
+                   "connection: keep it open until the response arrives (nc without -N)")
 
 
 def _stopping() -> Problem:
-    return Problem(503, "this web process stops: ask again, or ask another one", RETRY)
+    return Problem(503, "this web process is shutting down: retry later, or use another web "
+                   "process", RETRY)
 
 
 def _fault() -> Problem:
-    return Problem(500, "this web process failed at that, and its log says why")
+    return Problem(500, "internal error: see the log of the web process")

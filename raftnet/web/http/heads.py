@@ -74,7 +74,7 @@ def read_head(data: bytes, limits: Limits) -> Head | None:
     path, _, query = target.partition("?")
     is_old = version == "HTTP/1.0"
     if "host" not in headers and not is_old:
-        raise Problem(400, "the request has no Host header, which HTTP/1.1 needs")
+        raise Problem(400, "the request has no Host header, which HTTP/1.1 requires")
     length = 0
     if "transfer-encoding" in headers:
         length = _check_chunked(headers, is_old)
@@ -94,10 +94,10 @@ def _check_unfinished(data: bytes, line_end: int, end: int, bytes_max: int) -> N
     _check_begin(data)
     if end >= 0 or len(data) > bytes_max + len(b"\r\n\r\n"):
         if not 0 <= line_end <= bytes_max:
-            raise Problem(414, f"the address is too long: a request's head has at most {bytes_max} "
-                          "bytes")
-        raise Problem(431, f"the headers are too long: a request's head has at most {bytes_max} "
-                      "bytes")
+            raise Problem(414, "the URL is too long: the request line and headers must fit in "
+                          f"{bytes_max} bytes")
+        raise Problem(431, "the headers are too long: the request line and headers must fit in "
+                      f"{bytes_max} bytes")
 
 
 def _check_begin(data: bytes) -> None:
@@ -107,10 +107,8 @@ def _check_begin(data: bytes) -> None:
 
 def _no_request(data: bytes) -> Problem:
     if data[0] == _TLS_HANDSHAKE:
-        return Problem(400, "this port speaks HTTP without encryption: write http:// instead of "
-                       "https://")
-    return Problem(400, "this port speaks HTTP, and that was no request of it: the first line is "
-                   "as GET /status HTTP/1.1")
+        return Problem(400, "this port serves plain HTTP: use http:// instead of https://")
+    return Problem(400, "not an HTTP request: expected a first line such as GET /status HTTP/1.1")
 
 
 def _check_version(version: str, data: bytes) -> None:
@@ -118,12 +116,12 @@ def _check_version(version: str, data: bytes) -> None:
     if match is None:
         raise _no_request(data)
     if match[1] != "1":
-        raise Problem(505, f"this port speaks HTTP/1.1, and not {version}")
+        raise Problem(505, f"{version} is not supported: use HTTP/1.1")
 
 
 def _control_characters() -> Problem:
-    return Problem(400, "the head of the request has control characters, or lines that end "
-                   "differently: end each with CR LF")
+    return Problem(400, "the request line or headers contain control characters or mixed line "
+                   "endings: end each line with CR LF")
 
 
 def _read_headers(data: bytes, mark: bytes, count_max: int) -> dict[str, str]:
@@ -144,7 +142,7 @@ def _read_headers(data: bytes, mark: bytes, count_max: int) -> dict[str, str]:
         value = value.strip(" \t")
         if key in headers:
             if key in _ONCE:
-                raise Problem(400, f"the header {name} is there twice")
+                raise Problem(400, f"the header {name} appears twice: send it only once")
             value = f"{headers[key]}, {value}"
         headers[key] = value
     return headers
@@ -152,8 +150,8 @@ def _read_headers(data: bytes, mark: bytes, count_max: int) -> dict[str, str]:
 
 def _unreadable(line: str, may_be_secret: bool) -> Problem:
     shown = line[:len("authorization")] + "..." if may_be_secret else line[:80]
-    return Problem(400, f"the header {shown!r} can't be read: it is a name, a colon right behind "
-                   "it, and a value")
+    return Problem(400, f"malformed header {shown!r}: expected NAME: VALUE, with no space before "
+                   "the colon")
 
 
 # Most clients send the same headers with each request.
@@ -167,26 +165,25 @@ def _read_target(method: str, target: str,
         return target, headers
     match = _AUTHORITY(target)
     if match is None:
-        raise Problem(400, f"{target[:80]!r} is no address that can be asked for here: it begins "
-                      "with a slash")
+        raise Problem(400, f"the request path must start with a slash, got {target[:80]!r}")
     path = match[2] if match[2][:1] == "/" else "/" + match[2]
     return path, headers | {"host": match[1]}
 
 
 def _check_chunked(headers: dict[str, str], is_old: bool) -> int:
     if "content-length" in headers:
-        raise Problem(400, "the request has both Content-Length and Transfer-Encoding: leave one "
-                      "out")
+        raise Problem(400, "the request has both Content-Length and Transfer-Encoding: send only "
+                      "one of them")
     if is_old:
-        raise Problem(400, "HTTP/1.0 has no Transfer-Encoding")
+        raise Problem(400, "HTTP/1.0 does not support Transfer-Encoding: use HTTP/1.1")
     if headers["transfer-encoding"].lower() != "chunked":
-        raise Problem(501, "the only Transfer-Encoding that is understood here is chunked")
+        raise Problem(501, "unsupported Transfer-Encoding: only chunked is supported")
     return CHUNKED
 
 
 def _read_length(text: str) -> int:
     if not (text.isascii() and text.isdigit()):
-        raise Problem(400, f"Content-Length: {text[:40]!r} is no number")
+        raise Problem(400, f"Content-Length must be a number, not {text[:40]!r}")
     if len(text) > _LENGTH_DIGITS_MAX:
         raise Problem(413, f"a body of {text[:40]} bytes is too large")
     return int(text)
@@ -194,5 +191,5 @@ def _read_length(text: str) -> int:
 
 def _expects(text: str) -> bool:
     if text.lower() != "100-continue":
-        raise Problem(417, f"Expect: {text[:40]!r} can't be met: only 100-continue is known")
+        raise Problem(417, f"Expect must be 100-continue, not {text[:40]!r}")
     return True

@@ -200,4 +200,4 @@ async def tell(response: Response, arrived: bool) -> None:
         try:
             await response.told(arrived)
         except Exception:       # noqa: BLE001  # logged; the process goes on
-            _LOG.exception("whoever was told of an answer's end failed")
+            _LOG.exception("the callback after sending a response failed")

@@ -76,9 +76,9 @@ class Room:
         self.connections.add(client)
         self.empty.clear()
         if full:
-            raise Problem(503, f"{self.limits.connections_max} connections are open, and none is "
-                          "idle: try again. The number follows from how many files this process "
-                          "may open (ulimit -n)", RETRY)
+            raise Problem(503, f"all {self.limits.connections_max} connection slots are busy: "
+                          "retry later, or raise the open-file limit of the web process (ulimit "
+                          "-n)", RETRY)
 
     @property
     def is_crowded(self) -> bool:
@@ -107,8 +107,8 @@ class Room:
     def hold(self, count: int) -> int:
         """So many bytes more of a body; the same number. Raises Problem where that is too much."""
         if self._body_bytes + count > self.limits.bodies_bytes_max:
-            raise Problem(503, f"other requests hold {self._body_bytes} bytes of bodies just now, "
-                          "which is nearly all that may be: try again", RETRY)
+            raise Problem(503, f"the memory for request bodies is nearly full ({self._body_bytes} "
+                          "bytes in use): retry later", RETRY)
         self._body_bytes += count
         return count
 

@@ -47,7 +47,7 @@ class Asking:
 
         wanted = self._client.known_nodes
         while wanted:
-            found.update((address, f"{address}: no answer yet") for address in wanted)
+            found.update((address, f"{address}: no reply yet") for address in wanted)
             await asyncio.gather(*map(ask, wanted))
             named = [address for status in found.values() if isinstance(status, NodeStatus)
                      for address in (*(member.address for member in status.members),
@@ -78,7 +78,7 @@ class Asking:
         except TimeoutError:
             if late is not None:
                 late.append(address)
-            return f"{address}: no answer within {limit_s:g} s"
+            return f"{address}: no reply within {limit_s:g} s"
         except RaftnetError as error:
             return str(error)
 

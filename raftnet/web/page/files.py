@@ -47,7 +47,7 @@ def serve(name: str, request: Request) -> Response:
     """Raises Problem."""
     file = _files().get(name)
     if file is None:
-        raise Problem(404, f"the page has no file {name!r}")
+        raise Problem(404, f"the dashboard has no file {name!r}")
     headers = {"Content-Type": file.kind, "ETag": file.tag, "Cache-Control": "no-cache",
                "Content-Security-Policy": POLICY, "Referrer-Policy": "no-referrer"}
     if file.tag in request.headers.get("if-none-match", ""):

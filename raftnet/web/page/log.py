@@ -32,8 +32,8 @@ async def read_logs(stream: Stream, client: AsyncClient, before: int | None, lim
     commits = {status.address: status.commit_index for status in report.look.answered.values()
                if node in (None, status.address)}
     if not commits:
-        who = f"{node} does not answer" if node else "No node answers"
-        raise Problem(503, f"{who} just now. This is asked again by itself.")
+        who = f"{node} is unreachable" if node else "No node is reachable"
+        raise Problem(503, f"{who}. Retrying automatically.")
     found: list[Object] = []
     end = min(before or 2**63, max(commits.values()) + 1)
     asked, size, searched = _FIRST_ASKED, 0, 0
@@ -98,7 +98,7 @@ def _other(data: bytes, entries: dict[str, Entry]) -> Object:
 def _lines(entry: Entry) -> list[str]:
     """Describe the entry's commands for people, one per line."""
     if entry.kind == EntryKind.EMPTY:
-        return [f"a leader begins term {entry.term}"]
+        return [f"new leader starts term {entry.term}"]
     found = []
     for text in entry_commands(entry):
         name, space, rest = text.partition(" ")

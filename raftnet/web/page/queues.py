@@ -26,11 +26,11 @@ _LEASES = 50
 _TEXT_MAX = 600             # characters in the preview of a message
 _COLUMNS = ("ready", "leased", "delayed", "waiting", "dead_letters")
 _REASONS: dict[int, str] = {
-    Reason.LEASE_EXPIRED: "Its consumer did not finish in time.",
-    Reason.NACKED: "Its consumer gave it back.",
-    Reason.TTL_EXPIRED: "Nobody took it in time.",
-    Reason.OVERFLOW: "Its queue was full.",
-    Reason.REDRIVEN: "It was sent back."}
+    Reason.LEASE_EXPIRED: "The lease expired.",
+    Reason.NACKED: "The consumer returned the message (nack).",
+    Reason.TTL_EXPIRED: "The time to live (TTL) expired.",
+    Reason.OVERFLOW: "The queue was full.",
+    Reason.REDRIVEN: "Retried from the dead-letter queue."}
 
 
 def path_of(name: bytes) -> str:
@@ -57,7 +57,7 @@ async def list_queues(stream: Stream, limit: int, order: str, find: str, backlog
 def _behind(after: str, order: str) -> QueueStatistics:
     number, _, path = after.partition("/")
     if not number.isdecimal() or not path:
-        raise MalformedError("after: a page of queues says what follows it, as `more`")
+        raise MalformedError("after: expected the `more` value of the previous page")
     name = unquote_to_bytes(path).decode("utf-8", "surrogateescape")
     return QueueStatistics(name, **({} if order == "name" else {order: int(number)}))
 

@@ -85,8 +85,8 @@ def _claim(file: BinaryIO) -> None:
         # A crash can leave a plots file whose first block never reached the disk.
         if head == _MAGIC or found.st_size == SIZE and not any(head):
             return
-    raise FileExistsError(errno.EEXIST, "not a plots file, so it was left unchanged: remove it, "
-                          "or name another file with --plots")
+    raise FileExistsError(errno.EEXIST, "not a plots file, so it was left unchanged: delete it, or "
+                          "choose another file with --plots")
 
 
 def _is_event(event: object) -> bool:

@@ -20,21 +20,21 @@ _DAY_S = 86_400
 def _number(most: int) -> Any:
     def read(text: str) -> int:
         if not (text.isascii() and text.isdecimal() and int(text[:20]) <= most):
-            raise MalformedError(f"a number up to {most} is needed")
+            raise MalformedError(f"expected a number from 0 to {most}, got {text[:50]!a}")
         return int(text)
     return read
 
 
 def _order(text: str) -> str:
     if text not in ORDERS:
-        raise MalformedError(f"one of {', '.join(ORDERS)} is needed")
+        raise MalformedError(f"expected one of {', '.join(ORDERS)}, got {text[:50]!a}")
     return text
 
 
 def _shown(call: Call) -> Stream:
     page = call.service.page
     if page is None:
-        raise Problem(404, "this process has no page")
+        raise Problem(404, "this web process does not serve the dashboard")
     return page
 
 
@@ -87,7 +87,7 @@ async def message(call: Call) -> Response:
     text = await queues.whole_message(_shown(call), call.client, call.names["queue"],
                                       _number(2**64)(call.names["id"].decode(errors="replace")))
     if text is None:
-        raise Problem(404, "this message is not among the first of its queue any more")
+        raise Problem(404, "this message is no longer near the front of its queue")
     return answers.document({"text": text})
 
 
@@ -106,27 +106,30 @@ async def folder(call: Call) -> Response:
 
 
 def _get(path: str, answer: Any, *parameters: Parameter) -> Route:
-    return Route("GET", path, answer, "for the page", {200: "as the page needs it"}, parameters)
+    return Route("GET", path, answer,
+                 "data for the dashboard", {200: "the data"}, parameters)
 
 
-_LIMIT = Parameter("limit", _number(_COUNT_MAX), "at most so many")
-_SPAN = Parameter("span", _number(_DAY_S), "of the last so many seconds")
-_FIND = Parameter("find", str, "only what has this text")
+_LIMIT = Parameter("limit", _number(_COUNT_MAX), "maximum number of results")
+_SPAN = Parameter("span", _number(_DAY_S), "length of the period, in seconds")
+_FIND = Parameter("find", str, "only results that contain this text")
 
 ROUTES = (
     _get("/", index),
     _get("/page/stream", stream),
     _get("/page/events", events),
-    _get("/page/queues", list_queues, _LIMIT, _FIND, Parameter("order", _order, "by this number"),
-         Parameter("backlog", str, "only with ready messages"),
-         Parameter("after", str, "as `more` of an earlier page")),
+    _get("/page/queues", list_queues, _LIMIT, _FIND, Parameter("order", _order,
+                                                               "column to sort by"),
+         Parameter("backlog", str, "only queues with ready messages"),
+         Parameter("after", str, "the `more` value of the previous page")),
     _get("/page/plot", plot_all, _SPAN),
     _get("/page/queues/{queue}", queue),
     _get("/page/queues/{queue}/plot", plot_queue, _SPAN),
     _get("/page/queues/{queue}/messages/{id}", message),
-    _get("/page/log", read_log, _LIMIT, _FIND, Parameter("before", _number(2**64), "older ones"),
-         Parameter("node", str, "of this one alone")),
-    _get("/page/keys", folder, Parameter("in", to_bytes, "the folder"),
-         Parameter("after", to_bytes, "those behind this key")),
+    _get("/page/log", read_log, _LIMIT, _FIND, Parameter("before", _number(2**64),
+                                                         "only entries before this index"),
+         Parameter("node", str, "read only this node's log")),
+    _get("/page/keys", folder, Parameter("in", to_bytes, "the folder to list"),
+         Parameter("after", to_bytes, "only keys after this key")),
     _get("/page/{file}", file),
 )

@@ -69,7 +69,7 @@ class Stream:
                 failed = False
             except Exception:       # noqa: BLE001  # logged once; the next poll may succeed
                 if not failed:
-                    _LOG.exception("a look at the cluster failed")
+                    _LOG.exception("polling the cluster failed")
                 report, failed = None, True
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._wanted.wait(), self._pause_s(report))
@@ -111,7 +111,7 @@ class Stream:
         for one, because the dashboard retries."""
         report = await self.newest()
         if report.view.leader is None:
-            raise Problem(503, "No node leads just now. This is asked again by itself.")
+            raise Problem(503, "The cluster has no leader. Retrying automatically.")
         return report.view.leader.address
 
     # --- sending to dashboards
@@ -166,10 +166,10 @@ def _open_rings(path: str | None) -> Rings:
         os.makedirs(os.path.dirname(path) or ".", exist_ok=True)
         return Rings(path)
     except BlockingIOError:
-        reason = "another process uses it"
+        reason = "another process is using the file"
     except OSError as error:
         reason = error.strerror or str(error)
-    _LOG.warning("plots will not outlive this process: %s: %s", path, reason)
+    _LOG.warning("plots are kept in memory only and will be lost on restart: %s: %s", path, reason)
     return Rings()
 
 

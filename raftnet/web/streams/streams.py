@@ -28,8 +28,7 @@ def read_place(text: str) -> Place:
     """An id, or the index of an entry after which all is wanted. Raises MalformedError."""
     found = _ID.fullmatch(text.strip())
     if found is None:
-        raise MalformedError(f"{text[:50]!r} is neither an id of such an event, as 8.1, nor the "
-                             "index of an entry of the log")
+        raise MalformedError(f"expected an event id such as 8.1 or a log index, got {text[:50]!r}")
     entry = int(found[1])
     return max(FIRST, behind(entry) if found[2] is None else Place(entry, int(found[2])))
 

@@ -39,7 +39,7 @@ function redraw() {
 
 function state() {
   if (isLive) return `live, ${clock(moment.time)}`;
-  return moment ? `Stale: as of ${clock(moment.time)}, trying again` : "Trying to connect";
+  return moment ? `Stale since ${clock(moment.time)}, reconnecting` : "Connecting";
 }
 
 // Hidden tabs have one too, which tells of problems.
@@ -57,9 +57,9 @@ const lost = () => ({
     {
       kind: "lost",
       level: "lost",
-      headline: `No news since ${clock(moment.time)}.`,
+      headline: `No updates since ${clock(moment.time)}.`,
       steps: [
-        ["The web process does not answer. This page goes on by itself when it does."],
+        ["The web process is not responding. The dashboard will reconnect automatically."],
         ...(moment.login ? [["If your token was revoked or has expired, reload to log in."]] : []),
       ],
     },
@@ -104,7 +104,7 @@ function drawAll() {
   );
   const shown = isLive || !moment ? moment : lost();
   draw(live, shown?.findings[0].headline);
-  if (!moment) return draw(main, h("p", {class: "empty"}, "Waiting for the first figures …"));
+  if (!moment) return draw(main, h("p", {class: "empty"}, "Loading …"));
   const canAct = isLive && !moment.read_only;
   draw(
     main,
@@ -113,9 +113,9 @@ function drawAll() {
         "p",
         {class: "notice"},
         "raftnet web was updated. ",
-        h("button", {onclick: () => location.reload()}, "Load the new page"),
+        h("button", {onclick: () => location.reload()}, "Reload"),
       ),
-    moment.read_only && h("p", {class: "about"}, "Read only: nothing can be changed here."),
+    moment.read_only && h("p", {class: "about"}, "This dashboard is read-only."),
     ["", "cluster"].includes(place) ? sentence(shown) : brief(shown),
     view.draw(shown, canAct),
   );
@@ -137,7 +137,7 @@ const unnameable = name => ({
   look() {},
   end() {},
   draw: () =>
-    h("p", {class: "empty"}, `No browser can ask for the name "${name}". mqclient.py can.`),
+    h("p", {class: "empty"}, `Browsers cannot request the name "${name}". Use mqclient.py.`),
 });
 
 function go() {

@@ -15,7 +15,7 @@ export async function problemOf(response) {
     const {detail, title} = await response.json();
     return (detail || title).replace(/^[A-Z_]+: /, ""); // a code for programs
   } catch {
-    return `the server answered ${response.status} ${response.statusText}`;
+    return `the server returned ${response.status} ${response.statusText}`;
   }
 }
 
@@ -23,13 +23,13 @@ const isLed = ({nodes}) => !nodes || nodes.some(node => node.leads);
 
 // Figures of that time are shown, and nobody tells newer ones.
 export const outdated = (moment, time) =>
-  !isLed(moment) && h("p", {class: "error"}, `As of ${clock(time)}: no node leads now.`);
+  !isLed(moment) && h("p", {class: "error"}, `Data from ${clock(time)}: the cluster has no leader.`);
 
 export async function read(path, headers) {
   try {
     return await fetch(path, {headers, signal: AbortSignal.timeout(ANSWER_MS)});
   } catch {
-    throw new Error("The web process does not answer.");
+    throw new Error("The web process is not responding.");
   }
 }
 
@@ -140,14 +140,14 @@ export async function act(method, path, {body, headers, done, refused} = {}) {
   try {
     response = await fetch(path, {method, body, headers});
   } catch {
-    say("No answer came. Whether it was done is not known: look before you do it again.", true);
+    say("No response. The action may have succeeded, so check before you retry.", true);
     return null;
   } finally {
     underWay.delete(what);
   }
   if (response.ok) {
     if (done) say(done(await response.text()));
-  } else if (!refused?.(response)) say(`Not done: ${await problemOf(response)}`, true);
+  } else if (!refused?.(response)) say(`Failed: ${await problemOf(response)}`, true);
   return response;
 }
 
@@ -219,7 +219,7 @@ export async function copy(event) {
     say("Copied.");
   } catch {
     getSelection().selectAllChildren(code);
-    say("Selected: copy it with Ctrl-C.");
+    say("Press Ctrl-C to copy the selected command.");
   }
 }
 

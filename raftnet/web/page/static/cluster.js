@@ -6,9 +6,10 @@ import {role, termFill} from "./overview.js";
 import {moment as time, number, size} from "./text.js";
 
 const SQUARES = 16;
+const STATES = {committed: "committed", written: "uncommitted", absent: "not received"};
 const LEGEND = [
   ["committed", null, "committed"],
-  ["written", null, "not yet"],
+  ["written", null, "uncommitted"],
   ["committed", "match", "match index"],
   ["absent", "next", "next index"],
 ];
@@ -33,7 +34,7 @@ function squares(node, moment, termOf) {
         "span",
         {
           key: index,
-          title: `Entry ${index}: ${state(index)}`,
+          title: `Entry ${index}: ${STATES[state(index)]}`,
           class: `${state(index)} ${state(index) === "absent" ? "" : termFill(termOf(index))}`,
         },
         index === node.match_index && !node.leads && h("i", {class: "match"}),
@@ -47,27 +48,27 @@ function squares(node, moment, termOf) {
 const numbers = node =>
   [
     ["Term", node.term],
-    ["Vote for", node.voted_for || "nobody"],
+    ["Voted for", node.voted_for || "nobody"],
     ["Last entry", number(node.last_index)],
     ["Committed", number(node.commit_index)],
     ["Match index", !node.leads && node.match_index && number(node.match_index)],
     ["Next index", node.next_index && number(node.next_index)],
-    ["Behind", node.lag !== null && number(node.lag)],
-    ["Round trip", node.rtt_ms !== null && `${node.rtt_ms || "under 1"} ms`],
-    ["Log on disk", node.log_bytes !== null && size(node.log_bytes)],
+    ["Lag (entries)", node.lag !== null && number(node.lag)],
+    ["RTT", node.rtt_ms !== null && `${node.rtt_ms || "under 1"} ms`],
+    ["Log size", node.log_bytes !== null && size(node.log_bytes)],
     ["Free disk", node.disk_free !== null && size(node.disk_free)],
     ["Memory", node.memory !== null && size(node.memory)],
   ].filter(([, value]) => value !== null && value !== undefined && value !== false);
 
 async function transfer(node) {
   await act("POST", `cluster/leader?to=${encodeURIComponent(node.address)}`, {
-    done: () => `${node.address} leads now.`,
+    done: () => `${node.address} is now the leader.`,
   });
 }
 
 async function snapshot(node) {
   await act("POST", `cluster/snapshot?node=${encodeURIComponent(node.address)}`, {
-    done: () => `${node.address} has made a snapshot.`,
+    done: () => `${node.address} has taken a snapshot.`,
   });
 }
 
@@ -76,8 +77,8 @@ async function remove(node) {
     !(await sure({
       title: "Remove this node?",
       name: node.address,
-      button: "Remove it",
-      text: "It never comes back as the same node. The others keep all data.",
+      button: "Remove",
+      text: "The node can rejoin only as a new, empty node. The other nodes keep all data.",
     }))
   )
     return;
@@ -91,7 +92,7 @@ async function add(event) {
   const form = event.target,
     address = form.elements.address.value.trim();
   const found = await act("PUT", `cluster/members/${encodeURIComponent(address)}`, {
-    done: () => `${address} joins. It votes once it has caught up.`,
+    done: () => `${address} is joining. It becomes a voter once it has caught up.`,
   });
   if (found?.ok) form.reset();
 }
@@ -118,8 +119,8 @@ function row(node, moment, termOf, canAct) {
       h(
         "p",
         {},
-        node.since ? `silent since ${time(node.since)}` : role(node),
-        node.member && !node.voter && ", no vote",
+        node.since ? `unreachable since ${time(node.since)}` : role(node),
+        node.member && !node.voter && ", non-voting",
         node.note && `, ${node.note}`,
       ),
     ),
@@ -135,8 +136,8 @@ function row(node, moment, termOf, canAct) {
     h(
       "p",
       {class: "buttons"},
-      !node.error && !node.leads && node.voter && button("Let it lead", transfer),
-      !node.error && button("Make a snapshot", snapshot),
+      !node.error && !node.leads && node.voter && button("Make leader", transfer),
+      !node.error && button("Take snapshot", snapshot),
       node.member && button("Remove", remove, "danger"),
     ),
   );
@@ -169,7 +170,7 @@ export function open(_, redraw) {
         h(
           "p",
           {class: "legend"},
-          "A square is an entry of the log, the newest at the right. ",
+          "Each square is a log entry, with the newest on the right. ",
           LEGEND.map(([state, mark, text]) => [
             h(
               "span",
@@ -193,12 +194,12 @@ export function open(_, redraw) {
           "details",
           {},
           h("summary", {}, "Add a node"),
-          h("p", {}, "Start it first, on its machine, with an empty data directory:"),
+          h("p", {}, "Start the new node on its machine, with an empty data directory:"),
           command(moment.join),
           h(
             "p",
             {},
-            "It joins by itself. If it was started without --join, give its address here:",
+            "The node joins automatically. If you started it without --join, enter its address:",
           ),
           h(
             "form",
@@ -217,7 +218,7 @@ export function open(_, redraw) {
             h("button", {class: "main", disabled: !canAct}, "Add"),
           ),
         ),
-        h("h2", {}, "What happened"),
+        h("h2", {}, "Events"),
         events.data &&
           (events.data.length
             ? h(
@@ -235,7 +236,7 @@ export function open(_, redraw) {
             : h(
                 "p",
                 {class: "empty"},
-                "Nothing yet. Elections and changes of members are listed here.",
+                "No events yet. Elections, outages and membership changes appear here.",
               )),
       ];
     },

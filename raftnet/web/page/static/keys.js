@@ -61,7 +61,7 @@ function editor(path, redraw, changed) {
       done: version => `Saved: version ${version.trim()}.`,
       refused: ({status}) => {
         if (status === 412)
-          say("Not saved: somebody else was faster. Compare, then save again.", true);
+          say("Not saved: another client changed the key. Compare the values and retry.", true);
         return status === 412;
       },
     });
@@ -79,8 +79,8 @@ function editor(path, redraw, changed) {
       !(await sure({
         title: "Delete this key?",
         name: readable(path),
-        button: "Delete it",
-        text: "Its value will be gone for good.",
+        button: "Delete",
+        text: "The key and its value will be deleted permanently.",
       }))
     )
       return;
@@ -110,11 +110,11 @@ function editor(path, redraw, changed) {
           "b",
           {},
           read.version
-            ? `Somebody saved version ${read.version} meanwhile:`
-            : "Somebody deleted the key meanwhile.",
+            ? `Another client saved version ${read.version} while you were editing:`
+            : "Another client deleted the key while you were editing.",
         ),
       ),
-      read.version > 0 && h("p", {class: "text", dir: "auto"}, read.text ?? "(no text)"),
+      read.version > 0 && h("p", {class: "text", dir: "auto"}, read.text ?? "(binary data)"),
       h(
         "p",
         {class: "buttons"},
@@ -127,7 +127,7 @@ function editor(path, redraw, changed) {
               redraw();
             },
           },
-          "Take theirs",
+          "Use theirs",
         ),
         h(
           "button",
@@ -156,8 +156,8 @@ function editor(path, redraw, changed) {
         read.version
           ? `Version ${read.version}, ${size(read.size)}`
           : node
-            ? "It is not there."
-            : "It is not there yet. Saving creates it.",
+            ? "This key does not exist on this node."
+            : "This key does not exist yet. Save to create it.",
       ),
       isText
         ? h(
@@ -176,8 +176,8 @@ function editor(path, redraw, changed) {
         : h(
             "p",
             {class: "empty"},
-            "This value is no text. ",
-            h("a", {href: url(), download: readable(path).split("/").at(-1)}, "Save it as a file"),
+            "This value is binary data. ",
+            h("a", {href: url(), download: readable(path).split("/").at(-1)}, "Download"),
           ),
       conflict(),
       isOwn &&
@@ -222,7 +222,7 @@ function editor(path, redraw, changed) {
         h(
           "label",
           {},
-          "as ",
+          "Read from ",
           h(
             "select",
             {
@@ -231,20 +231,16 @@ function editor(path, redraw, changed) {
                 load();
               },
             },
-            h("option", {value: "", selected: !node}, "the cluster has it"),
+            h("option", {value: "", selected: !node}, "the cluster"),
             moment.nodes
               .filter(each => !each.error)
               .map(({address}) =>
-                h(
-                  "option",
-                  {key: address, value: address, selected: node === address},
-                  `${address} has it`,
-                ),
+                h("option", {key: address, value: address, selected: node === address}, address),
               ),
           ),
         ),
         error && h("p", {class: "error", role: "alert"}, error),
-        read ? form(canAct) : !error && h("p", {class: "empty"}, "Asking …"),
+        read ? form(canAct) : !error && h("p", {class: "empty"}, "Loading …"),
       ),
   };
 }
@@ -345,15 +341,15 @@ export function open([folder = "", key], redraw) {
         {class: one ? "columns with-editor" : ""},
         h(
           "section",
-          {"aria-label": "Keys of this folder"},
-          list.data ? tree(list.data) : !list.error && h("p", {class: "empty"}, "Asking …"),
+          {"aria-label": "Keys in this folder"},
+          list.data ? tree(list.data) : !list.error && h("p", {class: "empty"}, "Loading …"),
           h(
             "form",
             {class: "send", onsubmit: create},
             h(
               "label",
               {class: "grows"},
-              h("span", {}, "New key here"),
+              h("span", {}, "New key in this folder"),
               h("input", {
                 name: "key",
                 required: true,
@@ -362,7 +358,7 @@ export function open([folder = "", key], redraw) {
                 disabled: !canAct,
               }),
             ),
-            h("button", {disabled: !canAct}, "Write it"),
+            h("button", {disabled: !canAct}, "Create"),
           ),
         ),
         one?.draw(moment, canAct),

@@ -40,12 +40,12 @@ export function open(_, redraw) {
         "td",
         {},
         lines.map(line => h("code", {dir: "auto"}, line)),
-        absent.length > 0 && h("p", {class: "about"}, `Not yet at ${absent.join(", ")}`),
+        absent.length > 0 && h("p", {class: "about"}, `Not yet on ${absent.join(", ")}`),
         others.map(other =>
           h(
             "div",
             {key: other.nodes.join(), class: "other"},
-            h("p", {}, `But at ${other.nodes.join(", ")}, in term ${other.term}:`),
+            h("p", {}, `Different on ${other.nodes.join(", ")} (term ${other.term}):`),
             other.lines.map(line => h("code", {dir: "auto"}, line)),
           ),
         ),
@@ -76,7 +76,7 @@ export function open(_, redraw) {
         h(
           "label",
           {},
-          "of ",
+          "Node ",
           h(
             "select",
             {
@@ -95,9 +95,9 @@ export function open(_, redraw) {
       log.error && h("p", {class: "error", role: "alert"}, log.error),
       log.data &&
         log.data.silent.length > 0 &&
-        h("p", {class: "about"}, `No answer from ${log.data.silent.join(", ")}.`),
+        h("p", {class: "about"}, `No reply from ${log.data.silent.join(", ")}.`),
       !log.data
-        ? !log.error && h("p", {class: "empty"}, "Asking …")
+        ? !log.error && h("p", {class: "empty"}, "Loading …")
         : h(
             "div",
             {class: "wide", tabindex: 0},
@@ -112,7 +112,7 @@ export function open(_, redraw) {
                   {},
                   h("th", {scope: "col", class: "number"}, "Entry"),
                   h("th", {scope: "col"}, "Term"),
-                  h("th", {scope: "col"}, "What it does"),
+                  h("th", {scope: "col"}, "Commands"),
                 ),
               ),
               h("tbody", {}, log.data.entries.map(entry)),
@@ -123,7 +123,7 @@ export function open(_, redraw) {
         h(
           "p",
           {class: "empty"},
-          find ? "No entry has that text in what was searched." : "The log is empty.",
+          find ? "No match in the entries searched." : "The log is empty.",
         ),
       log.data &&
         h(
@@ -136,7 +136,7 @@ export function open(_, redraw) {
           ),
           log.data.before &&
             find &&
-            h("span", {}, `searched down to entry ${number(log.data.before)}`),
+            h("span", {}, `searched back to entry ${number(log.data.before)}`),
           h(
             "button",
             {disabled: !log.data.before, onclick: () => ask(() => pages.push(log.data.before))},

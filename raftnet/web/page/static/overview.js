@@ -17,7 +17,7 @@ export function sentence({findings, news}) {
   const [first, ...others] = findings;
   return h(
     "section",
-    {class: `sentence ${first.level}`, "aria-label": "State of the cluster"},
+    {class: `sentence ${first.level}`, "aria-label": "Cluster status"},
     h("h1", {}, first.headline),
     steps(first),
     news && h("p", {}, `${clock(news.time)}: ${news.text}.`),
@@ -57,11 +57,11 @@ function votes(node, nodes) {
 
 // What differs from a healthy node, in words.
 function facts(node, {term}) {
-  if (node.dead) return node.since ? [`silent since ${time(node.since)}`] : [];
+  if (node.dead) return node.since ? [`unreachable since ${time(node.since)}`] : [];
   return [
     node.term !== term && `term ${node.term}`,
-    node.lag >= MANY && !node.leads && `${number(node.lag)} behind`,
-    node.rtt_ms >= 5 && `${duration(node.rtt_ms / 1000)} away`,
+    node.lag >= MANY && !node.leads && `${number(node.lag)} entries behind`,
+    node.rtt_ms >= 5 && `RTT ${duration(node.rtt_ms / 1000)}`,
     node.disk_full && "disk full",
     node.note,
   ].filter(Boolean);
@@ -69,19 +69,19 @@ function facts(node, {term}) {
 
 export const role = node =>
   node.leads
-    ? "leads"
+    ? "leader"
     : node.dead
-      ? "dead"
+      ? "down"
       : node.error
-        ? "does not answer here"
+        ? "unreachable from the web process"
         : {
-            follower: "follows",
-            candidate: "asks for votes",
-            learner: "learns",
-            joining: "joins",
-            founding: "founds",
+            follower: "follower",
+            candidate: "candidate",
+            learner: "learner",
+            joining: "joining",
+            founding: "forming the cluster",
             removed: "removed",
-          }[node.role] || "not known";
+          }[node.role] || "unknown";
 
 function tile(node, moment) {
   const kind = node.dead ? "dead" : node.leads ? "leads" : "";
@@ -96,7 +96,7 @@ function tile(node, moment) {
         {class: "head"},
         h("b", {}, node.address),
         " ",
-        h("span", {class: "role"}, node.leads ? `leads, term ${node.term}` : role(node)),
+        h("span", {class: "role"}, node.leads ? `leader, term ${node.term}` : role(node)),
       ),
       h(
         "span",

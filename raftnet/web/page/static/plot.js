@@ -71,7 +71,7 @@ function plot(title, {start, step}, lines, isRate) {
           viewBox: `0 0 ${WIDTH} ${HEIGHT}`,
           preserveAspectRatio: "none",
           role: "img",
-          "aria-label": `${title}: ${label}; at most ${text(most)}`,
+          "aria-label": `${title}: ${label}; maximum ${text(most)}`,
         },
         lines
           .map(([, values], at) =>
@@ -84,7 +84,7 @@ function plot(title, {start, step}, lines, isRate) {
       "div",
       {class: "times"},
       h("span", {}, clock(start).slice(0, 5)),
-      known.length === 0 && h("span", {}, "Nothing is known of that time yet."),
+      known.length === 0 && h("span", {}, "No data for this period yet."),
       h("span", {}, clock(end).slice(0, 5)),
     ),
   );
@@ -100,7 +100,7 @@ const SPANS = [
 export const spans = (chosen, choose) =>
   h(
     "div",
-    {class: "choice", role: "group", "aria-label": "Time shown"},
+    {class: "choice", role: "group", "aria-label": "Time range"},
     SPANS.map(([name, span]) =>
       h(
         "button",
@@ -123,7 +123,7 @@ export const pastPlots = data =>
       ["leased", data.leased],
     ]),
     plot(
-      "Messages a second",
+      "Messages per second",
       data,
       [
         ["in", data.in],

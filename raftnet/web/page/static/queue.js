@@ -20,7 +20,7 @@ const FIGURES = [
   ["ready", "ready"],
   ["leased", "leased"],
   ["delayed", "delayed"],
-  ["waiting", "consumers wait"],
+  ["waiting", "waiting consumers"],
   ["in", "in/s"],
   ["out", "out/s"],
   ["dead_letters", "dead letters"],
@@ -60,7 +60,7 @@ export function open([path], redraw) {
   }
 
   function text(message, from) {
-    if (message.size === 0) return h("p", {class: "text empty"}, "(no bytes)");
+    if (message.size === 0) return h("p", {class: "text empty"}, "(empty)");
     const found = whole.get(message.id);
     return [
       h("p", {class: found ? "text" : "text short", dir: "auto"}, found ?? message.text),
@@ -89,14 +89,14 @@ export function open([path], redraw) {
           {class: "about"},
           [
             `Message ${message.id}`,
-            message.sent && `sent ${time(message.sent)}`,
+            message.sent && `enqueued ${time(message.sent)}`,
             message.deliveries > 0 && `delivered ${count(message.deliveries, "time")}`,
             message.priority > 0 && `priority ${message.priority}`,
-            message.expires && `until ${time(message.expires)}`,
+            message.expires && `expires ${time(message.expires)}`,
           ]
             .filter(Boolean)
             .join(" · "),
-          message.consumer && [" · last at ", name(message.consumer)],
+          message.consumer && [" · last consumer ", name(message.consumer)],
         ),
       ),
       message.origin &&
@@ -105,9 +105,9 @@ export function open([path], redraw) {
           {
             disabled: !canAct,
             onclick: () => redrive(from, message),
-            "aria-label": `Send back message ${message.id}`,
+            "aria-label": `Retry message ${message.id}`,
           },
-          "Send back",
+          "Retry",
         ),
     );
 
@@ -115,8 +115,8 @@ export function open([path], redraw) {
     await act("POST", `queues/${from}/redrive${message ? `?ids=${message.id}` : ""}`, {
       done: moved =>
         message
-          ? `Message ${message.id} was sent back.`
-          : `${count(Number(moved), "dead letter")} sent back.`,
+          ? `Moved message ${message.id} back to its queue.`
+          : `Moved ${count(Number(moved), "dead letter")} back for a retry.`,
     });
     data.again();
   }
@@ -131,7 +131,7 @@ export function open([path], redraw) {
         h(
           "button",
           {disabled: !canAct, onclick: () => redrive(from)},
-          letters === 1 ? "Send it back" : `Send all ${number(letters)} back`,
+          letters === 1 ? "Retry all" : `Retry all ${number(letters)}`,
         ),
     );
 
@@ -140,16 +140,16 @@ export function open([path], redraw) {
     return h(
       "section",
       {},
-      above("First messages", path, first.some(each => each.origin) ? ready : 0, canAct),
+      above("Next messages", path, first.some(each => each.origin) ? ready : 0, canAct),
       first.length
         ? h(
             "ol",
             {class: "messages"},
             first.map(each => letter(each, path, canAct)),
           )
-        : h("p", {class: "empty"}, "Nothing is ready."),
+        : h("p", {class: "empty"}, "No messages are ready."),
       ready > first.length &&
-        h("p", {class: "more"}, `${number(ready - first.length)} more behind these`),
+        h("p", {class: "more"}, `and ${number(ready - first.length)} more`),
     );
   }
 
@@ -165,12 +165,12 @@ export function open([path], redraw) {
             {class: "messages"},
             dead.messages.map(each => letter(each, dead.path, canAct)),
           )
-        : h("p", {class: "empty"}, "None. Messages that fail too often come here."),
+        : h("p", {class: "empty"}, "No dead letters. Messages that fail too often appear here."),
       dead.count > 0 &&
         h(
           "p",
           {class: "more"},
-          "They are in the queue ",
+          "Dead letters are stored in the queue ",
           h("a", {href: `#/queues/${dead.path}`}, name(dead.name)),
           ".",
         ),
@@ -182,7 +182,7 @@ export function open([path], redraw) {
     return h(
       "section",
       {key: "leases"},
-      h("h2", {}, "Leased now"),
+      h("h2", {}, "Leased messages"),
       h(
         "div",
         {class: "wide", tabindex: 0},
@@ -195,7 +195,7 @@ export function open([path], redraw) {
             h(
               "tr",
               {},
-              ["Consumer", "Message", "For", "Ends in", "Delivery"].map((each, at) =>
+              ["Consumer", "Message", "Held for", "Expires in", "Deliveries"].map((each, at) =>
                 h("th", {scope: "col", class: at ? "number" : null}, each),
               ),
             ),
@@ -231,7 +231,7 @@ export function open([path], redraw) {
     if (delay.value) query.set("delay", delay.value);
     const found = await act("POST", `${api}?${query}`, {
       body: message.value,
-      done: id => `Sent: message ${id.trim()}.`,
+      done: id => `Enqueued message ${id.trim()}.`,
     });
     if (found?.ok) form.reset();
     data.again();
@@ -263,23 +263,25 @@ export function open([path], redraw) {
       h(
         "label",
         {},
-        h("span", {}, "Delay, as 10s or 5m"),
+        h("span", {}, "Delay (e.g. 10s, 5m)"),
         h("input", {name: "delay", size: 6, placeholder: "none", disabled: !canAct}),
       ),
-      h("button", {class: "main", disabled: !canAct}, "Send"),
+      h("button", {class: "main", disabled: !canAct}, "Enqueue"),
     );
 
   async function purge(found) {
     if (
       !(await sure({
-        title: "Remove all messages?",
+        title: "Purge this queue?",
         name: found.name,
-        button: "Remove them",
-        text: `${count(found.ready + found.delayed, "message")} will be gone. Leased ones stay.`,
+        button: "Purge",
+        text:
+          `${count(found.ready + found.delayed, "message")} will be deleted. ` +
+          "Leased messages are kept.",
       }))
     )
       return;
-    await act("DELETE", `${api}/messages`, {done: () => "The messages were removed."});
+    await act("DELETE", `${api}/messages`, {done: () => "The queue was purged."});
     data.again();
   }
 
@@ -288,8 +290,8 @@ export function open([path], redraw) {
       !(await sure({
         title: "Delete this queue?",
         name: found.name,
-        button: "Delete it",
-        text: "Its settings are forgotten. It must be empty.",
+        button: "Delete",
+        text: "The queue's settings will be deleted. The queue must be empty.",
       }))
     )
       return;
@@ -301,8 +303,8 @@ export function open([path], redraw) {
     h(
       "section",
       {key: "danger", class: "danger-zone"},
-      h("h2", {}, "Danger"),
-      h("p", {}, "What is removed here is gone for good."),
+      h("h2", {}, "Danger zone"),
+      h("p", {}, "These actions cannot be undone."),
       h(
         "p",
         {class: "buttons"},
@@ -313,12 +315,12 @@ export function open([path], redraw) {
             disabled: !canAct || !(found.ready + found.delayed),
             onclick: () => purge(found),
           },
-          "Remove all messages",
+          "Purge messages",
         ),
         h(
           "button",
           {class: "danger", disabled: !canAct || !found.configured, onclick: () => forget(found)},
-          "Delete the queue",
+          "Delete queue",
         ),
       ),
     );
@@ -328,7 +330,7 @@ export function open([path], redraw) {
       "details",
       {},
       h("summary", {}, "Settings"),
-      h("p", {class: "about"}, "Times are in milliseconds. 0: no limit."),
+      h("p", {class: "about"}, "For a limit or ttl, 0 means unlimited."),
       h(
         "dl",
         {class: "settings"},
@@ -336,9 +338,9 @@ export function open([path], redraw) {
           h("div", {key}, h("dt", {}, key), h("dd", {}, value)),
         ),
       ),
-      h("p", {}, "Change them with:"),
+      h("p", {}, "To change a setting:"),
       command(
-        `curl -X PUT -d '{"delivery_limit": 5}' ${new URL(api, location.href.split("#")[0])}`,
+        `curl -X PUT -d '{"delivery-limit": 5}' ${new URL(api, location.href.split("#")[0])}`,
       ),
     );
 
@@ -353,7 +355,7 @@ export function open([path], redraw) {
     h(
       "section",
       {key: "plots"},
-      h("div", {class: "tools"}, h("h2", {}, "The last hours"), spans(span, choose)),
+      h("div", {class: "tools"}, h("h2", {}, "History"), spans(span, choose)),
       pastPlots(past.data),
     );
 
@@ -381,7 +383,7 @@ export function open([path], redraw) {
           ? h("p", {class: "error", role: "alert"}, data.error)
           : found && outdated(moment, found.now),
       ];
-      if (!found) return [heading, !data.error && h("p", {class: "empty"}, "Asking …")];
+      if (!found) return [heading, !data.error && h("p", {class: "empty"}, "Loading …")];
       return [
         heading,
         figures(found),

@@ -12,11 +12,14 @@ const COLUMNS = [
   ["waiting", "Waiting"],
   ["in", "In/s"],
   ["out", "Out/s"],
-  ["", "15 minutes"],
+  ["", "Last 15 min"],
   ["dead_letters", "Dead letters"],
 ];
 const UNSORTED = ["", "in", "out"];
-const HINTS = {waiting: "Consumers that wait for a message", leased: "Taken, not acknowledged yet"};
+const HINTS = {
+  waiting: "Consumers waiting for a message",
+  leased: "In flight: delivered but not yet acknowledged",
+};
 
 function cell(queue, column, title) {
   const value = queue[column];
@@ -150,7 +153,7 @@ export function queueTable(redraw, limit, heading) {
       return h(
         "p",
         {class: "empty"},
-        "No queue is like that. ",
+        "No matching queues. ",
         h(
           "button",
           {
@@ -165,7 +168,7 @@ export function queueTable(redraw, limit, heading) {
     return h(
       "div",
       {class: "empty"},
-      h("p", {}, "There are no queues yet. This sends a first message:"),
+      h("p", {}, "There are no queues yet. To enqueue a first message, run:"),
       command(`curl -d hello ${new URL("queues/jobs", location.href.split("#")[0])}`),
     );
   }
@@ -206,13 +209,13 @@ export function queueTable(redraw, limit, heading) {
                   backlog = event.target.checked;
                 }),
             }),
-            "with a backlog",
+            "Only with a backlog",
           ),
           list.data && h("span", {class: "total"}, count(list.data.count, "queue")),
         ),
         list.error && h("p", {class: "error", role: "alert"}, list.error),
         list.data && !list.error && outdated(moment, list.data.time),
-        list.data ? content(list.data) : !list.error && h("p", {class: "empty"}, "Asking …"),
+        list.data ? content(list.data) : !list.error && h("p", {class: "empty"}, "Loading …"),
       ),
   };
 
@@ -263,10 +266,10 @@ export function open(_, redraw) {
         h(
           "label",
           {},
-          h("span", {}, "Another queue, also a new one"),
+          h("span", {}, "Open a queue by name (new or existing)"),
           h("input", {name: "queue", required: true, dir: "auto", autocomplete: "off"}),
         ),
-        h("button", {}, "Open it"),
+        h("button", {}, "Open"),
       ),
     ],
   };
