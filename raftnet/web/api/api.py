@@ -108,5 +108,4 @@ def _check_length(head: Request, bytes_max: int) -> None:
     length = head.headers.get("content-length", "")
     if length.isdecimal() and int(length) > bytes_max:
         raise Problem(413, f"the body has {length} bytes, but the maximum for this request is "
-                      f"{bytes_max}",
-                      code=Status.LIMIT.name, limit=_LIMITS.get(bytes_max, "body"))
+                      f"{bytes_max}", code=Status.LIMIT.name, limit=_LIMITS.get(bytes_max, "body"))

@@ -60,8 +60,7 @@ async def _leased(call: Call, lease_s: float) -> list[Any]:
         if call.has_key or error.known:
             raise
         raise Problem(503, f"{error}; retry the request (if it leased a message, that message is "
-                      "redelivered when the lease expires)",
-                      RETRY) from error
+                      "redelivered when the lease expires)", RETRY) from error
 
 
 def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response:
@@ -114,26 +113,24 @@ def _outcomes(receipts: list[str], outcomes: list[Outcome]) -> Response:
              if outcome == Outcome.STALE]
     if not stale:
         return Response(204)
-    of = (f" ({len(stale)} of {len(receipts)} receipts; the others "
-          "succeeded)") if receipts[1:] else ""
+    of = (f" ({len(stale)} of {len(receipts)} receipts; the others succeeded)"
+          if receipts[1:] else "")
     raise Problem(410, f"{', '.join(stale[:10])}: {STALE_MEANING}{of}; abandon the work if you "
                   "can, and next time use a longer lease or extend it before it expires",
-                  code=Status.STALE.name,
-                  outcomes=receipt_objects(receipts, outcomes))
+                  code=Status.STALE.name, outcomes=receipt_objects(receipts, outcomes))
 
 
 def _delay(text: str) -> float | None:
     return None if text == "backoff" else time("delay_ms_max")(text)
 
 
-_STALE = "the receipt is stale"
+_STALE = "a receipt is stale"
 _KEY = (IDEMPOTENCY_KEY,)
 ROUTES = (
     Route("POST", "/queues/{queue}/take", take, "dequeue the next message",
           {200: Answer("the message, with its id in the header `Message-Id`", ANY_BYTES | as_json(
-              listed("Message")), ("Message-Id",)), 204: "no message is "
-           "ready"}, (WAIT, COUNT), _KEY,
-          takes=True),
+              listed("Message")), ("Message-Id",)), 204: "no message is ready"},
+          (WAIT, COUNT), _KEY, takes=True),
     Route("POST", "/queues/{queue}/lease", lease,
           "lease the next message; it is redelivered unless it is acknowledged in time",
           {200: Answer("the message, with its receipt in the header `Receipt`", ANY_BYTES | as_json(
@@ -141,9 +138,8 @@ ROUTES = (
           (SECONDS, WAIT, COUNT,
            Parameter("consumer", short,
                      "name of the consumer, shown in lists of leases", SHORT)), _KEY),
-    Route("POST", "/ack/{receipts}", ack,
-          "acknowledge leased messages, which deletes them", {204: "success", 410: _STALE},
-          headers=_KEY),
+    Route("POST", "/ack/{receipts}", ack, "acknowledge leased messages, which deletes them",
+          {204: "success", 410: _STALE}, headers=_KEY),
     Route("POST", "/nack/{receipts}", nack, "return leased messages to their queue",
           {204: "success", 410: _STALE},
           (Parameter("delay", _delay, "time before the message is redelivered, or `backoff` to use "

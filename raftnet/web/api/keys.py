@@ -115,8 +115,8 @@ async def _time_left_ms(call: Call, key: bytes, item: KeyItem) -> int | None:
 async def put_key(call: Call) -> Response:
     """Set the key to the request body."""
     if not call.has_body:
-        raise Problem(400, "the request has no body: send the value as in curl -X PUT -d blue (-d "
-                      "'' for an empty value)")
+        raise Problem(400, "the request has no body: send the value as in curl -X PUT -d blue "
+                      "(-d '' for an empty value)")
     condition = await _condition(call)
     version = await call.client.kv_put(call.names["key"], call.request.body,
                                        call.given.get("ttl", 0.0), condition)
@@ -217,8 +217,8 @@ ROUTES = (
            304: Answer("the version still matches If-None-Match", headers=("ETag",)),
            404: "the key does not exist", 412: _CONFLICT},
           (WAIT, nodes.NODE), (_IF_MATCH, _IF_NONE_MATCH)),
-    Route("PUT", "/kv/{key*}", put_key,
-          "set a key's value to the body", {200: _CHANGED, 412: _CONFLICT},
+    Route("PUT", "/kv/{key*}", put_key, "set a key's value to the body",
+          {200: _CHANGED, 412: _CONFLICT},
           (TTL,), (_IF_MATCH, _IF_NONE_MATCH, IDEMPOTENCY_KEY), "the value (any bytes)"),
     Route("DELETE", "/kv/{key*}", delete_key, "delete a key",
           {204: "success", 404: "the key does not exist", 412: _CONFLICT},

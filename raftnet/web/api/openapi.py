@@ -30,9 +30,7 @@ _HEADERS: dict[str, tuple[str, Schema]] = {
     _MATCH: ("change the key only if it has one of these versions; * matches any existing key",
              {"type": "string", "pattern": rf"^({_TAG}(, ?{_TAG})*|\*)$"}),
     _MATCH_READ: ("return the value only if it has one of these versions", {"type": "string"}),
-    _NONE: ("the version that the client already has; the value is returned only if its version "
-            "differs",
-            {"type": "string"}),
+    _NONE: ("return the value only if its version differs from this one", {"type": "string"}),
     _ONLY_NEW: ("set the key only if it does not exist", {"const": "*"}),
     IDEMPOTENCY_KEY: ("a request that is retried with the same key is executed only once",
                       {"type": "string", "maxLength": once.KEY_CHARACTERS_MAX,
@@ -40,9 +38,8 @@ _HEADERS: dict[str, tuple[str, Schema]] = {
     "Last-Event-ID": ("resume after the event with this id",
                       {"type": "string", "pattern": r"^\d{1,18}\.\d+$"})}
 _GIVEN: dict[str, tuple[str, Schema]] = {
-    "ETag": ("the key's version, in quotes; \"0\" if the key does not exist", {"type": "string"}),
-    "Receipt": ("the receipts for /ack, /nack and /extend; omitted if there are more than 100 "
-                "messages",
+    "ETag": ('the version in quotes; "0" if the key does not exist', {"type": "string"}),
+    "Receipt": ("the receipts for /ack, /nack and /extend; omitted above 100 messages",
                 {"type": "string"}),
     "Message-Id": ("", {"type": "integer"}),
     "Applied-Index": ("index of the last log entry that the node had applied",

@@ -66,9 +66,8 @@ def _line(text: str) -> dict[int, Answer | str]:
 
 ROUTES = (
     Route("POST", "/queues/{queue}/redrive", redrive,
-          "move the dead letters in this queue back to their original queues", _line("the number "
-                                                                                     "of messages "
-                                                                                     "moved"),
+          "move the dead letters in this queue back to their original queues",
+          _line("the number of messages moved"),
           (Parameter("to", str, "move the messages to this queue instead", SHORT),
            Parameter("limit", _number,
                      "maximum number of messages to move, from the front of the queue", _NUMBER),
@@ -79,9 +78,8 @@ ROUTES = (
           (Parameter("learner", str, "add the node as a permanent learner, which never votes"),)),
     Route("DELETE", "/cluster/members/{address}", remove, "remove a node permanently",
           _line("a summary of the change")),
-    Route("POST", "/cluster/leader", transfer,
-          "transfer the leadership to another node", _line("a summary of the "
-                                                                                 "change"),
+    Route("POST", "/cluster/leader", transfer, "transfer the leadership to another node",
+          _line("a summary of the change"),
           (Parameter("to", read_address,
                      "address of the voter that becomes the leader", _ADDRESS),)),
     Route("POST", "/cluster/snapshot", snapshot, "take a snapshot",

@@ -5,8 +5,8 @@ from typing import Any
 
 from raftnet.client.calls import queues as calls
 from raftnet.client.transactions import JsonObject
-from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.settings import setting_value
+from raftnet.client.values.checks import U64_MAX, to_bytes
+from raftnet.client.values.settings import TIMES, setting_value
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError
 from raftnet.report.jsonforms import (
@@ -32,10 +32,12 @@ from raftnet.web.api.parameters import (
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, listed, ref
 from raftnet.web.http.messages import JSON, TEXT, Problem, Response
+from raftnet.wire.queuecommands import Setting
 
 _PAGE = 1_000               # queues fetched per request
 _PEEKED = 10                # default number of messages for `peek`
 _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
+_MILLISECOND_FIELDS = [setting.name.lower() for setting in TIMES]
 
 
 async def describe_queue(call: Call) -> Response:
@@ -65,6 +67,7 @@ async def configure_queue(call: Call) -> Response:
         raise MalformedError(f"{error}; PUT changes the queue's settings; to enqueue a message, "
                              "use POST") from error
     settings = _settings(document)
+    await _unescape_dead_letter(call, settings)
     check_another(call, settings.get("dead_letter"))
     name = call.queue.name
     changed = dict(setting_value(*item) for item in settings.items())
@@ -81,12 +84,31 @@ def _settings(document: object) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for given, value in document.items():
         name = given.replace("-", "_")
-        if name.endswith("_ms") and type(value) in (int, float):
+        if name in _MILLISECOND_FIELDS:
+            if type(value) not in (int, float) or not 0 <= value <= U64_MAX:
+                raise MalformedError(f"{given} must be a number of milliseconds, not {value!a:.50};"
+                                     f' {given[:-3]} also accepts a time with a unit, such as "5m"')
             name, value = name.removesuffix("_ms"), value / 1000
         if name in found:
             raise MalformedError(f'"{name}" is given twice, under two of its names')
         found[name] = "" if value is None and name == "dead_letter" else value
     return found
+
+
+async def _unescape_dead_letter(call: Call, settings: dict[str, Any]) -> None:
+    """Keep the current dead-letter queue if the settings name it as a response does.
+
+    Responses escape bytes that are not UTF-8. Taken literally, that would be a different name.
+    """
+    given = settings.get("dead_letter")
+    if not isinstance(given, str) or "\\x" not in given:
+        return
+    name = call.queue.name
+    current = (await call.service.client.queue(name).describe()).settings
+    if settings_object(current, name)["dead_letter"] == given:
+        stored = current[Setting.DEAD_LETTER]
+        assert isinstance(stored, bytes)
+        settings["dead_letter"] = stored.decode("utf-8", "surrogateescape")
 
 
 async def delete_queue(call: Call) -> Response:

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from raftnet.client.values.checks import U64_MAX
-from raftnet.client.values.settings import WORDS
+from raftnet.client.values.settings import NAMES, TIMES, WORDS
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.web.api.routes import Schema
 from raftnet.wire.queuecommands import Setting
@@ -13,7 +13,7 @@ from raftnet.wire.queueresults import Description, Outcome
 Content = dict[str, Schema]         # a schema for each content type
 _NUMBER: dict[str, Any] = {"type": "integer", "minimum": 0}
 _U64: Schema = _NUMBER | {"maximum": U64_MAX}
-_TEXT: Schema = {"type": "string"}
+_TEXT: dict[str, Any] = {"type": "string"}
 _BASE64: Schema = {"type": "string", "contentEncoding": "base64",
                    "description": "the exact bytes; present only if they are not valid UTF-8"}
 _MAYBE_NUMBER: Schema = {"type": ["number", "null"]}
@@ -68,6 +68,15 @@ _GIVEN: dict[str, Schema] = {
     "max_messages": _U64, "max_bytes": _U64,
     "overflow": _words("overflow"), "dedup_window": _TTL, "backoff": _DELAY,
     "backoff_max": _DELAY, "expired": _words("expired")}
+# The same settings under the field names of responses, which have times in milliseconds.
+_GIVEN_AS_FIELDS: dict[str, Schema] = {
+    setting.name.lower(): _GIVEN[name] if setting not in TIMES else {
+        "type": "number", "minimum": 0,
+        "maximum": MachineConfig().ttl_ms_max if _GIVEN[name] is _TTL
+        else MachineConfig().delay_ms_max}
+    for name, setting in NAMES.items()}
+_SPELLINGS = (_GIVEN, {name.replace("_", "-"): schema for name, schema in _GIVEN.items()},
+              _GIVEN_AS_FIELDS)
 
 # What `execute` takes (client/transactions.py).
 _NAME: Schema = {"type": "string", "minLength": 1, "maxLength": WireConfig().queue_name_bytes_max}
@@ -124,7 +133,11 @@ COMPONENTS: dict[str, Schema] = {
     "Queue": record({"queue": _TEXT} | dict.fromkeys(Description._fields, _NUMBER) | {
         "configured": {"type": "boolean"}, "settings": ref("Settings")}),
     "Settings": record(_SETTING, ()),
-    "GivenSettings": record(_GIVEN, ()) | {"minProperties": 1, "additionalProperties": False},
+    "GivenSettings": {
+        "description": "settings under the option names of `configure`, with _ or -, or under the "
+                       "field names of `Settings`",
+        "anyOf": [record(spelling, ()) | {"minProperties": 1, "additionalProperties": False}
+                  for spelling in _SPELLINGS]},
     "Key": record(_KEY | _INDEX, ("key", "version", "value", "index")),
     "KeyState": record(_KEY | {
         "expires_ms": _MAYBE_NUMBER, "expires_in_s": _MAYBE_NUMBER} | _INDEX,
@@ -142,19 +155,15 @@ COMPONENTS: dict[str, Schema] = {
                "`outcomes`, `version`, `value`, `size`, `removed` or `absent`"},
     "Problem": record({
         "type": _TEXT, "title": _TEXT, "status": {"type": "integer"},
-        "detail": {"type": "string", "description": "one line that describes the error and what to "
-                   "do next"},
-        "code": {"type": "string", "description": "the name of the error or status, as listed in "
-                 "protocol.md"},
-        "position": _NUMBER | {"description": "zero-based position of the condition or operation "
-                               "that failed"},
-        "limit": {"type": "string", "description": "the name of the limit that was exceeded"},
-        "version": _NUMBER | {"description": "the key's current version; 0 if the key does not "
-                              "exist"},
-        "outcome": {"const": "unknown", "description": "the request may or may not have been "
-                    "executed"},
-        "ids": {"type": "array", "items": {"type": ["integer", "null"]}, "description": "with "
-                "?lines, the id of each line's message, or null if the line was refused"},
+        "detail": _TEXT | {"description": "one line that describes the error and what to do next"},
+        "code": _TEXT | {"description": "the name of the error or status, as in protocol.md"},
+        "position": _NUMBER | {
+            "description": "zero-based position of the condition or operation that failed"},
+        "limit": _TEXT | {"description": "the name of the limit that was exceeded"},
+        "version": _NUMBER | {"description": "the key's current version; 0 if it does not exist"},
+        "outcome": {"const": "unknown", "description": "the request may have been executed"},
+        "ids": {"type": "array", "items": {"type": ["integer", "null"]}, "description":
+                "with ?lines, the id of each line's message, or null if the line was refused"},
         "outcomes": {"type": "array", "items": record({
             "receipt": _TEXT, "outcome": {"enum": _OUTCOMES}})}},
         ("type", "title", "status", "detail")),
@@ -163,8 +172,8 @@ COMPONENTS: dict[str, Schema] = {
 # --- bodies of answers, by content type
 
 ANY_BYTES: Content = {
-    "text/plain": _TEXT, "application/octet-stream": {"description": "data that is not valid "
-                                                      "UTF-8"}}
+    "text/plain": _TEXT,
+    "application/octet-stream": {"description": "data that is not valid UTF-8"}}
 LINES: Content = {"text/plain": _TEXT}
 
 

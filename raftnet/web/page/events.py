@@ -15,6 +15,12 @@ from raftnet.wire.requests import MemberStatus, NodeStatus
 _KEPT = 300
 _NEWS_S = 60.0              # how long the dashboard announces a new leader
 Event = dict[str, Any]      # time and text; for a new leader also term
+# Every release finds open outages in the plots file by the stored wording, so that must not change.
+_DOWN, _DOWN_STORED = " became unreachable", " fell silent"
+
+
+def _reworded(events: list[Event], old: str, new: str) -> list[Event]:
+    return [event | {"text": event["text"].replace(old, new)} for event in events]
 
 
 class Events:
@@ -22,7 +28,7 @@ class Events:
 
     def __init__(self, rings: Rings) -> None:
         self._rings = rings
-        self.all: list[Event] = rings.read_events()     # the newest first
+        self.all: list[Event] = _reworded(rings.read_events(), _DOWN_STORED, _DOWN)   # newest first
         self.number = 0                     # increases whenever events are added
         self.silent: dict[str, float | None] = {}       # start of the outage if known, by address
         self._led: tuple[str, int] | None = None        # address and term of the newest leader
@@ -47,7 +53,7 @@ class Events:
         if found:
             self.all = sorted(found + self.all, key=lambda event: -event["time"])[:_KEPT]
             self.number += 1
-            self._rings.write_events(self.all)
+            self._rings.write_events(_reworded(self.all, _DOWN, _DOWN_STORED))
 
     def _new_leader(self, report: ClusterReport, address: str, term: int) -> Event:
         now = report.moment.time
@@ -56,12 +62,12 @@ class Events:
         known = next((event for event in self.all if event.get("term") is not None), None)
         if known is not None and known["term"] == term:
             return {"time": at, "text": ""}             # recorded before this process started
-        text = f"{address} leads in term {term}"
+        text = f"{address} became leader in term {term}"
         old = report.view.member_at(self._led[0]) if self._led is not None else None
         silent_ms = report.view.silent_ms(old) if old is not None else None
         if (old is not None and silent_ms is not None
                 and not isinstance(report.look.found.get(old.address), NodeStatus)):
-            text += f", after {duration(max(0, silent_ms - since_ms))} without a leader"
+            text += f" after {duration(max(0, silent_ms - since_ms))} without a leader"
             self._lost = old.address, now - silent_ms / 1000
         return {"time": round(at, 3), "text": text, "term": term}
 
@@ -74,9 +80,9 @@ class Events:
             if old is None:
                 texts.append(f"{member.address} joined")
             elif member.voter and not old.voter:
-                texts.append(f"{member.address} has a vote now")
+                texts.append(f"{member.address} became a voter")
             elif old.address != member.address:
-                texts.append(f"{old.address} is at {member.address} now")
+                texts.append(f"{old.address} moved to {member.address}")
         texts += [f"{old.address} was removed" for node_id, old in before.items()
                   if node_id not in self._members]
         return [{"time": round(now, 3), "text": text} for text in texts]
@@ -100,7 +106,7 @@ class Events:
                 heard = round(max(heard, answered.get(address, 0.0)), 3)
                 if member.node_id in self._seen:
                     self.silent[address] = heard or round(now, 3)
-                    found.append({"time": self.silent[address], "text": f"{address} fell silent"})
+                    found.append({"time": self.silent[address], "text": address + _DOWN})
                 else:
                     self.silent[address] = heard or None
         for address in [address for address in self.silent if address not in gone]:
@@ -108,13 +114,13 @@ class Events:
             since = self._outage_began(address)
             if since is not None and view.member_at(address) is not None:
                 away = duration(int(1000 * (now - since)))
-                found.append({"time": round(now, 3), "text": f"{address} is back, after {away}"})
+                found.append({"time": round(now, 3), "text": f"{address} is back after {away}"})
         return found
 
     def _outage_began(self, address: str) -> float | None:
         """Return the start of the node's open outage, which an earlier process may have noted."""
         for event in self.all:
-            if event["text"] == f"{address} fell silent":
+            if event["text"] == address + _DOWN:
                 return event["time"]
             if event["text"].startswith(f"{address} is back"):
                 break

@@ -99,11 +99,7 @@ def _lines(entry: Entry) -> list[str]:
     """Describe the entry's commands for people, one per line."""
     if entry.kind == EntryKind.EMPTY:
         return [f"new leader starts term {entry.term}"]
-    found = []
-    for text in entry_commands(entry):
-        name, space, rest = text.partition(" ")
-        found.append(name.removesuffix("_with").replace("_", " ") + space + rest)
-    return found
+    return entry_commands(entry, readable=True)
 
 
 def _some(lines: list[str]) -> list[str]:

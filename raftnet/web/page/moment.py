@@ -36,9 +36,9 @@ def _finding(report: ClusterReport, finding: Finding) -> Object:
     found = finding_object(finding)
     view = report.view
     if finding.kind == "all_well" and view.leader is not None:
-        text = f"{view.leader.address} leads" + (
-            f". Of {len(view.voters)} nodes with a vote, {may_fail(view)}."
-            if len(view.voters) > 1 else ", and no other node has a vote.")
+        text = f"{view.leader.address} is the leader" + (
+            f". The cluster has {len(view.voters)} voters; {may_fail(view)}."
+            if len(view.voters) > 1 else " and the only voter.")
         found["steps"] = [(text, None)]
     return found
 

@@ -9,12 +9,8 @@ from raftnet.client.aio.client import AsyncClient
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.receipts import format_receipt
 from raftnet.errors import MalformedError
-from raftnet.report.jsonforms import (
-    Object,
-    default_dead_letter,
-    printable,
-    settings_object,
-)
+from raftnet.report.jsonforms import Object, default_dead_letter, printable
+from raftnet.report.textrows import setting_rows
 from raftnet.web.page.rings import ALL, POINTS, STEPS, Point
 from raftnet.web.page.stream import Stream
 from raftnet.wire.queuecommands import Setting
@@ -145,7 +141,8 @@ async def one_queue(stream: Stream, client: AsyncClient, name: bytes) -> Object:
         "leased": description.leased, "delayed": description.delayed,
         "waiting": description.waiting, "in": rates["enqueued"], "out": rates["acknowledged"],
         "dead_letters": dead["count"] if dead else 0,
-        "settings": settings_object(description.settings, text),
+        "settings": {option: printable(value) if isinstance(value, bytes) else value for option, value
+                     in setting_rows(description.settings, text, readable=True)},
         "messages": [_message(message, clock) for message in messages],
         "leases": [{"receipt": format_receipt(lease.id, lease.delivery), "id": lease.id,
                     "consumer": printable(lease.consumer), "deliveries": lease.deliveries,
