@@ -8,6 +8,10 @@ from collections.abc import Iterator
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 MANUAL = "raftnet/docs"
 WALK = "raftnet/README.md"
+# Words that readers search for, and the page that has a section about each.
+TERMS = {"retry": "queues", "timeout": "python", "in flight": "queues", "at least once": "queues",
+         "idempotent": "queues", "lock": "python", "transaction": "keys", "quorum": "operations",
+         "tls": "security", "backup": "operations"}
 
 
 def read(path: str) -> str:
@@ -71,6 +75,18 @@ class DocumentsTest(unittest.TestCase):
                      for citation in cited(read(path), "|".join(known))}
         self.assertGreater(len({page for _, page, _ in citations}), 2)
         self.assertEqual([each for each in citations if each[2] not in known[each[1]]], [])
+
+    def test_usual_terms_lead_to_a_section(self):
+        for term, page in TERMS.items():
+            with self.subTest(term):
+                titles = " | ".join(headings(read(f"{MANUAL}/{page}.md")))
+                self.assertRegex(titles.lower(), rf"\b{term}")
+                row = next(line for line in read("README.md").splitlines()
+                           if line.startswith("|") and f"{MANUAL}/{page}.md)" in line)
+                self.assertRegex(row.lower(), rf"\b{term}")
+
+    def test_readme_is_short(self):
+        self.assertLessEqual(len(read("README.md").splitlines()), 150)
 
     def test_functions_on_the_walk_are_there(self):
         known = set()       # (class or module, function)

@@ -25,7 +25,6 @@ BLOCKS = {
     "python3 tools/experiment.py": "takes minutes: tests/tools/experiment_run.py does the same",
     "python3 tools/simulate.py --seeds": "takes minutes: .ci/run has the same line",
     "python3 tools/count.py": "takes minutes: .ci/run has the last line",
-    "python3 -m unittest": "it runs this",
     "zattd -c zatt.conf": "tests/zatt/test_commandlines.py does the same",
     "raftnet zatt import": "tests/zatt/test_clients.py does the same",
     "# pool.py": "tests/workers/test_programs.py runs it",
