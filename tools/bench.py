@@ -30,6 +30,27 @@ from tools.measure.benchsecured import check_rights, compare, measure_local
 from tools.measure.benchworks import WITHOUT_BATCH, WORKS
 from tools.network.emulatednetwork import MTU_MAX, MTU_MIN
 
+_DESCRIPTION = """\
+Measure the throughput and latency of a cluster, and print the result as one
+line of JSON. Only operations that were synced and acknowledged are counted.
+"""
+_EPILOG = """\
+workloads:
+  enq         enqueue
+  deq         dequeue
+  enq-deq     enqueue and dequeue alternately
+  lease-ack   lease a message and acknowledge it, counted as one operation
+  put         set a key
+  get         read a key (linearizable)
+  cas         set a key with compare-and-swap
+  execute     run a transaction that acknowledges a message, enqueues a
+              message and sets a key; messages are leased 100 at a time
+
+examples:
+  python3 tools/bench.py --local 3
+  python3 tools/bench.py -s 127.0.0.1:5001 --clients 1 --outstanding 1
+"""
+
 
 def reference() -> dict:
     """What this machine's disk and loopback give, to hold the figures against."""
@@ -64,54 +85,60 @@ def reference() -> dict:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = RepeatWarningParser(prog="bench.py", description=__doc__.split("\n")[0])
+    parser = RepeatWarningParser(
+        prog="bench.py", description=_DESCRIPTION, epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter)
     where = parser.add_mutually_exclusive_group(required=not os.environ.get(URL_VARIABLE))
     where.add_argument("-s", "--servers", metavar="ADDRESS,...", type=kinds.servers,
-                       help="of a running cluster, or its raftnet:// URL "
-                       f"(default: ${URL_VARIABLE})")
-    where.add_argument("--local", type=int, metavar="N", help="start N nodes on this machine")
-    where.add_argument("--reference", action="store_true", help="measure this machine alone: "
-                       "fdatasync of 256 bytes, a loopback round trip")
-    parser.add_argument("--work", choices=WORKS, default="enq", help="enq-deq: in turn; "
-                        "lease-ack: a lease and its acknowledgement are one operation; get: "
-                        "linearizable reads; cas: a put where the key has the value before; "
-                        "execute: transactions of ack, enqueue and put, on messages leased a "
-                        "hundred at a time (default: %(default)s)")
-    parser.add_argument("--clients", type=int, metavar="C", help="connections, each with a session "
-                        f"(default: {CLIENTS}; with --delay what fills the pipe)")
-    parser.add_argument("--outstanding", type=int, metavar="M", help="requests without an answer, "
-                        f"each client (default: {OUTSTANDING}; with --delay what fills the pipe)")
+                       help="addresses of a running cluster, or its raftnet:// URL (default: "
+                       f"${URL_VARIABLE})")
+    where.add_argument("--local", type=int, metavar="N", help="start N nodes on this machine and "
+                       "measure them")
+    where.add_argument("--reference", action="store_true", help="measure only this machine: an "
+                       "fdatasync of 256 bytes and a loopback round trip")
+    parser.add_argument("--work", choices=WORKS, default="enq", help="workload to measure; see "
+                        "below (default: %(default)s)")
+    parser.add_argument("--clients", type=int, metavar="C", help="number of client connections, "
+                        f"each with its own session (default: {CLIENTS}; with --delay, enough to "
+                        "saturate the link)")
+    parser.add_argument("--outstanding", type=int, metavar="M", help="requests in flight per "
+                        f"client (default: {OUTSTANDING}; with --delay, enough to saturate the "
+                        "link)")
     parser.add_argument("--batch", type=int, default=1, metavar="B",
-                        help="messages a request (default: %(default)s)")
+                        help="messages per request (default: %(default)s)")
     parser.add_argument("--payload", type=kinds.size, default=100, metavar="SIZE",
-                        help="of a message (default: %(default)s)")
+                        help="message size in bytes (default: %(default)s)")
     parser.add_argument("--seconds", type=kinds.wait, default=5.0, metavar="TIME",
-                        help="measured time (default: %(default)s)")
+                        help="duration of the measurement, in seconds (default: %(default)s)")
     parser.add_argument("--warmup", type=kinds.wait, default=1.0, metavar="TIME",
-                        help="load before it (default: %(default)s)")
+                        help="warm-up time before the measurement, in seconds (default: "
+                        "%(default)s)")
     parser.add_argument("--fill", type=int, default=1_000_000, metavar="MESSAGES",
-                        help="messages put into the queue before deq, lease-ack and execute "
-                        "(default: %(default)s)")
-    parser.add_argument("--delay", metavar="TIMES", help="with --local, as root: all on hosts of "
-                        "an emulated network, first without a delay, then with each of these "
-                        "one-way delays: 1ms,20ms,100ms; a line each")
+                        help="number of messages to enqueue before the deq, lease-ack and execute "
+                        "workloads (default: %(default)s)")
+    parser.add_argument("--delay", metavar="TIMES", help="measure on an emulated network, first "
+                        "without delay and then with each of these one-way delays, such as "
+                        "1ms,20ms,100ms; prints one line per delay; requires --local and root")
     parser.add_argument("--runs", type=int, default=RUNS, metavar="R", help="with --delay or "
-                        "--versus-plain: the median of so many (default: %(default)s)")
-    parser.add_argument("--mtu", type=kinds.size, default=MTU, metavar="SIZE", help="with "
-                        "--delay: of a packet (default: %(default)s, as on loopback)")
+                        "--versus-plain: report the median of this many runs (default: "
+                        "%(default)s)")
+    parser.add_argument("--mtu", type=kinds.size, default=MTU, metavar="SIZE", help="with --delay: "
+                        "maximum packet size (default: %(default)s, as on loopback)")
     parser.add_argument("--send-buffer", type=kinds.size, default=0, metavar="SIZE", help="with "
-                        "--delay: how far the kernel's send buffers grow, the end of "
-                        "net.ipv4.tcp_wmem (default: as the system has it)")
+                        "--delay: maximum size of the kernel's send buffers, the last value of "
+                        "net.ipv4.tcp_wmem (default: the system's setting)")
     parser.add_argument("--secret", metavar="FILE", type=kinds.secret_file, help="connect as root "
                         "with this secret file; with --local, the nodes use it too (default: none "
-                        f"with --local, else the credential in ${URL_VARIABLE} or "
+                        f"with --local, otherwise the credential in ${URL_VARIABLE} or "
                         f"${SECRET_VARIABLE})")
     parser.add_argument("--token", action="store_true", help="with --local and --secret: connect "
                         "with a write token that has a prefix, not as root")
-    parser.add_argument("--versus-plain", action="store_true", help="with --local: compare plain, "
-                        "root and a prefixed token in alternating runs; a line each for 1 client, "
-                        "64 clients and pipelined; needs --secret or openssl")
-    parser.add_argument("--json", action="store_true", help="one line, as by default")
+    parser.add_argument("--versus-plain", action="store_true", help="with --local: compare an "
+                        "unsecured cluster with a secured one, accessed as root and with a "
+                        "prefixed token, in alternating runs; prints one line each for 1 client, "
+                        "64 clients and pipelined requests; requires --secret or openssl")
+    parser.add_argument("--json", action="store_true", help="print JSON (this is already the "
+                        "default)")
     return parser
 
 
@@ -121,11 +148,13 @@ def _check(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> No
         if getattr(arguments, name) is not None and getattr(arguments, name) < 1:
             parser.error(f"--{name} must be 1 or more")
     if not 0 <= arguments.payload <= 1 << 20 or arguments.seconds <= 0 or arguments.warmup < 0:
-        parser.error("--payload is 0 to 1048576 bytes, --seconds above 0, --warmup not below it")
+        parser.error("--payload must be 0 to 1048576 bytes, --seconds must be above 0, and "
+                     "--warmup must not be negative")
     if arguments.batch > 1 and arguments.work in WITHOUT_BATCH:
-        parser.error(f"--batch is of messages: --work {arguments.work} has none")
+        parser.error("--batch applies only to messages and cannot be used with --work "
+                     f"{arguments.work}")
     if arguments.token and not (arguments.local and arguments.secret and not arguments.delay):
-        parser.error("--token needs --local N and --secret FILE, and no --delay")
+        parser.error("--token needs --local N and --secret FILE, and cannot be used with --delay")
     if arguments.versus_plain and (not arguments.local or arguments.delay or arguments.token
                                    or arguments.clients or arguments.outstanding):
         parser.error("--versus-plain needs --local N and chooses its own loads: leave out "
@@ -137,7 +166,8 @@ def _check(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> No
     if not arguments.local or arguments.work != "enq":
         parser.error("--delay needs --local N, and measures --work enq only")
     if not MTU_MIN <= arguments.mtu <= MTU_MAX or arguments.send_buffer < 0:
-        parser.error(f"--mtu is {MTU_MIN} to {MTU_MAX} bytes, --send-buffer not below 0")
+        parser.error(f"--mtu must be {MTU_MIN} to {MTU_MAX} bytes, and --send-buffer must not be "
+                     "negative")
     try:
         arguments.delay = parse_delays(arguments.delay)
     except MalformedError as error:

@@ -47,8 +47,21 @@ _SERVER_S = 10.0            # until one listens
 _TITLE_WIDTH, _COLUMN_WIDTH = 50, 16
 # How the operations follow each other: (face, tasks at once) -> title.
 WAYS = {("blocking", 1): "blocking", ("asyncio", 1): "asyncio",
-        ("asyncio", TASKS_MAX): f"asyncio, {TASKS_MAX} tasks at once"}
+        ("asyncio", TASKS_MAX): f"asyncio, {TASKS_MAX} concurrent tasks"}
 _SERVER_PATH = os.pathsep.join((os.environ.get("PATH", os.defpath), "/usr/sbin"))
+_DESCRIPTION = f"""\
+Measure the CPU time that the client process uses per operation. The blocking
+client is measured with one operation at a time, and the asyncio client both
+with one task and with {TASKS_MAX} concurrent tasks.
+"""
+_EPILOG = """\
+Comparing with Redis requires redis-server and the Python package redis.
+Comparing with NATS requires nats-server and the Python package nats-py.
+A system that is not installed is skipped.
+
+example:
+  python3 tools/clientcost.py --beside redis,nats
+"""
 
 Figures = dict[tuple[str, int, str], dict[str, float]]      # face, tasks, operation -> client -> us
 
@@ -70,7 +83,7 @@ class Probe:
             print(question, file=self._process.stdin, flush=True)
         line = self._process.stdout.readline()
         if not line:
-            raise RaftnetError(f"the {self.face} client of {self.name} has ended: why stands above")
+            raise RaftnetError(f"the {self.face} client of {self.name} exited; see its error above")
         return line.strip()
 
     def measure(self, operation: str, tasks: int, count: int) -> float:
@@ -95,9 +108,9 @@ def _server_command(name: str, port: int, directory: str) -> list[str]:
 def missing(name: str) -> str:
     """What is not installed for the client of that name; "" where all is there."""
     if importlib.util.find_spec(name) is None:
-        return f"no Python package {PACKAGES[name]}"
+        return f"the Python package {PACKAGES[name]} is not installed"
     program = _server_command(name, 0, "")[0]
-    return "" if shutil.which(program, path=_SERVER_PATH) else f"no program {program}"
+    return "" if shutil.which(program, path=_SERVER_PATH) else f"{program} is not installed"
 
 
 @contextlib.contextmanager
@@ -115,9 +128,9 @@ def _server(name: str) -> Iterator[str]:
         try:
             address = f"{HOST}:{port}"
             wait_until(lambda: process.poll() is not None or port_is_taken(address), _SERVER_S,
-                       f"{program} listens")
+                       f"{program} accepts connections")
             if process.poll() is not None:
-                raise RaftnetError(f"{program} has ended at once")
+                raise RaftnetError(f"{program} exited right after starting")
             yield address
         finally:
             process.kill()
@@ -162,7 +175,7 @@ def measure(names: list[str], nodes: int, rounds: int,
 def table(figures: Figures, versions: dict[str, str]) -> str:
     """The figures as text, a line for each kind of operation."""
     heads = [f"{name} {version}" for name, version in versions.items()]
-    lines = ["".join(["CPU us of the client, one operation".ljust(_TITLE_WIDTH),
+    lines = ["".join(["client CPU time per operation (us)".ljust(_TITLE_WIDTH),
                       *(head.rjust(_COLUMN_WIDTH) for head in heads)])]
     for (face, tasks, operation), cell in figures.items():
         title = f"{WAYS[face, tasks]}: {OPERATIONS[operation]}"
@@ -185,27 +198,25 @@ def _others(text: str) -> list[str]:
     names = text.split(",")
     for name in names:
         if name not in PACKAGES:
-            raise argparse.ArgumentTypeError(f"{name!r} is none of {', '.join(PACKAGES)}")
+            raise argparse.ArgumentTypeError(f"expected one of {', '.join(PACKAGES)}, got {name!r}")
     return list(dict.fromkeys(names))
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="clientcost.py", description="Measure the CPU time that a client's process takes for "
-        "one operation: blocking, and in asyncio one after the other and in "
-        f"{TASKS_MAX} tasks at once.",
-        epilog="redis needs the program redis-server and the package redis, nats the program "
-        "nats-server and the package nats-py, for the Python that runs this. What is not installed "
-        "is left out.")
+        prog="clientcost.py", description=_DESCRIPTION, epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--beside", type=_others, default=[], metavar="NAME,...",
-                        help=f"other clients to measure in turn: {','.join(PACKAGES)}")
-    parser.add_argument("--nodes", type=int, default=1, metavar="N", help="of raftnet's cluster "
-                        "(default: %(default)s, as the others have one server)")
+                        help="other systems whose clients to measure for comparison: "
+                        f"{','.join(PACKAGES)}")
+    parser.add_argument("--nodes", type=int, default=1, metavar="N", help="number of raftnet nodes "
+                        "(default: %(default)s, because the other systems run one server)")
     parser.add_argument("--rounds", type=int, default=ROUNDS, metavar="N",
-                        help="the figures are medians of so many (default: %(default)s)")
-    parser.add_argument("--count", type=int, default=COUNT, metavar="N", help="operations a round, "
-                        f"a multiple of {TASKS_MAX} (default: %(default)s)")
-    parser.add_argument("--json", action="store_true", help="one JSON object instead of the table")
+                        help="report the median of this many rounds (default: %(default)s)")
+    parser.add_argument("--count", type=int, default=COUNT, metavar="N", help="operations per "
+                        f"round, a multiple of {TASKS_MAX} (default: %(default)s)")
+    parser.add_argument("--json", action="store_true", help="print one JSON object instead of the "
+                        "table")
     return parser
 
 
@@ -214,15 +225,15 @@ def main() -> int:
     parser = _parser()
     arguments = parser.parse_args()
     if arguments.rounds < 1 or arguments.nodes < 1:
-        parser.error("--rounds and --nodes are 1 or more")
+        parser.error("--rounds and --nodes must be 1 or more")
     if arguments.count < 1 or arguments.count % TASKS_MAX:
-        parser.error(f"--count is a multiple of {TASKS_MAX}")
+        parser.error(f"--count must be a positive multiple of {TASKS_MAX}, not {arguments.count}")
     signal.signal(signal.SIGTERM, signal.default_int_handler)   # it cleans up as Ctrl-C does
     names = ["raftnet"]
     for name in arguments.beside:
         why = missing(name)
         if why:
-            print(f"{name} is left out: {why}", file=sys.stderr)
+            print(f"skipping {name}: {why}", file=sys.stderr)
         else:
             names.append(name)
     try:

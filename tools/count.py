@@ -43,6 +43,19 @@ _COLUMNS = {"turns": "turns", "calls": "calls", "bytecodes": "bytecodes",
             "cpu_us": "CPU us"}
 _TITLE_WIDTH, _COLUMN_WIDTH = 30, 13
 _REWRITE = "remove it, and create it again with --write-bounds"
+_USAGE = """\
+count.py [--json] [--compare CHECKOUT [--pairs N]]
+       count.py (--check FILE | --write-bounds FILE | --functions N)"""
+_DESCRIPTION = """\
+Count what each operation costs on three local nodes and a client: event loop
+turns, Python calls, bytecodes, system calls, bytes and CPU time. This tool
+requires Linux, and it needs strace to count system calls and bytes.
+"""
+_EPILOG = """\
+examples:
+  python3 tools/count.py
+  python3 tools/count.py --check tools/count-bounds.json
+"""
 
 
 def count(checkout: str) -> tuple[Figures, str]:
@@ -52,7 +65,7 @@ def count(checkout: str) -> tuple[Figures, str]:
     try:
         return figures | again(count_system_calls, checkout), ""
     except NoTraceError as error:
-        return figures, f"system calls and bytes are not counted: {error}"
+        return figures, f"cannot count system calls and bytes: {error}"
 
 
 def compare(old: str, pairs: int) -> tuple[Figures, str]:
@@ -73,7 +86,7 @@ def _ratio(new: float, old: float) -> float:
     return new / old
 
 
-def table(figures: Figures, heading: str = "one operation") -> str:
+def table(figures: Figures, heading: str = "per operation") -> str:
     """The figures as text, a line an operation."""
     lines = ["".join([heading.ljust(_TITLE_WIDTH),
                       *(title.rjust(_COLUMN_WIDTH) for title in _COLUMNS.values())])]
@@ -83,7 +96,7 @@ def table(figures: Figures, heading: str = "one operation") -> str:
         cells = [figures.get(f"{name}.{column}") for column in _COLUMNS]
         lines.append("".join([title.ljust(_TITLE_WIDTH), *(
             ("-" if cell is None else _number(cell)).rjust(_COLUMN_WIDTH) for cell in cells)]))
-    lines += [f"files that {title} enters, and an idle node does not: "
+    lines += [f"source files run by {title} but not by an idle node: "
               f"{_number(figures[f'files.{name}'])}" for name, title in CHANGES.items()]
     return "\n".join(lines)
 
@@ -128,7 +141,7 @@ def read_bounds(path: str) -> Figures:
         raise RaftnetError(f"{path} is not JSON: {error}; {_REWRITE}") from error
     if not isinstance(found, dict) or not found or not all(
             type(value) in (int, float) for value in found.values()):
-        raise RaftnetError(f"{path} has no bounds; {_REWRITE}")
+        raise RaftnetError(f"{path} contains no bounds; {_REWRITE}")
     return found
 
 
@@ -138,13 +151,13 @@ def exceeded(figures: Figures, bounds: Figures, missing: str) -> list[str]:
     lines = []
     for name in sorted(figures.keys() | bounds.keys()):
         if name not in bounds:
-            lines.append(f"{name} has no bound: --write-bounds writes them anew")
+            lines.append(f"{name} has no bound; update the file with --write-bounds")
         elif name in figures:
             if figures[name] > bounds[name]:
                 lines.append(f"{name} is {_number(figures[name])}, above its bound of "
                              f"{_number(bounds[name])}")
         elif not missing or not name.endswith(TRACED):
-            lines.append(f"{name} is not measured any more: --write-bounds writes them anew")
+            lines.append(f"{name} is no longer measured; update the file with --write-bounds")
     return lines
 
 
@@ -159,7 +172,8 @@ def check(path: str) -> int:
         print(line)
     loose = [name for name in figures if figures[name] < _LOOSE * bounds.get(name, 0.0)]
     if loose:
-        print(f"far below their bounds, which --write-bounds {path} lowers: {', '.join(loose)}")
+        print("these counts are far below their bounds (lower the bounds with --write-bounds "
+              f"{path}): {', '.join(loose)}")
     if not lines:
         print(f"{len(figures)} counts are within their bounds")
     return 1 if lines else 0
@@ -181,7 +195,7 @@ def write_bounds(path: str) -> int:
                            "file")
     figures, missing = count(ROOT)
     if missing:
-        raise RaftnetError(f"no bounds are written: {missing}")
+        raise RaftnetError(f"no bounds were written: {missing}")
     with open(path, "w", encoding="utf-8") as file:
         json.dump(bounds_of(figures), file, indent=4)
         file.write("\n")
@@ -192,41 +206,42 @@ def write_bounds(path: str) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="count.py", description="Count what an operation costs a cluster of three local nodes "
-        "and a client: turns of the event loop, Python calls and bytecodes, system calls, bytes, "
-        "CPU time.")
+        prog="count.py", usage=_USAGE, description=_DESCRIPTION, epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter)
     what = parser.add_mutually_exclusive_group()
-    what.add_argument("--compare", metavar="CHECKOUT", help="the folder of another version: print "
-                      "the ratio of each figure, this version's divided by that one's")
-    what.add_argument("--check", metavar="FILE", help="exit with 1, and a line for each, where "
-                      "counts are above the bounds in this file; CPU time has none")
-    what.add_argument("--write-bounds", metavar="FILE", help="write such a file, with bounds 4 %% "
-                      "above today's counts")
-    what.add_argument("--functions", type=int, metavar="N", help="print for each operation the N "
-                      "functions in which the nodes carry out most bytecodes")
-    parser.add_argument("--pairs", type=int, metavar="N", help="with --compare: how often CPU time "
-                        f"is measured for both, in turn (default: {PAIRS})")
-    parser.add_argument("--json", action="store_true", help="one JSON object instead of the table")
+    what.add_argument("--compare", metavar="CHECKOUT", help="compare with the checkout in this "
+                      "directory: print each figure of this version divided by the other version's")
+    what.add_argument("--check", metavar="FILE", help="list the counts that exceed their bounds in "
+                      "FILE, and exit with status 1 if there are any; CPU time is not checked")
+    what.add_argument("--write-bounds", metavar="FILE", help="write a bounds file for --check, "
+                      "with each bound 4 %% above the current count")
+    what.add_argument("--functions", type=int, metavar="N", help="for each operation, print the N "
+                      "functions in which the nodes execute the most bytecodes")
+    parser.add_argument("--pairs", type=int, metavar="N", help="with --compare: number of times to "
+                        "measure the CPU time of each version, alternating between them (default: "
+                        f"{PAIRS})")
+    parser.add_argument("--json", action="store_true", help="print one JSON object instead of the "
+                        "table")
     return parser
 
 
 def _check_arguments(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
     """Exit 2 with a line for what makes no sense."""
     if sys.platform != "linux":
-        parser.error("this needs Linux: it looks into /proc")
+        parser.error("this tool requires Linux, because it reads /proc")
     if arguments.pairs is not None and (not arguments.compare or arguments.pairs < 1):
-        parser.error("--pairs is 1 or more, and goes with --compare")
+        parser.error("--pairs must be 1 or more, and requires --compare")
     if arguments.functions is not None and arguments.functions < 1:
-        parser.error("--functions is 1 or more")
+        parser.error("--functions must be 1 or more")
     if arguments.json and (arguments.check or arguments.write_bounds or arguments.functions):
-        parser.error("--json is for figures and --compare")
+        parser.error("--json cannot be used with --check, --write-bounds or --functions")
     if arguments.compare is not None:
         for name in ("node.py", os.path.join("raftnet", "client")):
             if not os.path.exists(os.path.join(arguments.compare, name)):
                 parser.error(f"{arguments.compare} is not a checkout of raftnet: it has no {name}")
     for path in (arguments.check, arguments.write_bounds):
         if path is not None and not os.path.isdir(os.path.dirname(os.path.abspath(path))):
-            parser.error(f"there is no folder for {path}")
+            parser.error(f"the directory of {path} does not exist")
 
 
 def _run(arguments: argparse.Namespace) -> int:
@@ -245,7 +260,7 @@ def _run(arguments: argparse.Namespace) -> int:
     if arguments.json:
         print(json.dumps(figures))
     else:
-        print(table(figures, "this version / the other" if arguments.compare else "one operation"))
+        print(table(figures, "this version / the other" if arguments.compare else "per operation"))
     if missing:
         print(missing, file=sys.stderr)
     return 0

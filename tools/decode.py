@@ -31,54 +31,74 @@ READ_BYTES = 64 * 1024
 _FILES = ("log", "meta", "snapshot")
 
 _USAGE = """\
-decode.py [--hex] [FILE]     frames from FILE, else from stdin
-       decode.py log PATH                   every record of a log
-       decode.py log PATH --at INDEX [--all]    the replicated state after that entry
-       decode.py log PATH --message ID [--at INDEX]     one message's life, up to that entry
-       decode.py snapshot PATH [--all]      a snapshot's header, and the state in it
-       decode.py meta PATH                  term and vote; for a data directory its identity too
+decode.py [--hex] [FILE]
+       decode.py log PATH [--at INDEX] [--all | --message ID]
+       decode.py snapshot PATH [--all]
+       decode.py meta PATH"""
+_DESCRIPTION = """\
+Print protocol frames and a node's data files as text.
+
+  [FILE]                  print the frames in FILE (default: stdin)
+  log PATH                print every record of a log
+  log PATH --at INDEX     print the replicated state after that entry
+  log PATH --message ID   print the history of one message
+  snapshot PATH           print a snapshot's header and the state it contains
+  meta PATH               print the term and vote, and the node's identity if
+                          PATH is a data directory
+
+PATH is a data directory or the file itself. The node may be running.
+`snapshot` also reads backups.
 """
 _EPILOG = """\
-  python3 tools/encode.py status | nc -q1 127.0.0.1 5001 | python3 tools/decode.py
+examples:
+  python3 tools/encode.py status | nc -q1 127.0.0.1 5001 |
+      python3 tools/decode.py
   python3 tools/decode.py log raftnet-data/127.0.0.1-5001
   python3 tools/decode.py log raftnet-data/127.0.0.1-5001 --at 120
 
-PATH is a data directory, whether its node runs or not, or the file; a snapshot may be a backup too.
---at and --message begin with the snapshot beside the log (with entry 1 where the log holds it and
-it is needed) and apply the log's entries as the node did: the digest is the one of
-`mqclient.py status` at that index. The end of a log may be a tail that was never committed, and
-later is replaced: files do not tell, `mqclient.py status` does (COMMIT). Times are replicated time.
+Each frame is printed as its offset, kind, request id and fields. Each log
+record is printed as its offset, index, term and kind, the offset up to which
+the file was synced when the record was written, and its size. The record's
+commands follow as `index.offset term command`. A record marked "annulled" was
+replaced by a later one.
 
-A line of a frame: offset, kind, request id, fields. A line of a record in a log: offset, index,
-term, kind, the offset known durable when it was written, bytes; under it `index.offset term
-command` for each command in it. A record marked "annulled" was replaced by a later one.
-Exit status: 0 all is well; 1 damage, named with its offset, or an index or message that is not
-held; 2 wrong arguments.
+--at and --message load the node's snapshot and replay the log as the node did.
+They replay from entry 1 if that is necessary and the log still contains it.
+The digest matches the one that `mqclient.py status` shows at the same index.
+All times are cluster time.
+
+The last entries of a log may be uncommitted, and may be replaced later. The
+files do not record the commit index; see COMMIT in `mqclient.py status`.
+
+Exit status: 0 on success; 1 if the input is damaged (the offset is printed) or
+does not contain the index or message; 2 for invalid arguments.
 """
 
 
 def main(argv: list[str]) -> int:
     """Decode; gives the exit status."""
     parser = argparse.ArgumentParser(
-        prog="decode.py", usage=_USAGE, description="Show frames and files as text.",
+        prog="decode.py", usage=_USAGE, description=_DESCRIPTION,
         epilog=_EPILOG, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--hex", action="store_true", help="the frames come as hexadecimal text")
-    parser.add_argument("--at", metavar="INDEX", type=_number, help="of an entry, from 1")
-    parser.add_argument("--message", metavar="ID", type=_number, help="as enqueue told it")
+    parser.add_argument("--hex", action="store_true", help="read the frames as hexadecimal text")
+    parser.add_argument("--at", metavar="INDEX", type=_number, help="replay the log up to this "
+                        "entry (the first entry is 1)")
+    parser.add_argument("--message", metavar="ID", type=_number, help="id of the message, as "
+                        "printed by enqueue")
     parser.add_argument("--all", action="store_true",
-                        help="all messages and sessions of a state, not the first ones only")
-    parser.add_argument("words", metavar="FILE", nargs="*", help="see above")
+                        help="print all messages and sessions, not only the first few")
+    parser.add_argument("words", metavar="FILE", nargs="*", help=argparse.SUPPRESS)
     arguments = parser.parse_intermixed_args(argv)
     words = arguments.words
     if not (len(words) <= 1 and words[:1] not in [[word] for word in _FILES]
             or len(words) == 2 and words[0] in _FILES and not arguments.hex):
-        parser.error("no or one FILE is needed, or log PATH, snapshot PATH, or meta PATH (a FILE "
-                     "of that name: ./log)")
+        parser.error("expected at most one FILE, or log PATH, snapshot PATH or meta PATH (for a "
+                     "FILE named log, write ./log)")
     if (arguments.at or arguments.message) and words[:1] != ["log"]:
         parser.error("--at and --message need log PATH")
     shows_state = words[:1] == ["snapshot"] or arguments.at and not arguments.message
     if arguments.all and not shows_state:
-        parser.error("--all goes with snapshot PATH, and with log PATH --at INDEX")
+        parser.error("--all can only be used with snapshot PATH or log PATH --at INDEX")
     if not words and not arguments.hex and sys.stdin.isatty():
         parser.error("frames are binary: pipe them in, name a FILE, or type them with --hex")
     try:
@@ -97,7 +117,7 @@ def main(argv: list[str]) -> int:
 def _number(text: str) -> int:
     """An index or an id."""
     if not (text.isascii() and text.isdecimal() and 1 <= int(text) < 1 << 64):
-        raise argparse.ArgumentTypeError(f"a whole number of at least 1, not {text!r}")
+        raise argparse.ArgumentTypeError(f"expected a whole number of at least 1, got {text!r}")
     return int(text)
 
 
@@ -149,7 +169,7 @@ def _unhex(digits: str) -> bytes:
     try:
         return bytes.fromhex(digits)
     except ValueError as error:
-        raise FrameError(f"not hexadecimal: {error}") from error
+        raise FrameError(f"the input is not hexadecimal: {error}") from error
 
 
 if __name__ == "__main__":

@@ -52,6 +52,18 @@ PATIENCE_S = 900.0              # instead of all other limits, over a bad networ
 FIRST, SECOND, THIRD = ["1", "2", "3", "s", "s"], ["t", "e", "r"], ["U", "W", "U"]
 DEQUEUED = ["1", "2"]
 LEADERS_MAX = 10                # that one command is given to, where the leadership changes
+_DESCRIPTION = """\
+Run a scripted demonstration with six nodes and a client on this machine. The
+script forms a cluster, enqueues messages, kills the leader and one follower,
+waits for the election, restarts both nodes and compares all logs.
+"""
+_EPILOG = """\
+examples:
+  python3 tools/demo.py
+  python3 tools/demo.py --netem "delay 20ms loss 1%"
+
+The exit status is 0 only if every step passed.
+"""
 
 
 class Demo:
@@ -107,7 +119,7 @@ class Demo:
         now = time.monotonic()
         counts = self._counts()
         took = f"step {self._step} took {now - self._step_began:.1f} s"
-        self.saw(f"{took}; since the beginning {counts}" if counts else took)
+        self.saw(f"{took}; totals so far: {counts}" if counts else took)
         self._step_began = now
 
     def saw(self, text: str) -> None:
@@ -124,7 +136,7 @@ class Demo:
         """Run the real mqclient; (lines of stdout, stderr)."""
         done = self._run_mqclient(words)
         if done.returncode != expect:
-            raise RaftnetError(f"step {self._step}: mqclient ended with status {done.returncode}, "
+            raise RaftnetError(f"step {self._step}: mqclient exited with status {done.returncode}, "
                                f"not {expect}")
         return done.stdout.splitlines(), done.stderr
 
@@ -143,8 +155,8 @@ class Demo:
                 resume = tuple(unknown.group().split())
             elif "NOT_LEADER" not in done.stderr:
                 break
-            self.saw("the leadership changed meanwhile: the same command again")
-        raise RaftnetError(f"step {self._step}: mqclient ended with status {done.returncode}")
+            self.saw("the leader changed; retrying the command")
+        raise RaftnetError(f"step {self._step}: mqclient exited with status {done.returncode}")
 
     def _run_mqclient(self, words: tuple[str, ...]) -> subprocess.CompletedProcess:
         if self._secret:
@@ -157,7 +169,7 @@ class Demo:
                                   stdin=subprocess.DEVNULL, capture_output=True, text=True,
                                   env=own_environment(), timeout=2 * self._client_s)
         except subprocess.TimeoutExpired:
-            raise RaftnetError(f"step {self._step}: mqclient did not end") from None
+            raise RaftnetError(f"step {self._step}: mqclient timed out") from None
         for line in (done.stdout + done.stderr).splitlines():
             print(f"              {line}", flush=True)
         return done
@@ -179,7 +191,7 @@ class Demo:
     def start_nodes(self) -> None:
         """The first founds, the others join."""
         nodes = self._cluster.nodes
-        self.step(f"{NODES} servers: the first founds, each other joins through a contact address")
+        self.step(f"Start {NODES} nodes: the first creates the cluster, and the others join it")
         for place, node in enumerate(nodes):
             node.start()
             print(f"            $ {node.command_line}", flush=True)
@@ -187,12 +199,12 @@ class Demo:
             self._leader()
             wait_until(lambda: self._is_voter(node), self._ready_s,
                        f"{node.address} becomes a voter")
-            role = "leads" if place == 0 else "joined and votes"
+            role = "is the leader" if place == 0 else "joined and is a voter"
             self.saw(f"{node.address} (pid {node.pid}) {role}")
         leader = self._leader()
         status = leader.wait_ready(self._ready_s)
         self.check(len(status.members) == NODES and all(m.voter for m in status.members),
-                   f"{leader.address} leads {NODES} voters in term {status.term}")
+                   f"{leader.address} is the leader of {NODES} voters in term {status.term}")
 
     def _is_voter(self, node: NodeProcess) -> bool:
         """Whether the leader's committed membership and the node itself say so."""
@@ -207,7 +219,7 @@ class Demo:
     def see_heartbeats(self) -> None:
         """In every node's log."""
         leader = self._leader()
-        self.step("Heartbeats on every node")
+        self.step("Check that every node logs heartbeats")
         for node in self._cluster.nodes:
             words = (f"heartbeat sent to {NODES - 1} nodes" if node is leader
                      else f"heartbeat received from leader {leader.address}")
@@ -219,15 +231,15 @@ class Demo:
         """To a follower; the first one shown step by step."""
         leader = self._leader()
         follower = self._chance.choice([n for n in self._cluster.nodes if n is not leader])
-        self.step(f'queue("1") ("2") ("3") ("s") ("s") to {follower.address}, which does not lead')
+        self.step(f'Enqueue "1", "2", "3", "s" and "s" through the follower {follower.address}')
         words = ("enqueue", "-q", QUEUE, FIRST[0])
         _, refusal = self.mqclient("--no-redirect", "-s", follower.address, *words, expect=1)
         self.check("NOT_LEADER" in refusal and leader.address in refusal,
-                   f"it refused and named the leader {leader.address}")
+                   f"the follower refused the request and named the leader {leader.address}")
         ids, _ = self.mqclient("-s", follower.address, *words)
-        self.check(ids == ["1"], "the same command followed the redirect: message 1")
+        self.check(ids == ["1"], "with redirects allowed, the command enqueued message 1")
         ids = self.enqueue(follower, FIRST[1:])
-        self.check(ids == [2, 3, 4, 5], "the others too, as messages 2 to 5")
+        self.check(ids == [2, 3, 4, 5], "the other four were enqueued as messages 2 to 5")
         self.check_redirected(follower)
 
     def check_redirected(self, node: NodeProcess) -> None:
@@ -244,12 +256,12 @@ class Demo:
         other = self._chance.choice([node for node in cluster.nodes if node is not leader])
         self._stopped = [leader, other]
         how = "Ctrl-C" if self._ctrl_c else "kill -9"
-        self.step(f"{how} to the leader {leader.address} (pid {leader.pid}) and to "
-                  f"{other.address} (pid {other.pid})")
+        self.step(f"Stop the leader {leader.address} (pid {leader.pid}) and {other.address} (pid "
+                  f"{other.pid}) with {how}")
         for node in self._stopped:
             if self._ctrl_c:
                 status = node.interrupt(self._ready_s)
-                self.check(status == 0, f"{node.address} ended with status {status}")
+                self.check(status == 0, f"{node.address} exited with status {status}")
             else:
                 node.kill()
                 self.check(node.exit_status == -signal.SIGKILL, f"{node.address} was killed")
@@ -257,15 +269,15 @@ class Demo:
 
     def see_election(self) -> None:
         """One of the remaining four leads."""
-        self.step("Election among the remaining four; all four are needed under the rule "
-                  f"{QUORUM_RULE}")
+        self.step(f"Wait for an election; the quorum rule {QUORUM_RULE} requires all four "
+                  "remaining nodes")
         leader = self._leader()
         took = time.monotonic() - self._stopped_at
         old_term = max(status.term for status in self._before.values())
         status = leader.wait_ready(self._ready_s)
         self.check(leader not in self._stopped and status.term > old_term,
-                   f"{leader.address} leads in term {status.term}, {took:.2f} s after the end of "
-                   f"the leader of term {old_term}")
+                   f"{leader.address} became leader in term {status.term}, {took:.2f} s after the "
+                   f"leader of term {old_term} stopped")
         for node in self._cluster.nodes:
             words = "elected leader" if node is leader else f": vote granted to {leader.address}"
             line = node.running and find_line(node, words)
@@ -275,34 +287,35 @@ class Demo:
     def use_new_leader(self) -> None:
         """Two dequeues, three enqueues."""
         leader = self._leader()
-        self.step(f'Two dequeues at the new leader {leader.address}, then queue("t") ("e") ("r")')
+        self.step(f'Dequeue twice from the new leader {leader.address}, then enqueue "t", "e" and '
+                  '"r"')
         for message in DEQUEUED:
             found = self.mqclient_at_leader("dequeue", "-q", QUEUE)
-            self.check(found == [message], f"the dequeue gave {message}")
+            self.check(found == [message], f"dequeue returned {message}")
         ids = self.enqueue(leader, SECOND)
-        self.check(ids == [6, 7, 8], "they are messages 6 to 8")
+        self.check(ids == [6, 7, 8], "the three were enqueued as messages 6 to 8")
 
     def restart_stopped(self) -> None:
         """The same command lines; followers again, and nothing in the log about it."""
-        self.step("Both are started again, with the same command lines")
+        self.step("Restart the two stopped nodes with the same command lines")
         memberships = len(self._memberships())
         for node in self._stopped:
             print(f"            $ {node.command_line}", flush=True)
             node.start()
         for node in self._stopped:
             status = wait_until(lambda: self._caught_up(node), self._ready_s,
-                                f"{node.address} follows and has caught up")
+                                f"{node.address} is a follower and has caught up")
             before = self._before[node.address]
             self.check(status.node_id == before.node_id and status.boot == before.boot + 1,
-                       f"{node.address} (pid {node.pid}) is the same node {status.node_id:016x}, "
-                       f"start {status.boot} of its directory, {status.role} in term {status.term}"
-                       f", applied up to {status.applied_index}")
+                       f"{node.address} (pid {node.pid}) kept its node id {status.node_id:016x}: "
+                       f"start number {status.boot}, {status.role} in term {status.term}, applied "
+                       f"up to entry {status.applied_index}")
         self.check(len(self._memberships()) == memberships,
-                   "they came back from their own files: no change of the membership")
+                   "both nodes recovered from their own files, without a membership change")
 
     def _caught_up(self, node: NodeProcess) -> NodeStatus | None:
         if not node.running:
-            raise RaftnetError(f"{node.address} ended: {node.last_line()}")
+            raise RaftnetError(f"{node.address} exited: {node.last_line()}")
         leader, status = self._cluster.find_leader(), node.status()
         leads = leader and leader.status()
         if leads and status and status.role == "follower" and (
@@ -316,28 +329,30 @@ class Demo:
     def enqueue_at_returned(self) -> None:
         """To a node that just came back."""
         node = self._stopped[0]
-        self.step(f'queue("U") ("W") ("U") to {node.address}, which just came back')
+        self.step(f'Enqueue "U", "W" and "U" through the restarted node {node.address}')
         ids = self.enqueue(node, THIRD)
-        self.check(ids == [9, 10, 11], "it named the leader, and they are messages 9 to 11")
+        self.check(ids == [9, 10, 11], "the node redirected the client, which enqueued messages 9 "
+                   "to 11")
         self.check_redirected(node)
 
     def compare_logs(self) -> None:
         """request_log, everywhere."""
         leader = self._leader()
-        self.step(f"request_log from the leader {leader.address}")
-        statuses, log, copies = wait_until(self._logs_at_rest, self._ready_s, "the log is at rest")
+        self.step(f"Read the log of the leader {leader.address} and compare it with all nodes")
+        statuses, log, copies = wait_until(self._logs_at_rest, self._ready_s, "the log stops "
+                                           "growing")
         for line in (line for entry in log for line in entry_lines(entry)):
             print(f"            {line}", flush=True)
         index = log[-1].index if log else 0
         self.check([entry.index for entry in log] == list(range(1, index + 1))
                    and index == statuses[leader.address].commit_index,
-                   f"it is complete, entries 1 to {index}")
+                   f"the log is complete, with entries 1 to {index}")
         for address, copy in copies.items():
             self.check(copy == log, f"{address} has the same {len(log)} entries, byte for byte")
         check_digests(statuses.values())
         digests = {status.digest for status in statuses.values()}
         self.check(len(statuses) == NODES and len(digests) == 1,
-                   f"all {NODES} have digest {digests.pop():08x} at applied index {index}")
+                   f"all {NODES} nodes have digest {digests.pop():08x} at applied index {index}")
         found, _ = self.mqclient("-s", leader.address, "peek", "-q", QUEUE, "-n", "100")
         self.check(found == FIRST[len(DEQUEUED):] + SECOND + THIRD,
                    f"the queue holds {' '.join(found)}")
@@ -359,10 +374,10 @@ class Demo:
 
     def stop_all(self) -> None:
         """Ctrl-C to all."""
-        self.step("Ctrl-C to all servers")
+        self.step("Stop all nodes with Ctrl-C")
         self._cluster.stop(self._ready_s)
         self.check(all(node.exit_status == 0 for node in self._cluster.nodes),
-                   "all ended with status 0")
+                   "all nodes exited with status 0")
 
 
 def find_line(node: NodeProcess, words: str) -> str | None:
@@ -384,17 +399,17 @@ def main(argv: list[str]) -> int:
                 NODES, arguments.port, arguments.data, founders=False, hosts=hosts[:NODES],
                 ask_inside=bool(hosts), secret=secret))
             _refuse_used(cluster)
-            print(f"{NODES} servers, 1 client, seed {seed}; files and logs: {cluster.directory}",
+            print(f"{NODES} nodes, 1 client, seed {seed}; files and logs: {cluster.directory}",
                   flush=True)
             Demo(cluster, arguments.ctrl_c, arguments.netem is not None, counts, seed, secret).run()
         except (RaftnetError, OSError) as error:
-            kept = f"\nthe logs are kept: {cluster.keep()}/*.log" if cluster else ""
+            kept = f"\nthe logs were kept in {cluster.keep()}/*.log" if cluster else ""
             print(f"\nFAILED: {error}{kept}", flush=True)
             return 1
         except KeyboardInterrupt:
             print("\nstopped")
             return 130
-    print("\nall steps held")
+    print("\nall steps passed")
     return 0
 
 
@@ -404,38 +419,41 @@ def _prepare_network(profile: str | None, seed: int, stack: contextlib.ExitStack
         return [], lambda: ""
     network = stack.enter_context(Network(NODES + 1, profile, seed))
     stack.enter_context(network.hosts[NODES].inside())      # the client's host is the last
-    print(f"{NODES + 1} hosts, joined by an emulated network: {profile}")
+    print(f"{NODES + 1} hosts, connected by an emulated network: {profile}")
     return network.hosts, lambda: count_text(network.counts())
 
 
 def _refuse_used(cluster: LocalCluster) -> None:
     for address in cluster.addresses:
         if os.path.exists(cluster.data_of(address)):
-            raise RaftnetError(f"{cluster.data_of(address)} is there already: the demonstration "
-                               "begins with empty directories, choose another --data")
+            raise RaftnetError(f"{cluster.data_of(address)} already exists, but the demonstration "
+                               "needs new data directories: choose another --data")
         if port_is_taken(address):
-            raise RaftnetError(f"something listens at {address} already: choose another --port")
+            raise RaftnetError(f"{address} is already in use: choose another --port")
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = RepeatWarningParser(
-        prog="demo.py", description="A cluster's life from start to end: 6 servers and a client "
-        "on this machine. Exit status 0 only if every step held.")
+        prog="demo.py", description=_DESCRIPTION, epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--ctrl-c", action="store_true",
-                        help="stop the leader and another with Ctrl-C, not with kill -9")
+                        help="stop the leader and the follower with Ctrl-C instead of kill -9")
     parser.add_argument("--netem", metavar="PROFILE", nargs="?", const=BAD_NETWORK, type=_profile,
-                        help="over a bad network, in tc's words; needs root, and takes minutes "
-                        f"(default: {BAD_NETWORK.replace('%', '%%')})")
+                        help="run on an emulated bad network, described in tc netem syntax; "
+                        "requires root and takes several minutes (default PROFILE: "
+                        f"{BAD_NETWORK.replace('%', '%%')})")
     parser.add_argument("--port", metavar="PORT", type=_port, default=0,
-                        help="of the first server, the others follow (default: free ones)")
+                        help="port of the first node; the other nodes use the next ports (default: "
+                        "any free ports)")
     parser.add_argument("--data", metavar="DIR", type=path,
-                        help="keep directories and logs there (default: a temporary directory)")
+                        help="keep the nodes' data and logs in this directory (default: a "
+                        "temporary directory)")
     parser.add_argument("--seed", metavar="N", type=int,
                         help="seed for the choice of nodes and for the faults of --netem "
                         "(default: random)")
     parser.add_argument("--secret", metavar="FILE", type=path,
                         help="secure the cluster with this file from `raftnet secret new` "
-                        f"(default: ${SECRET_VARIABLE}, else no TLS)")
+                        f"(default: ${SECRET_VARIABLE}; no TLS if that is unset)")
     return parser
 
 
@@ -449,7 +467,8 @@ def _profile(text: str) -> str:
 
 def _port(text: str) -> int:
     if not (text.isascii() and text.isdigit()) or not 1 <= int(text[:9]) <= PORT_MAX - NODES + 1:
-        raise argparse.ArgumentTypeError(f"{text!r}: a number up to {PORT_MAX - NODES + 1}")
+        raise argparse.ArgumentTypeError(f"expected a port from 1 to {PORT_MAX - NODES + 1}, got "
+                                         f"{text!r}")
     return int(text[:9])
 
 

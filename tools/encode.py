@@ -46,14 +46,22 @@ REQUEST_ID_MAX = 2 ** 32 - 1
 U64_MAX = 2 ** 64 - 1
 
 _EPILOG = """\
-Three more commands: hello, a client's greeting, answered with the node's own; part INDEX OFFSET
-COUNT, some bytes of the snapshot up to that entry; and auth, the token of RAFTNET_URL or
-RAFTNET_SECRET_FILE. The output of auth is secret. `raftnet pipe` sends its own AUTH.
+additional commands:
+  hello                     the client handshake; the node replies with its own
+  part INDEX OFFSET COUNT   read COUNT bytes at OFFSET from the snapshot that
+                            ends at entry INDEX
+  auth                      authenticate with the token from RAFTNET_URL or
+                            RAFTNET_SECRET_FILE; keep the output secret
 
-  python3 tools/encode.py enqueue hello | nc -q1 127.0.0.1 5001 | python3 tools/decode.py
-  python3 tools/encode.py --hex enqueue hello      for the eye; tools/decode.py --hex reads it
+You do not need `auth` with `raftnet pipe`, which authenticates by itself.
 
-Some netcats end at the end of their input: -q1 (or -N) keeps them until the reply is there.
+examples:
+  python3 tools/encode.py enqueue hello | nc -q1 127.0.0.1 5001 |
+      python3 tools/decode.py
+  python3 tools/encode.py --hex enqueue hello | python3 tools/decode.py --hex
+
+Some versions of netcat exit as soon as their input ends. Use -q1 (or -N) to
+make netcat wait for the reply.
 """
 
 
@@ -78,14 +86,14 @@ def _say(text: str) -> None:
 
 def _enqueue(words: argparse.Namespace) -> tuple[int, bytes]:
     if not isinstance(words.resume or (), tuple):
-        raise RaftnetError(f"--resume {words.resume}: a frame has no line to continue from: give "
-                           "SESSION:SEQUENCE")
+        raise RaftnetError(f"--resume {words.resume}: a single frame cannot resume from an input "
+                           "line; use SESSION:SEQUENCE")
     queue = queue_name(words.queue)
     if list(map(means_stdin, words.message)) == [True]:
         lines = [line for line in read_lines(
             sys.stdin.fileno(), say=None if words.raw else _say) if line is not None]
         if not lines:
-            raise RaftnetError("there is no message: stdin is empty")
+            raise RaftnetError("no message to enqueue: stdin is empty")
         return _request(words, [_enqueue_command(words, queue, [line]) for line in lines])
     messages = [message_data(message) for message in words.message]
     return _request(words, [_enqueue_command(words, queue, messages)])
@@ -97,7 +105,7 @@ def _enqueue_command(words: argparse.Namespace, queue: bytes, messages: list[byt
     dedup = None
     if words.dedup is not None:
         if len(messages) > 1 or means_stdin(words.message[0]):
-            raise MalformedError("--dedup is the id of one message, given as an argument")
+            raise MalformedError("--dedup requires exactly one message, given as an argument")
         dedup = [short_text(words.dedup, "--dedup")]
     return queuecommands.encode_enqueue_with(
         queue, messages, words.priority, milliseconds(words.delay, "--delay"),
@@ -357,10 +365,10 @@ _ENCODERS = {
 def parse(argv: list[str]) -> argparse.Namespace:
     """The words, with mqclient's function for the command as `action`."""
     options = argparse.ArgumentParser(add_help=False)
-    options.add_argument("--hex", action="store_true", help="as hexadecimal text")
+    options.add_argument("--hex", action="store_true", help="write the frame as hexadecimal text")
     options.add_argument("--request-id", metavar="N", default=1,
                          type=functools.partial(_number, 0, REQUEST_ID_MAX),
-                         help="comes back in the reply (default: 1)")
+                         help="request id, which the node repeats in its reply (default: 1)")
     before = argparse.ArgumentParser(parents=[options], add_help=False, prog="encode.py")
     before.add_argument("command", nargs=argparse.REMAINDER)
     words, _ = before.parse_known_args(argv)
@@ -375,12 +383,13 @@ def parse(argv: list[str]) -> argparse.Namespace:
         words.action = _part
         return part.parse_args(words.command[1:], words)
     parser = argparse.ArgumentParser(
-        prog="encode.py", description="Write the frame of one client request to stdout.",
+        prog="encode.py", description="Encode one client request as a protocol frame and write it "
+        "to stdout.",
         parents=[options], epilog=_EPILOG, formatter_class=argparse.RawDescriptionHelpFormatter)
     add_commands(parser, required=True, words=argv)
     words = parser.parse_args(mark_literals(argv))
     if words.action not in _ENCODERS:
-        parser.error("that command is more than one frame: use mqclient.py")
+        parser.error("this command needs more than one frame; run it with mqclient.py")
     return words
 
 
@@ -388,8 +397,8 @@ def main(argv: list[str]) -> int:
     """Write one frame; gives the exit status."""
     words = parse(argv)
     if not words.hex and sys.stdout.isatty():
-        print("encode.py: a frame is binary and would disturb this terminal: pipe it "
-              "(| nc -q1 127.0.0.1 5001 | python3 tools/decode.py) or add --hex before the command",
+        print("encode.py: refusing to write a binary frame to a terminal: pipe it (| nc -q1 "
+              "127.0.0.1 5001 | python3 tools/decode.py) or add --hex before the command",
               file=sys.stderr)
         return WRONG_ARGUMENTS
     try:
@@ -412,7 +421,7 @@ def main(argv: list[str]) -> int:
 def _number(least: int, most: int, text: str) -> int:
     if (not (text.isascii() and text.isdigit()) or len(text) > len(str(most))
             or not least <= int(text) <= most):
-        raise argparse.ArgumentTypeError(f"{text!r}: a number from {least} to {most}")
+        raise argparse.ArgumentTypeError(f"expected a number from {least} to {most}, got {text!r}")
     return int(text)
 
 

@@ -37,6 +37,15 @@ WORKER_KILLS_PER_NODE_KILL = 2
 CHECK_BATCH = 1_000
 SHOWN_MAX = 5               # numbers of a kind in a complaint
 _NODES_FOR_KILLS = 3        # with fewer, one that is gone takes the quorum with it
+_DESCRIPTION = """\
+Demonstrate exactly-once processing. Workers move numbers from one queue to
+another and add them to a running sum, while workers and nodes are killed at
+random. At the end, the tool checks that each number was processed once.
+"""
+_EPILOG = """\
+example:
+  python3 tools/exactlyonce.py --messages 5000 --kills-min 10
+"""
 
 Tell = Callable[[str], None]
 
@@ -67,8 +76,8 @@ class WorkerProcess:
     def check(self) -> None:
         """Raises RaftnetError where it has ended by itself."""
         if self._process.poll() is not None:
-            raise RaftnetError(f"a worker ended by itself, status {self._process.returncode}: "
-                               f"{self._lines()[-1:]}")
+            raise RaftnetError("a worker exited unexpectedly with status "
+                               f"{self._process.returncode}: {self._lines()[-1:]}")
 
     def counts(self) -> tuple[int, int, int]:
         """(moved, of those taken: delivered before, conflicts), all that it could tell."""
@@ -120,7 +129,7 @@ class ExactlyOnceRun:
     def _fill(self, client: Client) -> None:
         client.kv_put(SUM, "0")
         client.queue(SOURCE).enqueue_many(map(str, range(1, self._arguments.messages + 1)))
-        self._tell(f"{self._arguments.messages} messages in {SOURCE}")
+        self._tell(f"enqueued {self._arguments.messages} messages in queue {SOURCE}")
 
     def _start_workers(self, cluster: LocalCluster, stack: contextlib.ExitStack) -> None:
         arguments = self._arguments
@@ -146,7 +155,7 @@ class ExactlyOnceRun:
             if now_moved != moved:
                 moved, moved_at = now_moved, now
             elif now - moved_at > STANDS_STILL_S + arguments.lease:
-                raise RaftnetError(f"nothing was moved for {now - moved_at:.0f} s: {source}")
+                raise RaftnetError(f"no message was moved for {now - moved_at:.0f} s: {source}")
             if now - told_at >= TELL_S:
                 told_at = now
                 self._tell(f"{moved} of {arguments.messages} moved, {source.leased} leased; "
@@ -198,8 +207,8 @@ class ExactlyOnceRun:
                            total.value if total else None)
         source = client.queue(SOURCE).describe()
         if source.ready or source.delayed or source.leased:
-            complaints.append(f"{SOURCE} is not empty: {source.ready} ready, {source.delayed} "
-                              f"delayed, {source.leased} leased")
+            complaints.append(f"queue {SOURCE} is not empty: {source.ready} ready, "
+                              f"{source.delayed} delayed, {source.leased} leased")
         dead = client.queue(f"{SOURCE}.dead").size().messages
         if dead:
             complaints.append(f"{dead} messages became dead letters")
@@ -228,11 +237,11 @@ def judge(messages: int, moved: list[str], total: bytes | None) -> list[str]:
     found = Counter(moved)
     wanted = {str(number) for number in range(1, messages + 1)}
     for what, texts in (
-            ("missing", wanted - set(found)), ("never enqueued", set(found) - wanted),
-            ("there more than once", {text for text, count in found.items() if count > 1})):
+            ("missing", wanted - set(found)), ("unexpected", set(found) - wanted),
+            ("duplicated", {text for text, count in found.items() if count > 1})):
         if texts:
             shown = ", ".join(sorted(texts)[:SHOWN_MAX])
-            complaints.append(f"{len(texts)} messages of {TARGET} are {what}: {shown}"
+            complaints.append(f"{len(texts)} messages in queue {TARGET} are {what}: {shown}"
                               + (", ..." if len(texts) > SHOWN_MAX else ""))
     right = messages * (messages + 1) // 2
     if total != str(right).encode():
@@ -243,28 +252,32 @@ def judge(messages: int, moved: list[str], total: bytes | None) -> list[str]:
 def build_parser() -> argparse.ArgumentParser:
     """The command line."""
     parser = argparse.ArgumentParser(
-        prog="exactlyonce.py", description="Messages moved from one queue to another with a "
-        "running sum, exactly once, while workers and nodes are killed.")
+        prog="exactlyonce.py", description=_DESCRIPTION, epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--messages", type=int, default=10_000, metavar="N",
-                        help="(default: %(default)s)")
+                        help="number of messages (default: %(default)s)")
     parser.add_argument("--workers", type=int, default=4, metavar="N",
-                        help="processes (default: %(default)s)")
+                        help="number of worker processes (default: %(default)s)")
     parser.add_argument("--nodes", type=int, default=3, metavar="N",
-                        help="(default: %(default)s); with 1 or 2 none is killed")
+                        help="number of nodes; with 1 or 2, no node is killed (default: "
+                        "%(default)s)")
     parser.add_argument("--kill-every", type=wait, default=0.5, metavar="TIME",
-                        help="between two kills, more or less (default: %(default)s)")
-    parser.add_argument("--kills-min", type=int, default=0, metavar="N", help="go on killing until "
-                        "it were so many, also when all is moved (default: %(default)s)")
+                        help="average time between kills, in seconds (default: %(default)s)")
+    parser.add_argument("--kills-min", type=int, default=0, metavar="N", help="minimum number of "
+                        "kills, even if all messages have already been moved (default: "
+                        "%(default)s)")
     parser.add_argument("--lease", type=wait, default=3.0, metavar="TIME",
-                        help="until a message comes back (default: %(default)s)")
+                        help="lease duration, in seconds (default: %(default)s)")
     parser.add_argument("--batch", type=int, default=10, metavar="N",
-                        help="messages a transaction (default: %(default)s)")
+                        help="messages per transaction (default: %(default)s)")
     parser.add_argument("--pause", type=wait, default=0.0, metavar="TIME",
-                        help="that a worker computes for each batch (default: %(default)s)")
+                        help="simulated processing time per batch, in seconds (default: "
+                        "%(default)s)")
     parser.add_argument("--seed", type=int, default=None, metavar="N",
-                        help="of who is killed when (default: another one each time)")
+                        help="seed that decides which process is killed and when (default: random)")
     parser.add_argument("--data", metavar="DIR", type=path,
-                        help="files of the nodes and workers (default: temporary)")
+                        help="directory for the data and logs of nodes and workers (default: a "
+                        "temporary directory)")
     return parser
 
 
@@ -274,7 +287,7 @@ def check_arguments(parser: argparse.ArgumentParser, arguments: argparse.Namespa
         if getattr(arguments, name) < 1:
             parser.error(f"--{name} must be 1 or more")
     if arguments.kill_every <= 0 or arguments.lease <= 0 or arguments.pause < 0:
-        parser.error("--kill-every must be above 0, --lease must be above 0, --pause not below")
+        parser.error("--kill-every and --lease must be above 0, and --pause must not be negative")
     if arguments.seed is None:
         arguments.seed = random.randrange(1 << 32)
 
@@ -289,15 +302,15 @@ def main() -> int:
     try:
         figures = ExactlyOnceRun(arguments, lambda text: print(f"  {text}", flush=True)).run()
     except (RaftnetError, OSError) as error:
-        print(f"exactlyonce.py: it did NOT hold: {error}", file=sys.stderr)
+        print(f"exactlyonce.py: FAILED: {error}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
         return 130
     print("exactlyonce: {messages} messages in {seconds} s, {messages_per_s}/s; killed: "
-          "{worker_kills} workers, {node_kills} nodes; {redelivered} messages delivered again, "
+          "{worker_kills} workers, {node_kills} nodes; {redelivered} messages redelivered, "
           "{conflicts} conflicts".format(**figures))
-    print(f"exactlyonce: every message is in {TARGET} exactly once, the sum is right, {SOURCE} is "
-          "empty, all nodes are equal")
+    print(f"exactlyonce: every message is in queue {TARGET} exactly once, the sum is correct, "
+          f"queue {SOURCE} is empty, and all nodes have the same state")
     return 0
 
 

@@ -60,14 +60,18 @@ def move(client: Client, messages: list[LeasedMessage]) -> tuple[int, int]:
 
 def main() -> int:
     """Work until killed."""
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser = argparse.ArgumentParser(
+        description="Run one worker of exactlyonce.py. It moves numbers from queue a to queue b "
+        "and adds them to the key sum, exactly once.",
+        epilog="example: python3 tools/exactlyonceworker.py 127.0.0.1:5001")
     parser.add_argument("servers", help="addresses of the cluster's nodes, or a raftnet:// URL")
     parser.add_argument("--lease", type=wait, default=3.0, metavar="TIME",
-                        help="until a message comes back (default: %(default)s)")
+                        help="lease duration, in seconds (default: %(default)s)")
     parser.add_argument("--batch", type=int, default=10, metavar="N",
-                        help="messages taken at a time (default: %(default)s)")
+                        help="messages to lease at a time (default: %(default)s)")
     parser.add_argument("--pause", type=wait, default=0.0, metavar="TIME",
-                        help="that the work on a batch takes (default: %(default)s)")
+                        help="simulated processing time per batch, in seconds (default: "
+                        "%(default)s)")
     arguments = parser.parse_args()
     with Client(arguments.servers) as client:
         work(client, arguments.lease, arguments.batch, arguments.pause)

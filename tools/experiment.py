@@ -44,6 +44,16 @@ MEASUREMENTS: dict[str, list[Callable[[Experiment], None]]] = {
     "amounts": [amounts.measure],
     "recovery": [recovery.measure],
 }
+_DESCRIPTION = """\
+Measure a cluster of real nodes on this machine and write a report with plots.
+"""
+_EPILOG = """\
+A full run takes about ten minutes. It writes up to 1 GiB of data and needs
+several times as much memory and disk space. --quick takes about two minutes.
+
+example:
+  python3 tools/experiment.py --quick --only recovery --out report
+"""
 
 
 class Progress:
@@ -118,7 +128,8 @@ def _only(text: str) -> list[str]:
     found = text.split(",")
     for name in found:
         if name not in MEASUREMENTS:
-            raise argparse.ArgumentTypeError(f"{name!r} is none of {', '.join(MEASUREMENTS)}")
+            raise argparse.ArgumentTypeError(f"expected one of {', '.join(MEASUREMENTS)}, got "
+                                             f"{name!r}")
     return [name for name in MEASUREMENTS if name in found]
 
 
@@ -128,26 +139,27 @@ def _share(text: str) -> float:
     except ValueError:
         share = 0.0
     if not 0 < share <= 1:
-        raise argparse.ArgumentTypeError(f"{text!r}: a number above 0 and up to 1 is needed")
+        raise argparse.ArgumentTypeError(f"expected a number above 0 and at most 1, got {text!r}")
     return share
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="experiment.py", description="Measure a cluster of real nodes on this machine, and "
-        "write a report with plots.", epilog="The full run takes some ten minutes, 1 GiB of data "
-        "and several times that of memory and disk; --quick takes two minutes.")
-    parser.add_argument("--quick", action="store_true", help="fewer runs and less data")
-    parser.add_argument("--peer", choices=PEERS, help="measure this one too, in turn with raftnet; "
+        prog="experiment.py", description=_DESCRIPTION, epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--quick", action="store_true", help="use fewer runs and less data")
+    parser.add_argument("--peer", choices=PEERS, help="also measure this system, for comparison; "
                         "it must be installed")
     parser.add_argument("--only", type=_only, default=list(MEASUREMENTS), metavar="NAME,...",
-                        help=f"some of the measurements: {', '.join(MEASUREMENTS)}")
-    parser.add_argument("--seed", type=int, metavar="N", help="of what is left to chance: who is "
-                        "killed, and when (default: any; the report names it)")
-    parser.add_argument("--share", type=_share, default=1.0, metavar="PART", help="that part of "
-                        "the runs and times, such as 0.2, for a first look")
-    parser.add_argument("--out", metavar="DIR", help="a folder without a report (default: a new "
-                        "one in the current folder, named after the time)")
+                        help=f"run only these measurements: {', '.join(MEASUREMENTS)} (default: "
+                        "all)")
+    parser.add_argument("--seed", type=int, metavar="N", help="seed that decides which node is "
+                        "killed and when (default: random, shown in the report)")
+    parser.add_argument("--share", type=_share, default=1.0, metavar="PART", help="scale the "
+                        "number and duration of the runs by this fraction, such as 0.2 for a first "
+                        "look (default: 1)")
+    parser.add_argument("--out", metavar="DIR", help="directory for the report; it must not "
+                        "contain a report yet (default: ./experiment-DATE-TIME)")
     return parser
 
 
@@ -157,9 +169,9 @@ def _folder(parser: argparse.ArgumentParser, wanted: str | None) -> str:
     try:
         os.makedirs(path, exist_ok=True)
         if taken := ", ".join(report.files_at_risk(path)):
-            parser.error(f"{path} already has {taken}: name another folder with --out")
+            parser.error(f"{path} already contains {taken}: choose another directory with --out")
         if not os.access(path, os.W_OK):
-            parser.error(f"{path} cannot be written to: name another folder with --out")
+            parser.error(f"{path} is not writable: choose another directory with --out")
     except OSError as error:
         parser.error(f"--out {path}: {error.strerror}")
     return path

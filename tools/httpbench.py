@@ -33,8 +33,19 @@ SECONDS = 2.0
 CLIENTS = [1, 32]
 _QUEUE = "bench"
 _MESSAGE = b"m" * 100
-_OPERATIONS = {"put": "messages in", "take": "messages out"}
+_OPERATIONS = {"put": "enqueue", "take": "dequeue"}
 _OTHERS = ("rabbitmq",)
+_DESCRIPTION = """\
+Measure the throughput and latency of `raftnet web` in front of three nodes.
+The nodes, the web process and the clients all run on this machine.
+"""
+_EPILOG = """\
+Comparing with RabbitMQ requires rabbitmq-server with its management plugin.
+RabbitMQ is skipped if it is not installed.
+
+example:
+  python3 tools/httpbench.py --clients 1,8,64
+"""
 
 
 class Server(NamedTuple):
@@ -61,9 +72,9 @@ def _raftnet() -> Iterator[Server]:
         with web.start():
             def answers() -> bool:
                 if not web.running:
-                    raise RaftnetError(f"the web process has ended: {web.last_line()}")
+                    raise RaftnetError(f"the web process exited: {web.last_line()}")
                 return port_is_taken(web.address)
-            wait_until(answers, READY_S, "the web process listens")
+            wait_until(answers, READY_S, "the web process accepts connections")
             pids = [each.pid for each in (*cluster.nodes, web) if each.pid is not None]
             yield Server(f"raftnet {VERSION}", web.address, pids,
                          _asking(f"/queues/{_QUEUE}", _MESSAGE, b" 201 "),
@@ -121,7 +132,7 @@ def _line(row: dict) -> str:
 def _counts(text: str) -> list[int]:
     counts = text.split(",")
     if not all(each.isascii() and each.isdigit() and int(each) for each in counts):
-        raise argparse.ArgumentTypeError(f"{text!r}: numbers from 1 on are wanted, as 1,32")
+        raise argparse.ArgumentTypeError(f"expected positive numbers such as 1,32, got {text!r}")
     return list(map(int, counts))
 
 
@@ -129,27 +140,25 @@ def _others(text: str) -> list[str]:
     names = text.split(",")
     for name in names:
         if name not in _OTHERS:
-            raise argparse.ArgumentTypeError(f"{name!r} is none of {', '.join(_OTHERS)}")
+            raise argparse.ArgumentTypeError(f"expected {' or '.join(_OTHERS)}, got {name!r}")
     return names
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="httpbench.py", description="Measure how many requests a second `raftnet web` answers "
-        "in front of three nodes, and how fast. All of it runs on this machine.",
-        epilog="rabbitmq needs the program rabbitmq-server with its management plugin; it is left "
-        "out where that is not installed.")
+        prog="httpbench.py", description=_DESCRIPTION, epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--beside", type=_others, default=[], metavar="NAME,...",
-                        help=f"other servers to measure in turn: {','.join(_OTHERS)}")
+                        help=f"other servers to measure for comparison: {','.join(_OTHERS)}")
     parser.add_argument("--clients", type=_counts, default=CLIENTS, metavar="N,...",
-                        help="how many ask at once, one after the other number (default: "
-                        f"{','.join(map(str, CLIENTS))})")
+                        help="numbers of concurrent clients; each number is measured separately "
+                        f"(default: {','.join(map(str, CLIENTS))})")
     parser.add_argument("--rounds", type=int, default=ROUNDS, metavar="N",
-                        help="the figures are medians of so many (default: %(default)s)")
+                        help="report the median of this many rounds (default: %(default)s)")
     parser.add_argument("--seconds", type=kinds.wait, default=SECONDS, metavar="TIME",
-                        help="how long messages are put in, each round (default: %(default)s)")
-    parser.add_argument("--json", action="store_true", help="a JSON object a line, instead of the "
-                        "table")
+                        help="how long to enqueue in each round, in seconds (default: %(default)s)")
+    parser.add_argument("--json", action="store_true", help="print one JSON object per line "
+                        "instead of the table")
     return parser
 
 
@@ -158,21 +167,21 @@ def main() -> int:
     parser = _parser()
     arguments = parser.parse_args()
     if arguments.rounds < 1 or arguments.seconds <= 0:
-        parser.error("--rounds is 1 or more, --seconds above 0")
+        parser.error("--rounds must be 1 or more, and --seconds must be above 0")
     signal.signal(signal.SIGTERM, signal.default_int_handler)   # it cleans up as Ctrl-C does
     begins = [_raftnet()]
     if arguments.beside:
         why = httpbenchrabbitmq.missing()
         if why:
-            print(f"rabbitmq is left out: {why}", file=sys.stderr)
+            print(f"skipping rabbitmq: {why}", file=sys.stderr)
         else:
             begins.append(_rabbitmq())
     try:
         with contextlib.ExitStack() as stack:
             servers = [stack.enter_context(each) for each in begins]
             if not arguments.json:
-                print(f"load average before: {os.getloadavg()[0]:.1f}\n{'':43}requests      p50"
-                      "      p99   CPU each", flush=True)
+                print(f"load average at the start: {os.getloadavg()[0]:.1f}\n{'':43}requests      "
+                      "p50      p99   CPU/req.", flush=True)
             for clients in arguments.clients:
                 for row in measure(servers, clients, arguments.rounds, arguments.seconds):
                     print(json.dumps(row) if arguments.json else _line(row), flush=True)

@@ -35,13 +35,34 @@ _SIGNAL_STATUS = 128        # plus the signal's number, as shells have it
 _PLACE = re.compile(r"\{(\d+|host|hosts(?::\d+)?)\}", re.ASCII)
 
 HELP = """\
-set WORDS [from N] [to N]   tc's netem words, e.g. set delay 20ms 5ms loss 1%; set clean
-cut A B [one-way]           nothing passes between two hosts (one-way: from A to B)
-isolate N                   nothing passes to and from a host
-partition 1,2 3,4,5         nothing passes between these groups
+set WORDS [from N] [to N]   set the profile, e.g. set delay 20ms 5ms loss 1%
+set clean                   clear the profile
+cut A B [one-way]           block traffic between two hosts, or only from A to B
+isolate N                   block all traffic to and from a host
+partition 1,2 3,4,5         block traffic between these groups of hosts
 heal                        undo all cuts, isolations and partitions
-counts                      what happened to how many packets; counts links: on each link
-quit                        or Ctrl-D: the end"""
+counts [links]              print the packet counters, in total or per link
+quit                        exit (or press Ctrl-D)"""
+_DESCRIPTION = """\
+Run programs on an emulated network that delays, drops, corrupts, duplicates
+and reorders packets. Each host has its own network stack, with the addresses
+10.77.0.1, 10.77.0.2, ... and fd77::1, ... This tool requires Linux and root.
+"""
+_EPILOG = """\
+example:
+  python3 tools/netem.py --hosts 2 --profile "delay 50ms" -- ping -c 1 {2}
+
+When COMMAND exits, netem.py prints the packet counters and exits with the same
+status. Without COMMAND, it prints how to enter each host and keeps running.
+
+In COMMAND, {1} is replaced by the address of host 1, {host} by the address of
+the host that runs the command, and {hosts} or {hosts:5001} by all addresses.
+The addresses are also in the environment variables RAFTNET_HOST, RAFTNET_HOSTS
+and RAFTNET_HOSTS6.
+
+With --each, or without COMMAND, you can type these commands on stdin:
+
+"""
 
 
 class Console:
@@ -67,7 +88,7 @@ class Console:
             elif name in self._forms:
                 self._forms[name](rest)
             else:
-                raise MalformedError(f"{name!r} is not known: `help` lists what is")
+                raise MalformedError(f"unknown command {name!r}; type `help` for a list")
         except MalformedError as error:
             self._say(f"netem: {error}")
         return True
@@ -75,19 +96,19 @@ class Console:
     def _host(self, word: str) -> Host:
         hosts = self._network.hosts
         if not (word.isascii() and word.isdigit()) or not 1 <= int(word[:9]) <= len(hosts):
-            raise MalformedError(f"{word!r} is not a host: a number from 1 to {len(hosts)} is "
-                                 "needed")
+            raise MalformedError(f"expected a host number from 1 to {len(hosts)}, got {word!r}")
         return hosts[int(word[:9]) - 1]
 
     def _set(self, words: list[str]) -> None:
         ends: dict[str, Host] = {}
         while len(words) >= 2 and words[-2] in ("from", "to"):
             if words[-2] in ends:
-                raise MalformedError(f"{words[-2]!r} twice")
+                raise MalformedError(f"{words[-2]!r} was given twice")
             ends[words[-2]] = self._host(words[-1])
             words = words[:-2]
         if not words:
-            raise MalformedError("set WORDS [from N] [to N] is needed; `set clean` takes all away")
+            raise MalformedError("usage: set WORDS [from N] [to N], or `set clean` to clear the "
+                                 "profile")
         profile = "" if words == ["clean"] else " ".join(words)
         self._network.set(profile, ends.get("from"), ends.get("to"))
         where = "".join(f" {end} {ends[end].number}" for end in ("from", "to") if end in ends)
@@ -95,27 +116,28 @@ class Console:
 
     def _cut(self, words: list[str]) -> None:
         if len(words) != 2 and words[2:] != ["one-way"]:
-            raise MalformedError("cut A B [one-way] is needed")
+            raise MalformedError("usage: cut A B [one-way]")
         one, other = self._host(words[0]), self._host(words[1])
         if one is other:
-            raise MalformedError("cut: two different hosts are needed")
+            raise MalformedError("cut needs two different hosts")
         self._network.cut(one, other, both=len(words) == 2)
 
     def _isolate(self, words: list[str]) -> None:
         if len(words) != 1:
-            raise MalformedError("isolate N is needed")
+            raise MalformedError("usage: isolate N")
         self._network.isolate(self._host(words[0]))
 
     def _partition(self, words: list[str]) -> None:
         groups = [[self._host(number) for number in word.split(",")] for word in words]
         named = [host for group in groups for host in group]
         if len(groups) < 2 or len(set(named)) < len(named):
-            raise MalformedError("partition 1,2 3,4,5 is needed: two groups or more, no host twice")
+            raise MalformedError("usage: partition 1,2 3,4,5 (at least two groups, and each host "
+                                 "at most once)")
         self._network.partition(*groups)
 
     def _heal(self, words: list[str]) -> None:
         if words:
-            raise MalformedError("heal stands alone, and undoes every cut")
+            raise MalformedError("heal takes no arguments; it undoes all cuts")
         self._network.heal()
 
     def _counts(self, words: list[str]) -> None:
@@ -123,7 +145,7 @@ class Console:
             for (source, target), counts in sorted(self._network.link_counts().items()):
                 self._say(f"{source} -> {target}: {count_text(counts)}")
         elif words:
-            raise MalformedError("counts, or counts links, is needed")
+            raise MalformedError("usage: counts [links]")
         else:
             self._say(count_text(self._network.counts()))
 
@@ -170,12 +192,12 @@ class TrafficControl:
             done = subprocess.run(["tc", *words], capture_output=True, text=True, check=False,
                                   start_new_session=True)
         except FileNotFoundError:
-            raise RaftnetError(f"there is no tc here (iproute2){instead}") from None
+            raise RaftnetError(f"tc (from iproute2) is not installed{instead}") from None
         if done.returncode == 0:
             return done.stdout
         text = " ".join(done.stderr.split()) or f"status {done.returncode}"
         if "kind is unknown" in text:
-            raise RaftnetError(f"this kernel has no netem qdisc, says tc{instead}")
+            raise RaftnetError(f"tc reports that this kernel has no netem qdisc{instead}")
         raise RaftnetError(f"{shlex.join(['tc', *words])}: {text}")
 
 
@@ -290,10 +312,10 @@ def introduce(network: Network, say: Callable[[str], None]) -> None:
     cluster = ",".join(f"{host.address}:{HOST_PORT}" for host in hosts)
     for host in hosts:
         say(f"  host {host.number}  {host.address}  {host.address6}   {entry(host)} COMMAND")
-    say("As root in another terminal; without a COMMAND: a shell there. For example a node each:")
+    say("Run these as root in another terminal; omit COMMAND to get a shell. To start a node:")
     say(f"  {entry(hosts[0])} python3 {NODE_PROGRAM} {hosts[0].address}:{HOST_PORT} "
         f"--cluster {cluster} --insecure")
-    say("Here `help` lists how to change the network; Ctrl-C or `quit` ends it.")
+    say("Type `help` here to see how to change the network. Ctrl-C or `quit` exits.")
 
 
 def entry(host: Host) -> str:
@@ -333,7 +355,8 @@ def run_tc(arguments: argparse.Namespace, command: list[str]) -> int:
     runner.catch_signals()
     with TrafficControl(arguments.tc, arguments.profile) as control:
         print(f"netem: {arguments.tc}: {arguments.profile}"
-              + ("" if command else "; Ctrl-C removes it"), file=sys.stderr, flush=True)
+              + ("" if command else "; press Ctrl-C to remove the "
+                 "profile"), file=sys.stderr, flush=True)
         try:
             if command:
                 runner.start(command, None, apart=False)
@@ -351,13 +374,14 @@ def run_inside(place: str, command: list[str]) -> int:
     command = command or [os.environ.get("SHELL", "/bin/sh")]
     try:
         if not (pid.isdigit() and descriptor.isdigit() and os.readlink(path).startswith("net:")):
-            raise RaftnetError(f"{place!r} is not a host: PID:N is needed, as netem.py showed it")
+            raise RaftnetError(f"{place!r} is not a host: expected PID:N, as printed by the "
+                               "running netem.py")
         namespace = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         enter(namespace)
         os.execvp(command[0], command)
     except OSError as error:
-        raise RaftnetError(f"{place} -- {command[0]}: {error.strerror}; does that netem.py still "
-                           "run, and are you root?") from None
+        raise RaftnetError(f"{place} -- {command[0]}: {error.strerror}; check that the other "
+                           "netem.py is still running and that you are root") from None
 
 
 def main(argv: list[str]) -> int:
@@ -372,7 +396,7 @@ def main(argv: list[str]) -> int:
             return run_tc(arguments, command)
         LinkProfile.parse(arguments.profile)
         if arguments.on > arguments.hosts:
-            parser.error(f"--on {arguments.on}: there are {arguments.hosts} hosts")
+            parser.error(f"--on {arguments.on}: there are only {arguments.hosts} hosts")
         if arguments.each and not command:
             parser.error("--each needs -- COMMAND")
         return run_network(arguments, command)
@@ -389,36 +413,35 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="netem.py", formatter_class=argparse.RawDescriptionHelpFormatter,
         usage="netem.py [--hosts N] [--profile WORDS] [options] [-- COMMAND ...]",
-        description="Hosts with network stacks of their own, 10.77.0.1, 10.77.0.2, ... (fd77::1,\n"
-        "...), and links between them that delay, lose, damage, double, reorder. Needs root.",
-        epilog="With -- COMMAND it ends when COMMAND does, with its exit status, and shows what\n"
-        "happened to the packets. In COMMAND {1} stands for the address of host 1, {host} for\n"
-        "that of its own, {hosts} and {hosts:5001} for all; RAFTNET_HOST, RAFTNET_HOSTS and\n"
-        "RAFTNET_HOSTS6 in the environment hold them too. Without COMMAND it shows how to enter\n"
-        "each host. Without it, and with --each, stdin takes lines:\n\n" + HELP)
+        description=_DESCRIPTION, epilog=_EPILOG + HELP)
     parser.add_argument("--hosts", metavar="N", type=_whole(1, HOSTS_MAX), default=HOSTS_DEFAULT,
-                        help=f"how many (default: {HOSTS_DEFAULT})")
+                        help=f"number of hosts (default: {HOSTS_DEFAULT})")
     parser.add_argument("--profile", metavar="WORDS", default="",
-                        help='of every link, in the words of tc netem: "delay 100ms 10ms reorder '
-                        '8%% corrupt 5%% duplicate 2%% 5%% loss 5%% rate 10mbit limit 1000"')
+                        help='profile of every link in tc netem syntax, such as "delay 100ms 10ms '
+                        "reorder 8%% corrupt 5%% duplicate 2%% 5%% loss 5%% rate 10mbit limit "
+                        '1000" (default: no delay or faults)')
     parser.add_argument("--on", metavar="N", type=_whole(1, HOSTS_MAX), default=1,
-                        help="the host that COMMAND runs in (default: 1)")
-    parser.add_argument("--each", action="store_true", help="COMMAND runs in each host at once")
+                        help="host on which to run COMMAND (default: 1)")
+    parser.add_argument("--each", action="store_true", help="run COMMAND on all hosts at once")
     parser.add_argument("--seed", metavar="N", type=_whole(0, 2**63),
-                        help="of all chance: the same packets fare the same")
+                        help="seed for the random faults; with the same seed, the same packets are "
+                        "affected (default: random)")
     parser.add_argument("--mtu", metavar="BYTES", type=_whole(MTU_MIN, MTU_MAX),
-                        default=MTU_DEFAULT, help=f"of the devices (default: {MTU_DEFAULT})")
+                        default=MTU_DEFAULT, help="MTU of the network devices (default: "
+                        f"{MTU_DEFAULT})")
     parser.add_argument("--enter", metavar="PID:N",
-                        help="run COMMAND, or a shell, in a host of a netem.py that runs")
-    parser.add_argument("--tc", metavar="DEV", help="no hosts: tc's own netem on this device (lo), "
-                        "with WORDS as tc takes them; removed at the end")
+                        help="run COMMAND, or a shell, on a host of a netem.py that is already "
+                        "running")
+    parser.add_argument("--tc", metavar="DEV", help="instead of emulating hosts, use tc to apply "
+                        "the profile to a real device, such as lo; the profile is removed on exit")
     return parser
 
 
 def _whole(low: int, high: int):
     def parse(text: str) -> int:
         if not (text.isascii() and text.isdigit()) or not low <= int(text[:20]) <= high:
-            raise argparse.ArgumentTypeError(f"{text!r}: a number from {low} to {high} is needed")
+            raise argparse.ArgumentTypeError(f"expected a number from {low} to {high}, got "
+                                             f"{text!r}")
         return int(text[:20])
     return parse
 

@@ -31,27 +31,55 @@ from tools.simulation.network import NetworkProfile
 _SIZES = (3, 5, 3, 5, 7)        # drawn by the seed, where --nodes does not say
 _PROGRESS_S = 2.0
 _LAST_EVENTS = 40
+_DESCRIPTION = """\
+Run the real node code on a simulated network, disk and clock, inject faults,
+and check that the cluster behaves correctly. Each seed simulates one cluster.
+
+The faults include crashes, power losses, paused processes and clock drift;
+cut and slow links; slow, hung, full and failing disks; membership changes;
+wiped, damaged and restored data directories; followers that fall so far behind
+that they need a snapshot; and interrupted snapshot transfers.
+
+Safety invariants are checked after every event. At the end, all faults are
+repaired. The cluster must then have a leader, reply to every client and bring
+every node up to date. No acknowledged message may be lost, duplicated or
+reordered.
+
+A seed produces exactly the same run on every machine. The trace hash in the
+output lets you verify that.
+"""
+_EPILOG = """\
+examples:
+  python3 tools/simulate.py --seeds 100
+  python3 tools/simulate.py --seed 7 --verbose
+
+Exit status: 0 if all checks passed, 1 if one failed, 2 for invalid arguments.
+"""
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="simulate.py", description=__doc__.split("\n\n", 1)[1],
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seed", type=int, metavar="N", help="this one; or the first of --seeds "
-                        "(default: drawn from the clock, and printed)")
+    parser = argparse.ArgumentParser(
+        prog="simulate.py", description=_DESCRIPTION, epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--seed", type=int, metavar="N", help="seed to run, or the first seed with "
+                        "--seeds (default: taken from the clock and printed)")
     parser.add_argument("--seeds", type=int, default=1, metavar="COUNT",
-                        help="so many, one after the other (default: 1)")
+                        help="number of consecutive seeds to run (default: 1)")
     parser.add_argument("--steps", type=int, metavar="COUNT",
-                        help="end the time of faults after so many events")
+                        help="stop injecting faults after this many events (default: unlimited)")
     parser.add_argument("--seconds", type=wait, default=DURATION_MS / 1000, metavar="TIME",
-                        help="simulated time of faults (default: %(default)s)")
-    parser.add_argument("--nodes", type=int, metavar="N", help="1 to 9 founders (default: 3, 5 or "
-                        "7, by the seed)")
-    parser.add_argument("--clients", type=int, default=3, metavar="N", help="(default: 3)")
-    parser.add_argument("--workers", type=int, metavar="N", help="clients that lease, retry and "
-                        "use keys and transactions (default: none, or some, by the seed)")
-    parser.add_argument("--profile", metavar="WORDS", help="the network, in tc's words: "
-                        '"delay 1000ms 50ms reorder 8%% corrupt 5%% duplicate 2%% loss 5%%" '
-                        "(default: drawn from the seed)")
+                        help="how long to inject faults, in simulated seconds (default: "
+                        "%(default)s)")
+    parser.add_argument("--nodes", type=int, metavar="N", help="number of initial members, 1 to 9 "
+                        "(default: 3, 5 or 7, depending on the seed)")
+    parser.add_argument("--clients", type=int, default=3, metavar="N", help="number of clients "
+                        "(default: 3)")
+    parser.add_argument("--workers", type=int, metavar="N", help="number of additional clients "
+                        "that use leases, retries, keys and transactions (default: depends on the "
+                        "seed)")
+    parser.add_argument("--profile", metavar="WORDS", help="network profile in tc netem syntax, "
+                        'such as "delay 1000ms 50ms reorder 8%% corrupt 5%% duplicate 2%% loss '
+                        '5%%" (default: depends on the seed)')
     parser.add_argument("--verbose", action="store_true", help="print every event")
     return parser
 
@@ -123,8 +151,8 @@ class Campaign:
     def _tell_course(self, cluster: SimulatedCluster) -> None:
         network = cluster.profile.network
         print(f"  faults: {_counted(cluster.faults.counts) or 'none'}")
-        print(f"  network: delay {network.delay_ms} ms +- {network.jitter_ms} ms at the end; "
-              f"frames: {_counted(cluster.network.counts)}")
+        print(f"  network: delay {network.delay_ms} ms +- {network.jitter_ms} ms at the end of the "
+              f"run; frames: {_counted(cluster.network.counts)}")
 
     def _tell_failure(self, seed: int, count: int, cluster: SimulatedCluster, violation: str):
         print(f"seed {seed}: VIOLATION after {cluster.scheduler.now_ms / 1000:.3f} simulated "
@@ -133,7 +161,7 @@ class Campaign:
         for line in cluster.trace.last(_LAST_EVENTS):
             print(f"  {line}")
         again = " ".join([f"--seed {seed}", *_options(self._arguments)])
-        print(f"  again, with every event: python3 tools/simulate.py {again} --verbose")
+        print(f"  to replay with every event: python3 tools/simulate.py {again} --verbose")
 
     def tell_progress(self) -> None:
         """A line now and then while many seeds run."""
@@ -156,8 +184,9 @@ class Campaign:
         verdict = (f"{len(self.failed)} FAILED: {' '.join(map(str, self.failed))}" if self.failed
                    else "no violation")
         if self.stuck:
-            print(f"{self.stuck} left no quorum of whole nodes: only safety was judged there")
-        print(f"{verdict}; {seconds / max(1, self.done):.2f} s a seed")
+            print(f"{self.stuck} seeds left no quorum of intact nodes, so only safety was checked "
+                  "for them")
+        print(f"{verdict}; {seconds / max(1, self.done):.2f} s per seed")
 
 
 def _describe(error: Exception) -> str:
@@ -196,7 +225,7 @@ def main() -> int:
     if arguments.seeds < 1 or arguments.clients < 1 or arguments.seconds <= 0:
         parser.error("--seeds, --clients and --seconds must be above 0")
     if arguments.nodes is not None and not 1 <= arguments.nodes <= 9:
-        parser.error("--nodes is 1 to 9")
+        parser.error(f"--nodes must be 1 to 9, not {arguments.nodes}")
     try:
         network = NetworkProfile.parse(arguments.profile) if arguments.profile else None
     except MalformedError as error:

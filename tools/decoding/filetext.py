@@ -111,16 +111,18 @@ def _bad_record(file: BinaryIO, path: str, size: int, offset: int, reason: str) 
     voucher = find_voucher(_reader(file), size, offset)
     if voucher is not None:
         raise CorruptFileError(path, offset, f"{reason}; the record at byte {voucher} shows that "
-                               "these bytes were once durable")
+                               "these bytes had already been synced")
     for _ in range(_WRITING_TRIES):
         size_now = os.fstat(file.fileno()).st_size
         _, _, entry = next(scan_records(_reader(file), size_now, offset), (0, 0, None))
         if entry is not None or size_now <= offset:
-            yield f"{offset} being written: the node runs, look again for what follows"
+            yield (f"{offset} being written: the node is running; decode the log again to see the "
+                   "rest")
             return
         time.sleep(_WRITING_S)
-    raise CorruptFileError(path, offset, f"{reason}; {size - offset} bytes from there on are a "
-                           "torn tail, which the next start cuts, or damage in the last write")
+    raise CorruptFileError(path, offset, f"{reason}; the last {size - offset} bytes are either a "
+                           "torn tail, which the node removes at its next start, or damage in the "
+                           "last write")
 
 
 def meta_lines(path: str) -> Iterator[str]:
@@ -134,7 +136,7 @@ def meta_lines(path: str) -> Iterator[str]:
             if state is None:
                 yield f"{offset} damaged: the checksum does not match"
                 damaged = damaged or CorruptFileError(
-                    path, offset, "this copy of term and vote is not valid")
+                    path, offset, "this copy of the term and vote is not valid")
                 continue
             vote = f"{state.voted_for:016x}" if state.voted_for else "nobody"
             yield (f"{offset} change {state.sequence} term {state.current_term} voted for {vote} "

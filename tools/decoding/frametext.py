@@ -194,7 +194,7 @@ def _result(status: int, payload: bytes) -> str:
 def _outcomes(payload: bytes) -> list[int]:
     outcomes = queueresults.decode_outcomes_result(payload)
     if max(outcomes, default=0) > max(queueresults.Outcome):
-        raise MalformedError("no such outcome")
+        raise MalformedError("unknown outcome")
     return outcomes
 
 
@@ -210,7 +210,7 @@ def _kv_item(payload: bytes) -> kvcommands.KvItem:
     """The value is what is left, so that everything long enough would fit."""
     item = kvcommands.decode_kv_get_result(payload)
     if not 0 < item.version < _NUMBER_MAX or item.expires_ms >= _NUMBER_MAX:
-        raise MalformedError("no version, or no time")
+        raise MalformedError("invalid version or expiry time")
     return item
 
 

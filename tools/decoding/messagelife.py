@@ -43,11 +43,12 @@ def message_lines(path: str, message_id: int, index: int | None) -> Iterator[str
         rebuilt = rebuild(disk, Config(), index, watch=life.watch, whole=True)
         next_id = rebuilt.machine.executor.next_message_id
         if message_id >= next_id:
-            raise StorageError(f"{disk.directory}: no message {message_id} came up to entry "
-                               f"{rebuilt.index}: the next one's id is {next_id}")
+            raise StorageError(f"{disk.directory}: there is no message {message_id} up to entry "
+                               f"{rebuilt.index}; the next id is {next_id}")
         if life.other is not None:
             raise StorageError(f"{disk.directory}: there is no message {message_id}: entry "
-                               f"{life.other} gave the number to another one's new place")
+                               f"{life.other} used that number for the new position of another "
+                               "message")
         yield f"message {message_id}" + (
             "" if life.message is None else f" {describe_bytes(life.message)}")
         for event in (*life.events, *life.now(rebuilt)):

@@ -55,7 +55,8 @@ class ReadOnlyDisk:
             if self._are_current():
                 return
             self.close_all()
-        raise StorageError(f"{directory}: its files are replaced all the time: try again")
+        raise StorageError(f"{directory}: the node kept replacing its files while they were being "
+                           "opened; retry")
 
     def __enter__(self) -> "ReadOnlyDisk":
         return self
@@ -153,7 +154,8 @@ def open_snapshot(path: str, progress: Progress) -> ReadOnlyDisk:
     """A snapshot alone; `path` is the file, whatever its name, or the data directory."""
     if os.path.isdir(path):
         if not os.path.lexists(os.path.join(path, SNAPSHOT_NAME)):
-            raise StorageError(f"{path}: holds no snapshot: all there is stands in its log")
+            raise StorageError(f"{path}: there is no snapshot; all of the node's data is in its "
+                               "log")
         return ReadOnlyDisk(path, {SNAPSHOT_NAME: SNAPSHOT_NAME}, progress)
     directory, name = os.path.split(path)
     return ReadOnlyDisk(directory, {SNAPSHOT_NAME: name}, progress)

@@ -49,13 +49,13 @@ def certainty_lines(rebuilt: Rebuilt) -> Iterator[str]:
     """How far the log goes, and how much of it is committed for sure."""
     line = f"log: up to entry {rebuilt.log_last_index}"
     if rebuilt.snapshot_index:
-        line += f"; committed for sure up to {rebuilt.snapshot_index}, by the snapshot"
+        line += f"; the snapshot shows that entries up to {rebuilt.snapshot_index} are committed"
     if rebuilt.log_last_index > rebuilt.snapshot_index:
-        line += "; its tail may be uncommitted, the files do not tell"
+        line += "; the last entries may be uncommitted"
     yield line
     if rebuilt.log_rest_bytes:
-        yield (f"log: {rebuilt.log_rest_bytes} bytes behind its last whole record are left out: "
-               "being written, torn, or damaged in the last write")
+        yield (f"log: {rebuilt.log_rest_bytes} bytes after the last complete record were ignored: "
+               "the last write is in progress, torn or damaged")
 
 
 def applying(progress: Progress):

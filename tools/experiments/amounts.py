@@ -31,13 +31,13 @@ def measure(experiment: Experiment) -> None:
 def _fits(experiment: Experiment, items: int, size: int) -> bool:
     plan = experiment.plan
     if items * size > plan.bytes_max:
-        experiment.leave_out(f"Amounts of more than {size_text(plan.bytes_max)} in all.")
+        experiment.leave_out(f"Runs with more than {size_text(plan.bytes_max)} of data in total.")
         return False
     needed = int(items * (size + _ITEM_BYTES) * NODES * _COPIES)
     if needed > free_memory():
         experiment.leave_out(
             f"{items:,} items of {size_text(size)}: {NODES} nodes may need {size_text(needed)} of "
-            f"memory for them, and {size_text(free_memory())} are free.")
+            f"memory, but only {size_text(free_memory())} is free.")
         return False
     return True
 
@@ -52,8 +52,8 @@ def _measure(experiment: Experiment, system: System, size: int, amounts: list[in
                 continue
             if items * item_s > plan.longest_s:
                 experiment.leave_out(
-                    f"{items:,} items of {size_text(size)} with {system.name}: they would take "
-                    f"{items * item_s:.0f} s, and {plan.longest_s:g} s are the limit.")
+                    f"{items:,} items of {size_text(size)} with {system.name}: the run would take "
+                    f"{items * item_s:.0f} s, and the limit is {plan.longest_s:g} s.")
                 slow.add(items)
                 continue
             experiment.tell(f"{system.name}: {items:,} items of {size_text(size)}, "

@@ -80,7 +80,7 @@ class _QueueUser(Thread):
 def measure(experiment: Experiment) -> None:
     """A row for each node of each system, and one for each fault."""
     for system in experiment.systems:
-        experiment.tell(f"{system.name}: load and faults")
+        experiment.tell(f"{system.name}: injecting faults under load")
         with system.cluster(experiment.plan.consistency_nodes):
             _measure(experiment, system)
 
@@ -104,7 +104,7 @@ def _measure(experiment: Experiment, system: System) -> None:
         user.join()
         if user.error is not None:
             raise user.error
-    experiment.tell(f"{system.name}: every node's copy is compared")
+    experiment.tell(f"{system.name}: comparing the data of all nodes")
     system.wait_everywhere()
     queues = {_QUEUE: list(user.left)} if isinstance(system, Raftnet) else {}
     for node in system.nodes:

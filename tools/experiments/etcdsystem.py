@@ -87,8 +87,8 @@ class Etcd(Servers):
     name = "etcd"
     program = "etcd"
     bulk = (64, 1)
-    note = ("etcd is written to over its JSON gateway, which costs it more than gRPC, one write "
-            "at a time on each connection.")
+    note = ("The clients write to etcd through its JSON gateway, which is slower than gRPC. Each "
+            "connection has one write in flight at a time.")
     _elected = re.compile(r'"ts":"([^"]+)"[^\n]* elected leader [0-9a-f]+ at term')
 
     def __init__(self) -> None:
@@ -124,7 +124,7 @@ class Etcd(Servers):
             with contextlib.suppress(RaftnetError):
                 return bool(self._ask(self.leader(), "cluster/member/add", {"peerURLs": [url]}))
             return False
-        wait_until(added, READY_S, "etcd takes in a member")
+        wait_until(added, READY_S, "etcd adds a member")
         self._peers[address] = url
         node = self._start_etcd(address, "existing")
         self._wait_listening(node)
@@ -141,7 +141,7 @@ class Etcd(Servers):
             with contextlib.suppress(RaftnetError):
                 return bool(self._ask(other, "cluster/member/remove", {"ID": number}))
             return False
-        wait_until(removed, READY_S, "etcd lets a member go")
+        wait_until(removed, READY_S, "etcd removes a member")
 
     def conversation(self) -> Conversation:
         return _Gateway()

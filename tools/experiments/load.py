@@ -154,7 +154,7 @@ class Load(threading.Thread):
                 except OSError:
                     self._disconnect(client)
             if time.monotonic() - heard_s > _SILENT_S:
-                raise RaftnetError(f"{self._system.name} acknowledged nothing for {_SILENT_S:g} s")
+                raise RaftnetError(f"{self._system.name} acknowledged no write for {_SILENT_S:g} s")
 
     def _connect(self) -> None:
         """All clients that are without a connection, to whoever takes writes."""
@@ -182,7 +182,7 @@ class Load(threading.Thread):
         assert client.sock is not None
         size = client.sock.recv_into(self._buffer)
         if not size:
-            raise ConnectionError("closed by the node")
+            raise ConnectionError("the node closed the connection")
         count = client.conversation.receive(bytes(self._buffer[:size]))
         if count:
             self.acks += client.answered(count, time.monotonic())

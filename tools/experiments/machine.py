@@ -54,12 +54,12 @@ def disk(directory: str) -> str:
         return ""
     system = mounted[mounted.index("-") + 1]
     if system in _IN_MEMORY:
-        return f"{system}: in memory, so a sync costs nothing here (TMPDIR names another place)"
+        return f"{system}: in memory, so a sync costs nothing here (set TMPDIR to use a disk)"
     place = os.path.realpath(f"/sys/dev/block/{number}")
     if not os.path.exists(os.path.join(place, "queue")):
         place = os.path.dirname(place)              # a partition's disk
     turns = _read(os.path.join(place, "queue", "rotational"))
-    kind = {"0": " (does not rotate)", "1": " (rotates, or does not tell)"}.get(turns, "")
+    kind = {"0": " (non-rotational)", "1": " (rotational or unknown)"}.get(turns, "")
     return f"{os.path.basename(place)}{kind}, {system}"
 
 

@@ -48,10 +48,10 @@ def by_nodes(rows: list[Row]) -> str:
         drawn = (lines("p50_ms", load, "median", False) + lines("p99_ms", load, "p99", True))
         values = [value for line in drawn for _, value in line.points]
         return Panel(f"Latency, {LOAD_NAMES[load]}", x, chart.logarithmic("ms", values), drawn)
-    return chart.panels("Writes with different numbers of nodes", (
-        "Medians of several rounds, and each round as a small mark."), [
-        Panel(f"Rate, {LOAD_NAMES['together']}", x,
-              chart.linear("writes a second", [row["per_s"] for row in many]),
+    return chart.panels("Write performance by number of nodes", (
+        "Lines show the median of all rounds. Small marks show single rounds."), [
+        Panel(f"Throughput, {LOAD_NAMES['together']}", x,
+              chart.linear("writes per second", [row["per_s"] for row in many]),
               lines("per_s", "together", "", False),
               [(row["nodes"], row["per_s"], systems.index(row["system"])) for row in many]),
         *(latency(load) for load in ("together", "alone") if having(rows, load=load))])
@@ -65,7 +65,7 @@ def time_line(rows: list[Row], events: list[Row], system: str, title: str) -> st
     answered = [row for row in rows if row["per_s"]]
     return chart.panels(f"{title}: {system}", "; ".join(
         f"{at_s:.1f} s: {text}" for at_s, text in notes), [
-        Panel("Rate", x, chart.linear("writes a second", [row["per_s"] for row in rows]),
+        Panel("Throughput", x, chart.linear("writes per second", [row["per_s"] for row in rows]),
               [Line("writes", [(row["at_s"], row["per_s"]) for row in rows], 0, marks=False)],
               notes=notes),
         Panel("Latency", x, chart.logarithmic("ms", [
@@ -89,13 +89,14 @@ def by_amount(rows: list[Row], system: str) -> str:
                 (items, median(having(its, items=items), column))
                 for items in sorted(names(its, "items"))], look))
         return found
-    return chart.panels(f"Time against the amount of data: {system}", "Medians.", [
-        Panel("Until all is acknowledged", x, y, lines("acknowledged_ms")),
-        Panel("Until every node has it", x, y, lines("everywhere_ms"))])
+    return chart.panels(f"Write time by amount of data: {system}", "Each point is the median of "
+                        "its runs.", [
+        Panel("Until all writes are acknowledged", x, y, lines("acknowledged_ms")),
+        Panel("Until every node has the data", x, y, lines("everywhere_ms"))])
 
 
-MOMENTS = {"elected_ms": "another node is elected", "answered_ms": "longest time without a write",
-           "back_ms": "the killed node has all again"}
+MOMENTS = {"elected_ms": "new leader elected", "answered_ms": "longest time without a write",
+           "back_ms": "restarted node caught up"}
 
 
 def after_kills(rows: list[Row]) -> str:
@@ -110,5 +111,5 @@ def after_kills(rows: list[Row]) -> str:
                 name = text if len(systems) == 1 else f"{system}: {text}"
                 found.append(chart.Row(name, values, look, statistics.median(values)))
     axis = chart.logarithmic("ms", [value for row in found for value in row.values])
-    return chart.rows("After kill -9 of the leader", "Every kill is a mark, the stroke their "
+    return chart.rows("After kill -9 of the leader", "Each mark is one kill. The line shows the "
                       "median.", axis, found)

@@ -53,7 +53,7 @@ class _Session(Conversation):
             if refusal.code in RETRY_ELSEWHERE:
                 raise ConnectionError(refusal.text)
             if refusal.code not in RETRY_HERE:
-                raise RaftnetError(f"a write is refused: {refusal.text}")
+                raise RaftnetError(f"a write was refused: {refusal.text}")
             time.sleep(_RETRY_S)
         if self._reader.error is not None:
             raise self._reader.error
@@ -76,11 +76,11 @@ class Raftnet(System):
     name = "raftnet"
     bulk = (4, 500)
     remarks: ClassVar = {
-        "amounts": "A follower of raftnet executes a write when it hears that enough nodes have "
-                   "it: with the next write, or else the next heartbeat, some 100 ms later.",
-        "recovery": "The connections of a killed process end at once, and so the other nodes "
-                    "notice. A leader that falls silent, as without power, is missed after about "
-                    "1 s.",
+        "amounts": "A raftnet follower applies a write when it learns that the write is committed. "
+        "It learns this from the next write, or from the next heartbeat about 100 ms later.",
+        "recovery": "When a process is killed, its connections close, so the other nodes notice "
+        "immediately. If the leader just stops responding, as in a power failure, they notice "
+        "after about 1 s.",
     }
     _elected = re.compile(r"^\[[^]]+\] \[([^]]+)\] leader .*: elected leader$", re.MULTILINE)
 

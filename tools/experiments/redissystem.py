@@ -41,9 +41,9 @@ class _Pipeline(Conversation):
         *lines, self._rest = (self._rest + data).split(b"\r\n")
         for line in lines:
             if line.startswith(b"-LOADING"):
-                raise ConnectionError("it reads its files")
+                raise ConnectionError("Redis is still loading its data")
             if line.startswith(b"-"):
-                raise RaftnetError(f"a write is refused: {line.decode('utf-8', 'replace')}")
+                raise RaftnetError(f"a write was refused: {line.decode('utf-8', 'replace')}")
         del self._unanswered[:len(lines)]
         return len(lines)
 
@@ -60,14 +60,14 @@ class Redis(Servers):
     bulk = (4, 500)
     elects = False
     remarks: ClassVar = {
-        "recovery": "Redis by itself elects nobody: while its primary is down nothing is written. "
-                    "Measured is the time until the killed primary, started again at once, "
-                    "acknowledges writes.",
-        "removing": "Where raftnet's leader is killed, a replica of Redis is: without its primary "
-                    "nothing would go on.",
+        "recovery": "Redis on its own has no failover, so it accepts no writes while its primary "
+        "is down. The killed primary is restarted immediately, and the report shows the time until "
+        "it acknowledges writes again.",
+        "removing": "In the step that kills raftnet's leader, a Redis replica is killed instead, "
+        "because Redis accepts no writes without its primary.",
     }
-    note = ("Redis acknowledges what its primary alone has synced (`appendfsync always`); the "
-            "replicas get it afterwards.")
+    note = ("Redis acknowledges a write as soon as its primary has synced it (`appendfsync "
+            "always`). The replicas receive the write later.")
 
     @property
     def _primary(self) -> NodeProcess:
@@ -92,7 +92,7 @@ class Redis(Servers):
         node = self._start_redis(port, "--replicaof", *map(str, parse_address(
             self._primary.address)))
         wait_until(lambda: self._info(node, "master_link_status") == "up", READY_S,
-                   f"{node.address} follows")
+                   f"{node.address} connects to the primary")
         return node
 
     def writer(self) -> NodeProcess | None:
@@ -147,7 +147,7 @@ def _ask(address: str, question: bytes) -> Any:      # what the command gives
 def _read(stream: BinaryIO) -> Any:
     line = stream.readline()
     if not line.endswith(b"\r\n"):
-        raise ConnectionError("closed by the node")
+        raise ConnectionError("the node closed the connection")
     kind, rest = line[:1], line[1:-2]
     if kind == b"$":
         size = int(rest)

@@ -16,18 +16,18 @@ from tools.experiments.plan import Row, size_text
 from tools.experiments.plots import having, median, names
 
 _BUSY_PERCENT = 15
-_COMPARED = ("Clients write keys, and delete some of them, while nodes fail. When all is "
-             "acknowledged, each node is asked for everything that it has by itself. The last "
-             "three columns count what differs from what was acknowledged.")
+_COMPARED = ("Clients write keys, and delete some of them, while nodes fail. After all writes are "
+             "acknowledged, each node's local copy of the data is read. The last three columns "
+             "count the differences from the acknowledged writes.")
 REPORT, RESULTS = "report.md", "results.json"
 _FILE_NAMES = re.compile(       # of every file that `write` may create
     r"report\.md|results\.json|(consistency|faults|nodes|events|timeline|amounts|recovery)\.csv"
     r"|(nodes|recovery|(adding|removing|amounts)-\w+)\.svg", re.IGNORECASE)
 TITLES = {
-    "consistency": "1. Consistency of the data on every node",
+    "consistency": "1. Data consistency across nodes",
     "adding": "2. Speed when nodes are added",
-    "removing": "3. Speed when nodes are killed and taken away",
-    "amounts": "4. Time against the amount of data",
+    "removing": "3. Speed when nodes are killed and removed",
+    "amounts": "4. Write time by amount of data",
     "recovery": "5. Election and recovery",
 }
 
@@ -50,7 +50,7 @@ def write(results: Row, directory: str) -> str:
             pictures = [f"![{_alt(svg)}]({file})" for file, svg in drawn.items()]
             parts += [f"## {title}", _context(results, name, measured), text, *pictures]
     if results["left_out"]:
-        parts += ["## Left out", "\n".join(f"- {text}" for text in results["left_out"])]
+        parts += ["## Skipped measurements", "\n".join(f"- {text}" for text in results["left_out"])]
     files[REPORT] = "\n\n".join(part for part in parts if part) + "\n"
     for name, text in files.items():
         with open(os.path.join(directory, name), "w", encoding="utf-8") as file:
@@ -87,11 +87,11 @@ def _head(results: Row) -> str:
     systems = " and ".join(f"{name} {version}" for name, version in results["systems"].items())
     parts = [f"# Measurements of {systems}"]
     if results["cut_short"]:
-        parts.append(f"**This report is cut short:** {results['cut_short']}. What was measured "
-                     "until then is all here.")
-    parts.append(f"Nodes, clients and this program shared one machine. {results['date']}, "
-                 f"{results['took_s']:.0f} s, seed {results['seed']}. Again, in a checkout of "
-                 "raftnet:")
+        parts.append(f"**This report is incomplete:** {results['cut_short']}. It contains all "
+                     "results up to that point.")
+    parts.append("The nodes, the clients and this program shared one machine. The run started on "
+                 f"{results['date']}, took {results['took_s']:.0f} s and used seed "
+                 f"{results['seed']}. To repeat it, run this in a raftnet checkout:")
     measured = list(results["measurements"])
     some = "" if results["cut_short"] or len(measured) == len(TITLES) else (
         f" --only {','.join(measured)}")
@@ -99,22 +99,23 @@ def _head(results: Row) -> str:
     parts.append(table(["machine", ""], list(results["machine"].items())))
     busy = max((each["others_percent"] for each in results["measurements"].values()), default=0)
     if busy >= _BUSY_PERCENT:
-        parts.append(f"**The machine was busy with other programs,** which took up to {busy} % of "
-                     "its processors: alone it gives better figures. Compare them only with each "
-                     "other.")
+        parts.append(f"**The machine was busy with other programs,** which used up to {busy} % of "
+                     "its CPU. An idle machine would be faster, so compare these figures only with "
+                     "each other.")
     parts += results["notes"]
-    parts.append("The figures of each run are in the `.csv` files beside this one, and all of them "
-                 f"in `{RESULTS}`.")
+    parts.append(f"The figures of each run are in the `.csv` files in this directory. `{RESULTS}` "
+                 "contains all of them.")
     return "\n\n".join(parts)
 
 
 def _context(results: Row, name: str, measured: Row) -> str:
-    text = (f"Measured at {measured['began']} in {measured['took_s']:.0f} s. Load average "
-            f"{measured['load_before']:.1f} before and {measured['load_after']:.1f} after; other "
-            f"programs took {measured['others_percent']} % of the processors. Again: "
-            f"`{results['command']} --only {name}`")
+    text = (f"This measurement started at {measured['began']} and took {measured['took_s']:.0f} s. "
+            f"The load average was {measured['load_before']:.1f} before and "
+            f"{measured['load_after']:.1f} after, and other programs used "
+            f"{measured['others_percent']} % of the CPU. To repeat it: `{results['command']} "
+            f"--only {name}`")
     if measured["failed"]:
-        text += f"\n\n**It ended early:** {measured['failed']}"
+        text += f"\n\n**The measurement stopped early:** {measured['failed']}"
     return "\n\n".join([text, *measured["notes"]])
 
 
@@ -131,12 +132,13 @@ def _consistency(results: Row) -> tuple[str, dict[str, str]]:
                                                  system=system)]
         happened = ", ".join(f"{faults.count(fault)} x {fault}" for fault in dict.fromkeys(faults))
         same = len({row["digest"] for row in its}) == 1 and not wrong
-        verdict = (f"All {len(its)} nodes hold the same data, and exactly what was acknowledged."
-                   if same else f"**{len(wrong)} of {len(its)} nodes do not hold what was "
-                   "acknowledged, or digests differ.**")
-        parts.append(f"**{system}:** {its[0]['acknowledged']:,} writes were acknowledged, with "
-                     f"these faults meanwhile: {happened}. {verdict}")
-    heads = ["node", "position in the log", "digest", "keys", "messages", "missing", "unexpected",
+        verdict = (f"All {len(its)} nodes hold the same data, which matches the acknowledged "
+                   "writes exactly."
+                   if same else f"**{len(wrong)} of {len(its)} nodes do not match the acknowledged "
+                   "writes, or the digests differ.**")
+        parts.append(f"**{system}:** {its[0]['acknowledged']:,} writes were acknowledged during "
+                     f"these faults: {happened}. {verdict}")
+    heads = ["node", "log position", "digest", "keys", "messages", "missing", "unexpected",
              "different"]
     parts.append(table(heads, [[
         f"{row['system']} {row['node']}", f"{row['position']:,}", f"`{row['digest']}`",
@@ -151,7 +153,7 @@ def _adding(results: Row) -> tuple[str, dict[str, str]]:
     if rows:
         drawn["nodes.svg"] = plots.by_nodes(rows)
         heads = ["system", "nodes", "1 client: median", "p99", "32 clients: writes/s", "median",
-                 "p99", "CPU of all nodes, a write"]
+                 "p99", "CPU per write, all nodes"]
         lines = []
         for system in names(rows, "system"):
             for count in sorted(names(rows, "nodes")):
@@ -163,16 +165,16 @@ def _adding(results: Row) -> tuple[str, dict[str, str]]:
                     f"{figure(median(many, 'p50_ms'))} ms", f"{figure(median(many, 'p99_ms'))} ms",
                     f"{figure(median(many, 'cpu_us'))} us"])
         rounds = max(row["round"] for row in rows)
-        parts.append(f"Clients write values of {nodecounts.PAYLOAD} bytes, and each waits for "
-                     "its answer before it writes again. Medians of the rounds "
-                     f"({rounds}), each with a new cluster.")
+        parts.append(f"Clients write values of {nodecounts.PAYLOAD} bytes, and each client waits "
+                     "for the reply before its next write. The figures are medians over all rounds "
+                     f"({rounds}). Each round uses a new cluster.")
         parts.append(table(heads, lines))
     text, lines_drawn = _changes(results, "adding", "Nodes are added under load")
     return "\n\n".join([*parts, text]), drawn | lines_drawn
 
 
 def _removing(results: Row) -> tuple[str, dict[str, str]]:
-    return _changes(results, "removing", "Nodes are killed and taken away under load")
+    return _changes(results, "removing", "Nodes are killed and removed under load")
 
 
 def _changes(results: Row, kind: str, title: str) -> tuple[str, dict[str, str]]:
@@ -182,17 +184,18 @@ def _changes(results: Row, kind: str, title: str) -> tuple[str, dict[str, str]]:
              for system in names(rows, "system")}
     lines = [[event["system"], f"{event['at_s']:.1f} s", event["event"],
               f"{event['took_s']:.2f} s" if event["took_s"] else "-"] for event in events]
-    text = (f"{changes.CLIENTS} clients write all the time. A node that comes counts from when it "
-            "has all data.")
-    heads = ["system", "at", "done", "took"]
+    text = (f"{changes.CLIENTS} clients write continuously. A new node counts as added once it has "
+            "caught up.")
+    heads = ["system", "at", "event", "took"]
     return f"{text}\n\n{table(heads, lines)}" if lines else "", drawn
 
 
 def _amounts(results: Row) -> tuple[str, dict[str, str]]:
     rows = results["rows"].get("amounts", [])
     parts = []
-    parts.append("In ms: until all is acknowledged / until every one of three nodes has it. "
-                 "Medians of the runs; what took long ran once.")
+    parts.append("Each cell shows two times in ms: until all writes are acknowledged / until all "
+                 "three nodes have the data. The times are medians, except that slow cases were "
+                 "run only once.")
     for system in names(rows, "system"):
         its = having(rows, system=system)
         sizes = names(its, "size")
@@ -219,9 +222,9 @@ def _recovery(results: Row) -> tuple[str, dict[str, str]]:
                 ninth = values[min(len(values) - 1, round(0.9 * (len(values) - 1)))]
                 lines.append([system, text, *(f"{figure(value)} ms" for value in (
                     values[0], statistics.median(values), ninth, values[-1])), str(len(values))])
-    heads = ["system", "after kill -9 of the leader", "least", "median", "90 %", "most", "kills"]
-    text = (f"{recovery.NODES} nodes, and {recovery.CLIENTS} clients that write all the time.\n\n"
-            f"{table(heads, lines)}") if lines else ""
+    heads = ["system", "after kill -9 of the leader", "minimum", "median", "p90", "maximum", "kills"]
+    text = (f"The cluster has {recovery.NODES} nodes, and {recovery.CLIENTS} clients write "
+            f"continuously.\n\n{table(heads, lines)}") if lines else ""
     return text, {"recovery.svg": plots.after_kills(rows)} if rows else {}
 
 

@@ -75,6 +75,6 @@ class Servers(System):
 
     def _wait_listening(self, node: NodeProcess) -> None:
         wait_until(lambda: not node.running or port_is_taken(node.address), _LISTENS_S,
-                   f"{self.program} listens at {node.address}")
+                   f"{self.program} accepts connections at {node.address}")
         if not node.running:
-            raise RaftnetError(f"{self.program} has ended at once: {node.last_line()}")
+            raise RaftnetError(f"{self.program} exited right after starting: {node.last_line()}")

@@ -138,7 +138,7 @@ class System(ABC):
 
     def leader(self) -> NodeProcess:
         """The node that takes writes; waits for one."""
-        found = wait_until(self.writer, SETTLE_S, f"a leader of {self.name}")
+        found = wait_until(self.writer, SETTLE_S, f"{self.name} has a leader")
         assert isinstance(found, NodeProcess)
         return found
 
@@ -150,8 +150,8 @@ class System(ABC):
         give_up_s = time.monotonic() + SETTLE_S
         while missing := [node for node in missing if self.position(node) < target]:
             if time.monotonic() > give_up_s:
-                raise TimeoutError(f"{missing[0].address} has not got all data within "
-                                   f"{SETTLE_S:g} s; its log ends: {missing[0].last_line()}")
+                raise TimeoutError(f"{missing[0].address} did not catch up within {SETTLE_S:g} s; "
+                                   f"its last log line is: {missing[0].last_line()}")
             time.sleep(_GONE_LOOK_S)
         return time.monotonic()
 

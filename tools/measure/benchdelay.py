@@ -44,7 +44,8 @@ def parse_delays(text: str) -> list[float]:
     """`1ms,20ms`: one-way delays in seconds, as tc writes them. Raises MalformedError."""
     found = [LinkProfile.parse(f"delay {word}").delay_s for word in text.split(",")]
     if not all(found):
-        raise MalformedError(f"{text!r} has one that is none; without a delay is measured anyway")
+        raise MalformedError(f"every delay in {text!r} must be above 0; a run without delay is "
+                             "always included")
     return found
 
 

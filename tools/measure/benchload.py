@@ -133,7 +133,7 @@ class LoadClient:
     def _receive(self) -> list[tuple[int, int, bytes]]:
         size = self.sock.recv_into(self.load.read_buffer)
         if not size:
-            raise ConnectionError("closed by the node")
+            raise ConnectionError("the node closed the connection")
         data = self.load.read_buffer[:size]
         return self.reader.feed(bytes(data) if self.tls is None else self.tls.decrypt(data))
 

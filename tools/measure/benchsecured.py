@@ -67,7 +67,7 @@ def summarize(rounds: list[dict[str, dict]]) -> dict:
     """Return the median figures of each kind of run, and the median ratios of secured to plain."""
     runs = [run for each in rounds for run in each.values()]
     if not all(run["ops_per_s"] for run in runs):
-        raise RaftnetError("a run completed no operation: raise --seconds")
+        raise RaftnetError("a run completed no operations: increase --seconds")
     summary: dict = {"runs": len(rounds), "errors": sum(run["errors"] for run in runs)}
     for kind in _KINDS:
         summary[kind] = {name: statistics.median_low(each[kind][name] for each in rounds)

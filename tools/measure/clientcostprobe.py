@@ -27,8 +27,8 @@ import raftnet
 if TYPE_CHECKING:           # the processes of other clients do not load raftnet's
     from raftnet.client.core.endpoint import Endpoint
 
-OPERATIONS = {"put": "a message put in, acknowledged", "take": "a message taken out",
-              "set": "a key set"}
+OPERATIONS = {"put": "enqueue", "take": "dequeue",
+              "set": "set a key"}
 FACES = ("blocking", "asyncio")
 TASKS_MAX = 64
 _NAME = "cost"              # of the queue, the stream, the bucket and the key
@@ -102,13 +102,13 @@ PACKAGES = {"redis": "redis", "nats": "nats-py"}        # as they are installed
 def _perform(operation: Callable[[], object], count: int) -> None:
     for _ in range(count):
         if not operation():
-            raise RuntimeError("an operation gave nothing")
+            raise RuntimeError("an operation returned no result")
 
 
 async def _perform_asyncio(operation: Callable[[], Awaitable[object]], count: int) -> None:
     for _ in range(count):
         if not await operation():
-            raise RuntimeError("an operation gave nothing")
+            raise RuntimeError("an operation returned no result")
 
 
 def _serve(operations: Blocking) -> None:

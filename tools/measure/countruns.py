@@ -40,13 +40,13 @@ class Series(NamedTuple):
 
 SERIES = (
     Series("enqueue", "enqueue, one client", "enq", 1, 1, 30),
-    Series("enqueue-64", "enqueue, 64 clients at once", "enq", 64, 1, 10),
+    Series("enqueue-64", "enqueue, 64 concurrent clients", "enq", 64, 1, 10),
     Series("enqueue-pipelined", "enqueue, 250 pipelined", "enq", 1, 250, 10),
-    Series("enqueue-dequeue", "enqueue and dequeue in turn", "enq-deq", 1, 1, 30),
+    Series("enqueue-dequeue", "alternating enqueue, dequeue", "enq-deq", 1, 1, 30),
     Series("put", "key put, one client", "put", 1, 1, 30))
 CLIENT_OPERATIONS = {"enqueue": "Client: enqueue", "dequeue": "Client: dequeue",
                      "kv_put": "Client: kv_put"}
-CHANGES = {"enqueue": "an enqueue", "membership": "a node added and removed"}
+CHANGES = {"enqueue": "an enqueue", "membership": "adding and removing a node"}
 TRACED = ("syscalls", "socket_bytes", "file_bytes")
 _PAYLOAD_BYTES = 100
 _WARM_ROUNDS = 2
@@ -182,7 +182,8 @@ def _load(cluster: MeasuredCluster, series: Series) -> Iterator[Load]:
         load.connect()
         yield load
     except OSError as error:        # the leader ends the connections when it is none any more
-        raise LeaderChangedError(f"the load lost its leader: {error}") from error
+        raise LeaderChangedError("the load generator lost its connection to the leader: "
+                                 f"{error}") from error
     finally:
         load.close()
 
@@ -273,7 +274,7 @@ def _ask_client(cluster: MeasuredCluster, pid: int, name: str, count: int) -> di
 @contextlib.contextmanager
 def _traced(cluster: MeasuredCluster, pid: int | None) -> Iterator[Trace]:
     if pid is None:
-        raise NoTraceError("the process is gone")
+        raise NoTraceError("the process has exited")
     trace = Trace(pid, os.path.join(cluster.directory, f"trace-{pid}"))
     try:
         # strace may not show the call in which it found the process: that is for this command.

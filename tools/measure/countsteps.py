@@ -58,9 +58,9 @@ class Controls:
             connection.send(message.encode())
             answer = connection.recv(_MESSAGE_BYTES)
         except OSError as error:
-            raise RaftnetError(f"the measured process {pid} does not answer: {error}") from error
+            raise RaftnetError(f"the measured process {pid} does not respond: {error}") from error
         if not answer:
-            raise RaftnetError(f"the measured process {pid} has ended")
+            raise RaftnetError(f"the measured process {pid} has exited")
         return json.loads(answer)
 
     def close(self) -> None:
@@ -116,7 +116,7 @@ class MeasuredCluster(LocalCluster):
     def check_leader(self) -> None:
         """Raises LeaderChangedError where there was an election since `begin`."""
         if self._newest_term() != self._term:
-            raise LeaderChangedError("another node leads now")
+            raise LeaderChangedError("the leader changed during the measurement")
 
     def _newest_term(self) -> int:
         return max((status.term for status in self.statuses().values()), default=0)
@@ -162,7 +162,7 @@ class MeasuredCluster(LocalCluster):
                 time.sleep(_STALLED_S)
                 if stalled > _STALLED_ROUNDS:
                     step = max(_ROUND_S, left_s)
-        raise RaftnetError("the cluster does not come to rest under a load that has ended")
+        raise RaftnetError("the cluster did not become idle after the load stopped")
 
     def _round(self, seconds: float) -> tuple[bool, float]:
         """A chance for each node, `seconds` later: whether any had a turn, and when the next timer
@@ -182,14 +182,14 @@ def wait_asleep(pids: Iterable[int]) -> None:
             found = [_thread_state(f"/proc/{pid}/task/{task}/status")
                      for pid in pids for task in os.listdir(f"/proc/{pid}/task")]
         except FileNotFoundError as error:
-            raise RaftnetError("a node has ended while it was measured") from error
+            raise RaftnetError("a node exited during the measurement") from error
         asleep = all(state[0] == "S" for state in found)
         if asleep and found == before:
             return
         before = found
         if not asleep:
             time.sleep(_LOOK_S)
-    raise RaftnetError(f"a node's disk is busy for more than {ANSWER_S:g} s")
+    raise RaftnetError(f"a node's disk was busy for more than {ANSWER_S:g} s")
 
 
 def _thread_state(path: str) -> tuple[str, ...]:

@@ -62,9 +62,9 @@ class Trace:
             if self._process.poll() is not None:
                 assert self._process.stderr is not None
                 said = self._process.stderr.read().strip().splitlines()
-                raise NoTraceError(said[-1] if said else "strace ended without a word")
+                raise NoTraceError(said[-1] if said else "strace exited without any output")
             if time.monotonic() > deadline:
-                raise NoTraceError(f"strace does not attach within {_ATTACH_S:g} s")
+                raise NoTraceError(f"strace did not attach within {_ATTACH_S:g} s")
             time.sleep(_LOOK_S)
 
     def counts(self) -> dict[str, Counter[str]]:

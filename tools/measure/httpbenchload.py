@@ -73,7 +73,7 @@ class Load:
         while waiting:
             ready = self._selector.select(_ANSWER_WAIT_S)
             if not ready:
-                raise RaftnetError(f"no answer within {_ANSWER_WAIT_S:g} s")
+                raise RaftnetError(f"no response within {_ANSWER_WAIT_S:g} s")
             for key, _ in ready:
                 client = key.data
                 if not client.read(asking.proof):
@@ -118,5 +118,5 @@ class _Client:
             return False
         self._begin = b""
         if proof not in data:
-            raise RaftnetError(f"not the answer that was expected: {data[:300]!r}")
+            raise RaftnetError(f"unexpected response: {data[:300]!r}")
         return True

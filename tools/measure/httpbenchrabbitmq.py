@@ -40,7 +40,7 @@ def missing() -> str:
     """What is not installed; "" where all is there."""
     for program in ("rabbitmq-server", "epmd"):
         if shutil.which(program, path=_PATH) is None:
-            return f"no program {program}"
+            return f"{program} is not installed"
     return ""
 
 
@@ -56,9 +56,9 @@ def rabbitmq(queue: str) -> Iterator[RabbitMQ]:
                 _process(["rabbitmq-server"], environment, folder) as server:
             def answers() -> bool:
                 if server.poll() is not None:
-                    raise RaftnetError(f"rabbitmq-server has ended: {_last_line(folder)}")
+                    raise RaftnetError(f"rabbitmq-server exited: {_last_line(folder)}")
                 return port_is_taken(address)
-            wait_until(answers, _READY_S, "rabbitmq-server listens")
+            wait_until(answers, _READY_S, "rabbitmq-server accepts connections")
             version = _ask(address, "GET", "/api/overview")["rabbitmq_version"]
             _ask(address, "PUT", f"/api/queues/%2F/{queue}",
                  {"durable": True, "arguments": {"x-queue-type": "quorum"}})
@@ -109,7 +109,7 @@ def _process(command: list[str], environment: dict[str, str],
 
 def _last_line(folder: str) -> str:
     with open(os.path.join(folder, "output"), encoding="utf-8", errors="replace") as file:
-        return (file.read().strip().splitlines() or ["without a word"])[-1]
+        return (file.read().strip().splitlines() or ["no output"])[-1]
 
 
 def _ask(address: str, method: str, path: str, body: object = None) -> dict:

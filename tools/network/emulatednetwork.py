@@ -35,7 +35,7 @@ from tools.network.linkprofile import LinkProfile
 try:
     import fcntl
 except ImportError:             # Windows; whatever starts nodes comes by here
-    sys.exit("nodes and their tools need Linux, macOS or WSL; mqclient.py runs here too")
+    sys.exit("nodes and their tools need Linux, macOS or WSL; only mqclient.py runs on this system")
 
 HOSTS_MAX = 100
 MTU_DEFAULT = 1_500         # bytes of a packet, as Ethernet has it
@@ -81,7 +81,7 @@ class Host:
         """The calling thread's new sockets, threads and child processes are in this host, until
         the end of the block; nests. Raises RaftnetError on a closed network."""
         if self.descriptor < 0:
-            raise RaftnetError(f"host {self.number} is gone: its network is closed")
+            raise RaftnetError(f"host {self.number} no longer exists: its network is closed")
         before = os.open(_THIS_NAMESPACE, os.O_RDONLY | os.O_CLOEXEC)
         try:
             enter(self.descriptor)
@@ -112,7 +112,7 @@ class Network:
         words = LinkProfile.parse(profile).words()
         reason = unavailable()
         if reason:
-            raise RaftnetError(f"no emulated network here: {reason}")
+            raise RaftnetError(f"cannot emulate a network: {reason}")
         try:
             self._start(mtu)
             self.set(words)
@@ -171,8 +171,8 @@ class Network:
     def check(self) -> None:
         """Raises RaftnetError where the router has ended: nothing passes any more."""
         if self._process.poll() is not None:
-            raise RaftnetError("the router of the emulated network ended with status "
-                               f"{self._process.returncode}: nothing passes any more")
+            raise RaftnetError("the router of the emulated network exited with status "
+                               f"{self._process.returncode}; no more packets are delivered")
 
     # --- changes
 
@@ -243,7 +243,7 @@ class Network:
                         raise ConnectionResetError
                     answer += data
             except TimeoutError:
-                raise RaftnetError("the router of the emulated network does not answer within "
+                raise RaftnetError("the router of the emulated network did not respond within "
                                    f"{_ANSWER_S:g} s") from None
             except (ConnectionError, BrokenPipeError):
                 with contextlib.suppress(subprocess.TimeoutExpired):
@@ -262,7 +262,7 @@ def unavailable() -> str:
     if os.geteuid() != 0:
         return "it needs root"
     if not os.path.exists(_TUN):
-        return f"there is no {_TUN} (modprobe tun)"
+        return f"{_TUN} does not exist (run modprobe tun)"
 
     def attempt() -> None:
         host = Host(None, 1)
@@ -274,7 +274,7 @@ def unavailable() -> str:
     try:
         _in_a_thread(attempt)
     except OSError as error:
-        return f"no namespace or TUN device can be made ({error})"
+        return f"cannot create a network namespace or TUN device ({error})"
     return ""
 
 

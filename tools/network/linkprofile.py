@@ -79,21 +79,22 @@ class LinkProfile:
                 values.append(words.pop(0))
             if name == "distribution":
                 if words[:1] != ["uniform"] or values:
-                    raise MalformedError("distribution: only `uniform` is known here")
+                    raise MalformedError("distribution: only `uniform` is supported")
                 words.pop(0)
                 continue
             if name not in _FORMS:
-                raise MalformedError(f"{name!r} is not known; known are {', '.join(_FORMS)}")
+                raise MalformedError(f"unknown keyword {name!r}; expected one of "
+                                     f"{', '.join(_FORMS)}")
             if not values:
-                raise MalformedError(f"{_FORMS[name]} is needed, not "
+                raise MalformedError(f"expected {_FORMS[name]}, got "
                                      f"{' '.join([name, *words[:1]])!r}")
             named = _values(name, values)
             if found.keys() & named.keys():
-                raise MalformedError(f"{name!r} twice in {text!r}")
+                raise MalformedError(f"{name!r} appears twice in {text!r}")
             found |= named
         profile = cls(**found)
         if "gap" in found and not profile.reorder:
-            raise MalformedError("gap: needs `reorder PERCENT` beside it")
+            raise MalformedError("gap requires `reorder PERCENT`")
         return profile
 
     def words(self) -> str:
@@ -126,8 +127,8 @@ def check_times(text: str) -> None:
         elif left:
             left -= 1
             if not match[2] and float(match[1]):
-                raise MalformedError(f"{name}: {word!r} has no unit, and versions of tc take it "
-                                     f"for different times: write {word}ms or {word}us")
+                raise MalformedError(f"{name}: {word!r} has no unit, and versions of tc disagree "
+                                     f"on the default unit: write {word}ms or {word}us")
 
 
 _FIELDS = {field.name for field in fields(LinkProfile)}
@@ -149,9 +150,9 @@ def _values(name: str, values: list[str]) -> dict[str, float]:
         found = {name: int(_number(name, values[0], _WHOLE, GAP_MAX if name == "gap"
                                    else LIMIT_MAX))}
         if not found[name]:
-            raise MalformedError(f"{name}: a number of at least 1 is needed")
+            raise MalformedError(f"{name} must be at least 1")
     else:
-        raise MalformedError(f"{_FORMS[name]} is needed, not {' '.join([name, *values])!r}")
+        raise MalformedError(f"expected {_FORMS[name]}, got {' '.join([name, *values])!r}")
     assert found.keys() <= _FIELDS
     return found
 
@@ -161,11 +162,11 @@ def _number(name: str, text: str, units: dict[str, float], maximum: float) -> fl
     if match is not None and not match[2] and not float(match[1]):
         return 0.0
     if match is None or match[2] not in units:
-        raise MalformedError(f"{name}: {text!r} has none of the units "
+        raise MalformedError(f"{name}: {text!r} must be a number with one of the units "
                              f"{', '.join(unit for unit in units if unit) or '(a bare number)'}")
     value = float(match[1]) * units[match[2]]
     if value > maximum:
-        raise MalformedError(f"{name}: {text!r} is too much")
+        raise MalformedError(f"{name}: {text!r} is too large")
     return value
 
 
