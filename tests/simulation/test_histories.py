@@ -75,16 +75,18 @@ class HistoriesTest(unittest.TestCase):
 
     def test_delivered_twice(self):
         self.refuse(_History().put([1], 0, 1).take([1], 2, 3).take([1], 4, 5),
-                    "sessions exactly once: m1 came twice")
+                    "each request is executed exactly once: m1 was dequeued twice")
 
     def test_invented(self):
         self.refuse(_History().put([1], 0, 1).take([2], 2, 3), "queue conservation: m2 was never")
 
     def test_of_another_queue(self):
-        self.refuse(_History().put([1], 0, 1).take([1], 2, 3, queue=R), "m1 is of another queue")
+        self.refuse(_History().put([1], 0, 1).take([1], 2, 3, queue=R), "m1 belongs to another "
+                    "queue")
 
     def test_more_than_asked_for(self):
-        self.refuse(_History().put([1, 2], 0, 1).take([1, 2], 2, 3, count=1), "more than were")
+        self.refuse(_History().put([1, 2], 0, 1).take([1, 2], 2, 3, count=1), "more messages were "
+                    "returned than requested")
 
     def test_changed_id(self):
         history = _History().put([1], 0, 1)
@@ -94,23 +96,23 @@ class HistoriesTest(unittest.TestCase):
     def test_two_messages_with_one_id(self):
         history = _History().put([1], 0, 1).put([2], 0, 1)
         history.operations[1].steps[0].answer = 1
-        self.refuse(history, "two messages with id 1")
+        self.refuse(history, "two messages have the id 1")
 
     def test_ids_given_to_nobody(self):
-        self.refuse(_History().put([2], 0, 1), "1 ids before 2 cannot have been given")
-        self.refuse(_History().put([2], 0, 1).put([1], 2, None), "cannot have been given")
-        self.refuse(_History().put([2], 0, 1).put([1, 3], 0, None), "cannot have been given")
+        self.refuse(_History().put([2], 0, 1), "no enqueue accounts for the 1 ids before 2")
+        self.refuse(_History().put([2], 0, 1).put([1], 2, None), "no enqueue accounts for")
+        self.refuse(_History().put([2], 0, 1).put([1, 3], 0, None), "no enqueue accounts for")
         self.accept(_History().put([1], 0, None).put([2], 0, 1))
 
     def test_acknowledged_and_lost(self):
         history = _History().put([1], 0, 1).put([2], 2, 3)
-        self.refuse(history, "queue conservation: m1 is lost in q", drained=True)
-        self.refuse(history.take([2], 4, 5), "queue conservation: m1 is lost in q")
+        self.refuse(history, "queue conservation: m1 was lost from q", drained=True)
+        self.refuse(history.take([2], 4, 5), "queue conservation: m1 was lost from q")
 
     def test_lost_to_a_dequeue_of_unknown_outcome(self):
         history = _History().put([1], 0, 1).put([2], 2, 3).take([], 4, None, count=1)
         self.accept(_History().put([1], 0, 1).take([], 4, None), drained=True)
-        self.refuse(history, "m2 is lost", drained=True)        # it took one at most
+        self.refuse(history, "m2 was lost", drained=True)        # it took one at most
         self.accept(history.take([2], 4, 6), drained=True)
 
     def test_the_dequeue_of_unknown_outcome_was_asked_too_late(self):
@@ -120,7 +122,7 @@ class HistoriesTest(unittest.TestCase):
     def test_two_gaps_need_two_takers(self):
         history = (_History().put([1], 0, 1).put([2], 2, 3).put([3], 4, 5).put([4], 6, 7)
                    .take([2], 8, 9).take([4], 10, 11).take([], 8, None, count=2))
-        self.refuse(history, "m3 is lost")
+        self.refuse(history, "m3 was lost")
         self.accept(history.take([], 9, None))
 
     # --- order
@@ -140,7 +142,7 @@ class HistoriesTest(unittest.TestCase):
 
     def test_one_dequeue_leaves_none_out(self):
         self.refuse(_History().put([1, 2, 3], 0, 1).take([1, 3], 2, 3).take([2], 2, 3),
-                    "first in, first out: not the next in order")
+                    "first in, first out: messages were returned out of order")
 
     def test_dequeued_before_it_was_enqueued(self):
         self.refuse(_History().take([1], 0, 1).put([1], 2, 3), "queue conservation")
@@ -149,74 +151,74 @@ class HistoriesTest(unittest.TestCase):
     def test_what_follows_from_the_order_of_others(self):
         """m2 came before 3 although its enqueue is unknown, so m1 did."""
         self.refuse(_History().put([2], 0, None).take([2], 1, 3).put([1], 4, 9),
-                    "queue conservation: m1 is lost in q")
+                    "queue conservation: m1 was lost from q")
         self.refuse(_History().put([2], 0, None).take([2], 1, 3).put([1], 4, 9, queue=R),
                     "first in, first out|queue conservation")
 
     def test_session_order(self):
         history = _History().put([2], 0, 9, session=1, sequence=1)
-        self.refuse(history.put([1], 0, 9, session=1, sequence=2), "each must be before the other")
+        self.refuse(history.put([1], 0, 9, session=1, sequence=2), "these rules form a cycle")
         history = _History().put([1], 0, 1).take([1], 2, 20, session=1, sequence=1)
         self.refuse(history.put([2], 2, 20, session=1, sequence=2).peek([1], 21, 22),
-                    "peek answers|session order")
+                    "peek results|session order")
 
     def test_left_out_in_a_session(self):
         history = _History().put([1], 0, None, session=1, sequence=1)
         history.put([2], 0, 1, session=1, sequence=2).take([2], 2, 3)
-        self.refuse(history, "session order: executed without")
+        self.refuse(history, "session order: an earlier request of the session was skipped")
         self.accept(history.take([], 2, None))
 
     # --- empty, peek, size
 
     def test_empty_although_something_waited(self):
-        self.refuse(_History().put([1], 0, 1).take([], 2, 3).take([1], 4, 5), "empty answers")
+        self.refuse(_History().put([1], 0, 1).take([], 2, 3).take([1], 4, 5), "empty results")
         self.accept(_History().put([1], 0, 2).take([], 2, 3).take([1], 4, 5))
         self.accept(_History().put([1], 0, 1).take([], 2, 4).take([1], 4, 5))
 
     def test_empty_and_a_dequeue_of_unknown_outcome(self):
         history = _History().put([1], 0, 1).take([], 2, None).take([], 3, 4)
         self.accept(history)
-        self.refuse(_History().put([1], 0, 1).take([], 5, None).take([], 3, 4), "empty answers")
-        self.refuse(history.take([1], 5, 6), "empty answers")
+        self.refuse(_History().put([1], 0, 1).take([], 5, None).take([], 3, 4), "empty results")
+        self.refuse(history.take([1], 5, 6), "empty results")
 
     def test_empty_between_overlapping_messages(self):
         """Each message alone leaves a moment for EMPTY; both together leave none."""
         self.refuse(_History().put([1], 0, 1).put([2], 2, 3).take([1], 4, 7).take([2], 8, 9)
-                    .take([], 2, 6), "empty answers")
+                    .take([], 2, 6), "empty results")
 
     def test_less_than_asked_for(self):
         self.refuse(_History().put([1], 0, 1).put([2], 2, 3).take([1], 4, 5, count=2)
-                    .take([2], 6, 7), "empty answers")
+                    .take([2], 6, 7), "empty results")
         self.accept(_History().put([1], 0, 1).put([2], 2, 4).take([1], 4, 5, count=2)
                     .take([2], 6, 7))
 
     def test_stale_peek(self):
-        self.refuse(_History().put([1], 0, 1).take([1], 2, 3).peek([1], 4, 5), "peek answers")
+        self.refuse(_History().put([1], 0, 1).take([1], 2, 3).peek([1], 4, 5), "peek results")
         self.accept(_History().put([1], 0, 1).take([1], 2, 4).peek([1], 4, 5))
 
     def test_peek_past_the_head(self):
         history = _History().put([1], 0, 1).put([2], 2, 3).peek([2], 4, 5)
-        self.refuse(history, "m1 is lost|peek answers")
+        self.refuse(history, "m1 was lost|peek results")
         self.refuse(_History().put([1], 0, 1).put([2], 2, 3).peek([2], 4, 5).take([1], 6, 7),
-                    "peek answers")
+                    "peek results")
         self.accept(history.take([1], 5, 7))
 
     def test_peek_of_what_was_never_there(self):
-        self.refuse(_History().peek([1], 0, 1), "m1 was never sent")
-        self.refuse(_History().peek([1], 0, 1).put([1], 2, 3), "peek answers")
+        self.refuse(_History().peek([1], 0, 1), "m1 was never enqueued")
+        self.refuse(_History().peek([1], 0, 1).put([1], 2, 3), "peek results")
 
     def test_peek_of_less_than_there_was(self):
         self.refuse(_History().put([1], 0, 1).put([2], 2, 3).peek([1], 4, 5, count=2),
-                    "empty answers")
-        self.refuse(_History().put([1], 0, 1).peek([], 2, 3).take([1], 4, 5), "empty answers")
+                    "empty results")
+        self.refuse(_History().put([1], 0, 1).peek([], 2, 3).take([1], 4, 5), "empty results")
 
     def test_size(self):
         history = _History().put([1], 0, 1).put([2], 2, 3).take([1], 4, 5)
         for asked, size in ((1, 1), (4, 2), (6, 1)):
             with self.subTest(asked=asked):
                 self.accept(self._sized(history, size, asked))
-                self.refuse(self._sized(history, size + 1, asked), "size answers")
-        self.refuse(self._sized(history, 0, 6), "size answers")
+                self.refuse(self._sized(history, size + 1, asked), "size results")
+        self.refuse(self._sized(history, 0, 6), "size results")
 
     @staticmethod
     def _sized(history: _History, size: int, asked: int) -> _History:
@@ -226,30 +228,30 @@ class HistoriesTest(unittest.TestCase):
 
     def test_size_with_unknown_outcomes(self):
         self.accept(_History().put([1], 0, 1).put([2], 2, None).size(2, 3, 4))
-        self.refuse(_History().put([1], 0, 1).put([2], 5, None).size(2, 3, 4), "size answers")
+        self.refuse(_History().put([1], 0, 1).put([2], 5, None).size(2, 3, 4), "size results")
         self.accept(_History().put([1], 0, 1).take([], 2, None).size(0, 3, 4))
-        self.refuse(_History().put([1], 0, 1).take([], 5, None).size(0, 3, 4), "size answers")
+        self.refuse(_History().put([1], 0, 1).take([], 5, None).size(0, 3, 4), "size results")
 
     # --- atomic lists
 
     def test_a_list_at_one_moment(self):
         good = _History().put([1], 0, 1).add([take([1]), put([2], R), take([], 1)], 2, 5)
         self.accept(good)
-        self.refuse(_History().put([1], 0, 1).add([take([], 1), take([1])], 2, 5), "empty answers")
-        self.refuse(_History().add([take([1]), put([1])], 2, 5), "atomic lists")
+        self.refuse(_History().put([1], 0, 1).add([take([], 1), take([1])], 2, 5), "empty results")
+        self.refuse(_History().add([take([1]), put([1])], 2, 5), "atomic transactions")
         self.accept(_History().add([put([1]), take([1])], 2, 5))
 
     def test_nothing_between_the_steps_of_a_list(self):
         self.refuse(_History().put([1, 2, 3], 0, 1).add([take([1]), take([3])], 2, 9)
-                    .take([2], 2, 9), "atomic lists")
+                    .take([2], 2, 9), "atomic transactions")
         history = _History().put([2], 0, 9).add([put([1]), put([3])], 0, 9)
-        self.refuse(history, "atomic lists")
+        self.refuse(history, "atomic transactions")
 
     def test_all_of_a_list_or_nothing(self):
         history = _History().add([put([1]), put([2], R)], 0, None).take([1], 1, 2)
         self.accept(history)
-        self.refuse(history, "m2 is lost", drained=True)
-        self.refuse(history.take([], 3, 4, queue=R), "m2 is lost in r")
+        self.refuse(history, "m2 was lost", drained=True)
+        self.refuse(history.take([], 3, 4, queue=R), "m2 was lost from r")
 
     # --- the whole
 
@@ -260,7 +262,7 @@ class HistoriesTest(unittest.TestCase):
 
     def test_clients_are_judged_by_their_histories(self):
         client = mock.Mock(history=_History().put([1], 0, 1).operations)
-        with self.assertRaisesRegex(InvariantError, "queue conservation: m1 is lost"):
+        with self.assertRaisesRegex(InvariantError, "queue conservation: m1 was lost"):
             Invariants().check_histories([client])
         client = mock.Mock(history=_History().put([1], 0, 1).take([1], 2, 3).operations)
         Invariants().check_histories([client])

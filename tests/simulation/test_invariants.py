@@ -101,7 +101,7 @@ class ReopenedTest(unittest.TestCase):
             self.reopen(1, 4, state=HardState(4, 0))
 
     def test_the_cluster_is_forgotten(self):
-        with self.assertRaisesRegex(InvariantError, "forgot its cluster"):
+        with self.assertRaisesRegex(InvariantError, "lost its cluster id"):
             self.reopen(cluster_id=None)
 
     def test_another_identity_at_the_address_owes_nothing(self):
@@ -118,9 +118,9 @@ class VoteTest(unittest.TestCase):
     def test_it_is_durable(self):
         self.promises.vote_leaves(_node(), 7, 3)
         for to, term in ((8, 3), (7, 4)):
-            with self.assertRaisesRegex(InvariantError, "told once it is durable"):
+            with self.assertRaisesRegex(InvariantError, "sent only after it is durable"):
                 self.promises.vote_leaves(_node(), to, term)
-        with self.assertRaisesRegex(InvariantError, "told once it is durable"):
+        with self.assertRaisesRegex(InvariantError, "sent only after it is durable"):
             self.promises.vote_leaves(_node(2), 7, 3)
 
     def test_a_later_term_is_as_good(self):
@@ -130,7 +130,7 @@ class VoteTest(unittest.TestCase):
         self.promises.vote_leaves(_node(), 8, 4)
         self.assertEqual(self.promises.vote(NODE_ID, CLUSTER, 4), 8)
         for to, term in ((9, 4), (8, 3)):
-            with self.assertRaisesRegex(InvariantError, "told once it is durable"):
+            with self.assertRaisesRegex(InvariantError, "sent only after it is durable"):
                 self.promises.vote_leaves(_node(), to, term)
 
 
@@ -158,11 +158,11 @@ class EndedTest(unittest.TestCase):
 
     def test_an_old_copy_beside_its_owner(self):
         self.promises.durable(_node(2), [_job(1, state=HardState(4, 7))])
-        with self.assertRaisesRegex(InvariantError, "an old copy never votes"):
+        with self.assertRaisesRegex(InvariantError, "an outdated copy never votes"):
             self.promises.durable(_node(2, old_copy=True), [_job(state=HardState(5, 7))])
 
     def test_another_vote_in_the_same_term(self):
-        with self.assertRaisesRegex(InvariantError, "one vote a term"):
+        with self.assertRaisesRegex(InvariantError, "one vote per term"):
             self.promises.durable(_node(2), [_job(state=HardState(4, 7)),
                                              _job(state=HardState(4, 8))])
 

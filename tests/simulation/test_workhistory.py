@@ -81,7 +81,7 @@ class AnswersTest(JudgeTestCase):
         self.course.wait(2_000)
         self.course.ask(queuecommands.encode_ack([(1, 1)]),
                         lie=[(OK, queueresults.encode_outcomes_result([0]))])
-        self.assert_accused("reference answers")
+        self.assert_accused("replies match the model")
 
     def test_a_value_that_was_never_put(self):
         self.course.ask(PUT_1)
@@ -99,7 +99,7 @@ class AnswersTest(JudgeTestCase):
         told = self.course.ask(command, lie=[(OK, commands.encode_execute_result(
             [(OK, queueresults.encode_outcomes_result([1])), (OK, bytes(8))]))])
         self.assertEqual(told[0][0], OK)
-        self.assert_accused("reference answers")
+        self.assert_accused("replies match the model")
 
     def test_the_first_wrong_answer_is_the_one_that_is_accused(self):
         self.course.ask(ENQUEUE_TWO)
@@ -128,7 +128,7 @@ class AnswersTest(JudgeTestCase):
     def test_an_answer_to_what_is_not_in_the_log(self):
         self.course.history.asked(C, 1, PUT_1, self.course.now_ms)
         self.course.tell(C, 1, [(OK, kvcommands.encode_version_result(1))])
-        self.assert_accused("reference answers")
+        self.assert_accused("replies match the model")
 
 
 class RealTimeTest(JudgeTestCase):

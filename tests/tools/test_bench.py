@@ -64,10 +64,10 @@ class ArgumentsTest(unittest.TestCase):
                 (["--delay", "1ms", "-s", "127.0.0.1:1"], "--delay needs --local"),
                 (["--delay", "1ms", "--reference"], "--delay needs --local"),
                 (["--delay", "1ms", "--local", "3", "--work", "deq"], "--work enq only"),
-                (["--delay", "1ms,soon", "--local", "3"], "--delay: delay TIME [JITTER"),
-                (["--delay", "1ms,", "--local", "3"], "--delay: delay TIME [JITTER"),
-                (["--delay", "0,1ms", "--local", "3"], "without a delay is measured anyway"),
-                (["--delay", "1ms", "--local", "3", "--mtu", "100"], "--mtu is 1280 to 65535"),
+                (["--delay", "1ms,soon", "--local", "3"], "--delay: expected delay TIME [JITTER"),
+                (["--delay", "1ms,", "--local", "3"], "--delay: expected delay TIME [JITTER"),
+                (["--delay", "0,1ms", "--local", "3"], "a run without delay is always included"),
+                (["--delay", "1ms", "--local", "3", "--mtu", "100"], "--mtu must be 1280 to 65535"),
                 (["--delay", "1ms", "--local", "3", "--runs", "0"], "--runs must be 1 or more"),
                 (["--local", "3", "--clients", "0"], "--clients must be 1 or more"),
                 (["--local", "1", "--token"], "--token needs --local N and --secret"),
@@ -76,7 +76,8 @@ class ArgumentsTest(unittest.TestCase):
                 (["--local", "1", "--sec", "soon"], "argument --seconds"),
                 ([], "one of the arguments -s/--servers"),
                 (["--local", "0"], "--local must be 1 or more"),
-                (["--local", "1", "--work", "cas", "--batch", "2"], "--work cas has none"),
+                (["--local", "1", "--work", "cas", "--batch", "2"], "cannot be used with --work "
+                 "cas"),
                 (["--local", "3", "--warmup", "-1"], "1h30m or 250ms")):
             with self.subTest(words):
                 status, lines = self.refuse(*words)
@@ -86,7 +87,7 @@ class ArgumentsTest(unittest.TestCase):
     def test_without_root_it_says_so_in_one_line(self):
         with mock.patch("tools.network.emulatednetwork.unavailable", return_value="it needs root"):
             self.assertEqual(self.refuse("--local", "3", "--delay", "1ms"),
-                             (1, ["bench.py: no emulated network here: it needs root"]))
+                             (1, ["bench.py: cannot emulate a network: it needs root"]))
 
     def test_delays_are_written_as_for_tc(self):
         self.assertEqual(parse_delays("1ms,20ms,0.1s,500us"), [0.001, 0.02, 0.1, 0.0005])

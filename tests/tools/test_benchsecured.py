@@ -113,7 +113,7 @@ class SummaryTest(unittest.TestCase):
                           for kind in ("root", "token")], [(0.8, 1.25), (0.5, 2)])
 
     def test_a_run_without_operations_has_no_ratio(self):
-        with self.assertRaisesRegex(RaftnetError, "raise --seconds"):
+        with self.assertRaisesRegex(RaftnetError, "increase --seconds"):
             self.summarize((0, 1, 1))
 
 

@@ -71,14 +71,14 @@ class ArgumentsTest(unittest.TestCase):
 
     def test_bad_arguments(self):
         for words, complaint in (
-                (["--pairs", "2"], "goes with --compare"),
+                (["--pairs", "2"], "requires --compare"),
                 (["--compare", ROOT, "--pairs", "0"], "1 or more"),
                 (["--compare", os.path.join(ROOT, "tests")], "it has no node.py"),
                 (["--compare", ROOT, "--check", "x"], "not allowed with"),
                 (["--functions", "0"], "1 or more"),
-                (["--functions", "5", "--json"], "--json is for"),
-                (["--check", "x", "--json"], "--json is for"),
-                (["--write-bounds", "/nowhere/x"], "there is no folder for /nowhere/x")):
+                (["--functions", "5", "--json"], "--json cannot be used with"),
+                (["--check", "x", "--json"], "--json cannot be used with"),
+                (["--write-bounds", "/nowhere/x"], "the directory of /nowhere/x does not exist")):
             with self.subTest(words):
                 status, line = self.refuse(*words)
                 self.assertEqual(status, 2)
@@ -99,8 +99,9 @@ class ArgumentsTest(unittest.TestCase):
                 self.assertEqual(file.read() != text, is_ours)
 
     def test_files_that_are_no_bounds(self):
-        for text, complaint in (("{", "is not JSON"), ("{}", "has no bounds"), ("[1]", "no bounds"),
-                                ('{"a": "b"}', "has no bounds")):
+        for text, complaint in (("{", "is not JSON"), ("{}", "contains no "
+                                                       "bounds"), ("[1]", "no bounds"),
+                                ('{"a": "b"}', "contains no bounds")):
             with self.subTest(text), tempfile.NamedTemporaryFile("w") as file:
                 file.write(text)
                 file.flush()
@@ -150,12 +151,12 @@ class BoundsTest(unittest.TestCase):
         status, lines = self.check({"new": 1.0} | dict(list(FIGURES.items())[1:]))
         self.assertEqual(status, 1)
         self.assertIn("new has no bound", lines[0])
-        self.assertIn("nodes.put.turns is not measured any more", lines[1])
+        self.assertIn("nodes.put.turns is no longer measured", lines[1])
 
     def test_a_bound_that_should_follow(self):
         status, lines = self.check(FIGURES | {"nodes.put.turns": 5.0})
         self.assertEqual(status, 0)
-        self.assertRegex(lines[0], "--write-bounds .* lowers: nodes.put.turns$")
+        self.assertRegex(lines[0], "lower the bounds with --write-bounds .*: nodes.put.turns$")
 
     def test_the_file_in_the_repository_fits(self):
         bounds = count.read_bounds(os.path.join(ROOT, "tools", "count-bounds.json"))

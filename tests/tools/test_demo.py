@@ -36,8 +36,8 @@ class Demonstration(unittest.TestCase):
         with mock.patch.dict(os.environ, RAFTNET_URL="raftnet://of.another@cluster"):
             done = self.run_demo("--seed", "1")
         self.assertEqual((done.returncode, done.stderr), (0, ""), done.stdout)
-        for words in ("10. Ctrl-C to all servers", "all steps held", "NOT_LEADER",
-                      "heartbeat received from leader", "all 6 have digest", "seed 1;"):
+        for words in ("10. Stop all nodes with Ctrl-C", "all steps passed", "NOT_LEADER",
+                      "heartbeat received from leader", "all 6 nodes have digest", "seed 1;"):
             self.assertIn(words, done.stdout)
 
     @only_thorough
@@ -69,7 +69,7 @@ class Demonstration(unittest.TestCase):
             done = self.run_demo("--port", "15999", "--data", directory)
         self.assertEqual((done.returncode, done.stderr), (1, ""))
         self.assertIn("FAILED: ", done.stdout)
-        self.assertIn("is there already", done.stdout)
+        self.assertIn("already exists", done.stdout)
 
 
 class LateEntryTest(unittest.TestCase):
@@ -90,7 +90,7 @@ class LateEntryTest(unittest.TestCase):
 
     def test_it_is_no_fault_but_a_missing_one_is(self):
         self.compare([2, 3, 3, 3], 3)
-        with self.assertRaisesRegex(RaftnetError, "it is complete"):
+        with self.assertRaisesRegex(RaftnetError, "the log is complete"):
             self.compare([3, 3], 2)
 
 
@@ -130,9 +130,10 @@ class LeadershipChangesTest(unittest.TestCase):
 
     def test_any_other_end_fails(self):
         found, given = self.given((3, "", ""))
-        self.assertEqual((found, len(given)), ("step 0: mqclient ended with status 3", 1))
+        self.assertEqual((found, len(given)), ("step 0: mqclient exited with status 3", 1))
         found, given = self.given(*[(4, "", self.RESUME)] * LEADERS_MAX)
-        self.assertEqual((found, len(given)), ("step 0: mqclient ended with status 4", LEADERS_MAX))
+        self.assertEqual((found, len(given)), ("step 0: mqclient exited with status "
+                                               "4", LEADERS_MAX))
 
 
 if __name__ == "__main__":

@@ -364,10 +364,10 @@ class PlacesTest(unittest.TestCase):
             net.counts()
 
     def test_the_end_of_the_router_is_noticed(self):
-        with self.assertRaisesRegex(RaftnetError, "router .* ended with status -9"), (
+        with self.assertRaisesRegex(RaftnetError, "router .* exited with status -9"), (
                 Network(2)) as net:
             os.kill(net.router_pid, signal.SIGKILL)
-            with self.assertRaisesRegex(RaftnetError, "router .* ended with status -9"):
+            with self.assertRaisesRegex(RaftnetError, "router .* exited with status -9"):
                 net.set("loss 1%")
         with self.assertRaises(ValueError), Network(2) as net:      # the first error is the one
             os.kill(net.router_pid, signal.SIGKILL)

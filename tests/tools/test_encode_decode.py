@@ -172,7 +172,7 @@ class Words(unittest.TestCase):
             with self.subTest(words=words):
                 status, output, errors = run_here(encode, *words)
                 self.assertEqual((status, output), (2, ""))
-                self.assertIn("more than one frame: use mqclient.py", errors)
+                self.assertIn("more than one frame; run it with mqclient.py", errors)
 
     def test_execute(self):
         with tempfile.NamedTemporaryFile("w", suffix=".json") as file:

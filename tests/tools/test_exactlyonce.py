@@ -50,9 +50,9 @@ class JudgeTest(unittest.TestCase):
 
     def test_each_fault_is_named(self):
         for moved, total, complaint in (
-                (["1", "3"], b"6", "1 messages of b are missing: 2"),
-                (["1", "2", "3", "2"], b"6", "1 messages of b are there more than once: 2"),
-                (["1", "2", "3", "4"], b"6", "1 messages of b are never enqueued: 4"),
+                (["1", "3"], b"6", "1 messages in queue b are missing: 2"),
+                (["1", "2", "3", "2"], b"6", "1 messages in queue b are duplicated: 2"),
+                (["1", "2", "3", "4"], b"6", "1 messages in queue b are unexpected: 4"),
                 (["1", "2", "3"], b"7", "sum is 7, not 6"),
                 (["1", "2", "3"], None, "sum is absent, not 6")):
             with self.subTest(complaint):
@@ -60,7 +60,7 @@ class JudgeTest(unittest.TestCase):
 
     def test_many_are_not_all_shown(self):
         self.assertEqual(judge(20, [], b"210"),
-                         ["20 messages of b are missing: 1, 10, 11, 12, 13, ..."])
+                         ["20 messages in queue b are missing: 1, 10, 11, 12, 13, ..."])
 
 
 if __name__ == "__main__":

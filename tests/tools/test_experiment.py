@@ -44,12 +44,13 @@ class ReportTest(Folder):
             text = self.read(os.path.basename(report.write(found, self.folder)))
             for title in report.TITLES.values():
                 self.assertIn(f"\n## {title}\n", text)
-            for words in ("All 3 nodes hold the same data, and exactly what was acknowledged.",
+            for words in ("All 3 nodes hold the same data, which matches the acknowledged writes "
+                          "exactly.",
                           "2 x kill -9 of the leader", "| cores | 2 |", "seed 7",
                           "| raftnet | 7 | 2.8 ms | 21 ms | 1,287 | 2.8 ms | 21 ms | 560 us |",
                           "| 1,000 | 12 / 100 | 1,026 / 1,114 | - |",
-                          "| another node is elected | 20 ms | 22 ms | 24 ms | 24 ms | 5 |",
-                          "Load average 0.5 before and 1.5 after",
+                          "| new leader elected | 20 ms | 22 ms | 24 ms | 24 ms | 5 |",
+                          "The load average was 0.5 before and 1.5 after",
                           "--quick --only recovery`", "- Amounts of more than 64 MiB."):
                 self.assertIn(words, text)
             self.assertEqual("etcd" in text, systems == 2)
@@ -81,7 +82,7 @@ class ReportTest(Folder):
             found = results()
             found["rows"]["consistency"][1][column] = wrong
             report.write(found, self.folder)
-            self.assertIn("do not hold what was acknowledged, or digests differ",
+            self.assertIn("do not match the acknowledged writes, or the digests differ",
                           self.read(report.REPORT), column)
 
     def test_a_busy_machine_is_told(self):
@@ -98,7 +99,7 @@ class ReportTest(Folder):
         found["rows"] = {"nodes": found["rows"]["nodes"][:1]}
         found["measurements"] = {"adding": found["measurements"]["adding"]}
         text = self.read(os.path.basename(report.write(found, self.folder)))
-        self.assertIn("**This report is cut short:** it was interrupted.", text)
+        self.assertIn("**This report is incomplete:** it was interrupted.", text)
         self.assertIn("(nodes.svg)", text)
         self.assertNotIn("## 1.", text)
 
@@ -188,8 +189,10 @@ class CommandTest(Folder):
     def test_bad_arguments(self):
         path = os.path.join(self.folder, "file")
         for words, complaint in (
-                (["--only", "recovery,all"], "'all' is none of consistency, adding"),
-                (["--share", "0"], "above 0 and up to 1"), (["--share", "x"], "above 0 and up to"),
+                (["--only", "recovery,all"], "expected one of consistency, adding, removing, "
+                 "amounts, recovery, got 'all'"),
+                (["--share", "0"], "above 0 and at most 1"), (["--share", "x"], "above 0 and at "
+                                                            "most"),
                 (["--out", f"{path}/x"], "Not a directory")):
             with open(path, "w", encoding="utf-8"):
                 status, _, errors = self.run_it(*words)
@@ -222,13 +225,14 @@ class CommandTest(Folder):
         self.assertIn("\npython3 tools/experiment.py --seed 5 --only recovery\n", before)
         status, _, errors = self.run_it(*words)
         self.assertEqual(status, 2)
-        self.assertIn("name another folder", errors)
+        self.assertIn("choose another directory", errors)
         self.assertEqual(self.read(report.REPORT), before)
 
     def test_ctrl_c_and_failures_leave_a_report_of_what_there_was(self):
         row = results()["rows"]["recovery"][0]
-        for error, status, words in ((KeyboardInterrupt(), 130, "This report is cut short"),
-                                     (RaftnetError("no leader"), 1, "It ended early:** no leader")):
+        for error, status, words in ((KeyboardInterrupt(), 130, "This report is incomplete"),
+                                     (RaftnetError("no leader"), 1, "The measurement stopped "
+                                      "early:** no leader")):
             def measure(found, error=error):
                 found.add("recovery", **row)
                 raise error
@@ -237,7 +241,7 @@ class CommandTest(Folder):
                 self.assertEqual(self.run_it("--only", "recovery", "--out", folder,
                                              measure=measure)[0], status)
                 self.assertIn(words, self.read(report.REPORT))
-                self.assertIn("another node is elected | 20 ms", self.read(report.REPORT))
+                self.assertIn("new leader elected | 20 ms", self.read(report.REPORT))
 
 
 if __name__ == "__main__":

@@ -36,9 +36,9 @@ class HttpBenchTest(unittest.TestCase):
 
     def test_bad_arguments(self):
         for words, complaint in ((["--rounds", "0"], "1 or more"), (["--seconds", "0"], "above 0"),
-                                 (["--clients", "1,x"], "numbers from 1 on"),
-                                 (["--clients", "0"], "numbers from 1 on"),
-                                 (["--beside", "kafka"], "'kafka' is none of rabbitmq")):
+                                 (["--clients", "1,x"], "expected positive numbers"),
+                                 (["--clients", "0"], "expected positive numbers"),
+                                 (["--beside", "kafka"], "expected rabbitmq, got 'kafka'")):
             with self.subTest(words):
                 status, _, errors = run(*words)
                 self.assertEqual(status, 2)
@@ -59,7 +59,7 @@ class HttpBenchTest(unittest.TestCase):
             status, output, errors = run("--beside", "rabbitmq", "--clients", "1,3", "--rounds",
                                          "1", "--seconds", "0.05", "--json")
         self.assertEqual((status, errors), (
-            0, "rabbitmq is left out: no program rabbitmq-server\n"))
+            0, "skipping rabbitmq: rabbitmq-server is not installed\n"))
         self.check(output, servers=1)
 
     @only_measured
@@ -97,7 +97,7 @@ class LoadTest(unittest.TestCase):
         self.assertEqual(self.ask(b"HTTP/1.1 204 yes\r\n\r\n"), 3)
 
     def test_another_answer_ends_it(self):
-        with self.assertRaisesRegex(RaftnetError, "not the answer that was expected: .*no"):
+        with self.assertRaisesRegex(RaftnetError, "unexpected response: .*no"):
             self.ask(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nno")
 
 

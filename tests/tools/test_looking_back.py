@@ -148,8 +148,8 @@ class State(LookingBack):
             with self.subTest(index=index):
                 lines = self.at(index)
                 self.assertEqual(lines[0], f"state after entry {index} of term {2 - (index == 1)}")
-                self.assertEqual(lines[1], "log: up to entry 12; its tail may be uncommitted, the "
-                                 "files do not tell")
+                self.assertEqual(lines[1], "log: up to entry 12; the last entries may be "
+                                 "uncommitted")
                 self.assertTrue(lines[2].startswith("since entry 1: membership "), lines[2])
                 self.assertEqual(lines[3:], list(describe_state(self.machine_at(index), None)))
         self.assertEqual(lines, list(state_lines(self.log_path, 12, True)))
@@ -160,9 +160,9 @@ class State(LookingBack):
                 self.snapshot(7, base_index)
                 for index in range(held, 13):
                     lines = self.at(index)
-                    self.assertEqual(lines[1], "log: up to entry 12; committed for sure up to 7, "
-                                     "by the snapshot; its tail may be uncommitted, the files do "
-                                     "not tell")
+                    self.assertEqual(lines[1], "log: up to entry 12; the snapshot shows that "
+                                     "entries up to 7 are committed; the last entries may be "
+                                     "uncommitted")
                     self.assertEqual(lines[3:],
                                      list(describe_state(self.machine_at(index), None)))
                 for index in (held - 1, 13):
@@ -175,7 +175,8 @@ class State(LookingBack):
         self.snapshot(12, 12)
         lines = self.at(12)
         self.assertEqual(lines[1],
-                         "log: up to entry 12; committed for sure up to 12, by the snapshot")
+                         "log: up to entry 12; the snapshot shows that entries up to 12 are "
+                         "committed")
         self.assertEqual(lines[3:], list(describe_state(self.machine_at(12), None)))
 
     def test_only_the_first_messages_without_all(self):
@@ -206,7 +207,7 @@ class State(LookingBack):
         with open(self.log_path, "ab") as file:
             file.write(b"RREC torn")
         lines = self.at(12)
-        self.assertIn("9 bytes behind its last whole record are left out", lines[2])
+        self.assertIn("9 bytes after the last complete record were ignored", lines[2])
         self.assertEqual(lines[4:], list(describe_state(self.machine_at(12), None)))
 
     def test_damage_is_named_with_path_and_offset(self):
@@ -289,9 +290,9 @@ class Life(LookingBack):
     def test_up_to_an_index(self):
         self.assertEqual(self.life(1, 3)[2],
                          "    waits after entry 3 term 2 time 300 ms queue jobs place 1 of 4")
-        self.assertIn("no message 9 came up to entry 12: the next one's id is 9",
+        self.assertIn("no message 9 up to entry 12; the next id is 9",
                       self.refusal(message_lines(self.directory, 9, None)))
-        self.assertIn("no message 1 came up to entry 2: the next one's id is 1",
+        self.assertIn("no message 1 up to entry 2; the next id is 1",
                       self.refusal(message_lines(self.directory, 1, 2)))
         self.assertIn("entry 13 is not held",
                       self.refusal(message_lines(self.directory, 1, 13)))
@@ -346,7 +347,7 @@ class Snapshot(LookingBack):
         self.assertEqual(list(snapshot_lines(backup, True))[1:], lines[1:])
 
     def test_none_there(self):
-        self.assertIn("holds no snapshot", self.refusal(snapshot_lines(self.directory, True)))
+        self.assertIn("there is no snapshot", self.refusal(snapshot_lines(self.directory, True)))
         self.assertEqual(self.run_decode("snapshot", self.snapshot_path), (
             1, "", f"decode.py: {self.snapshot_path}: No such file or directory\n"))
 

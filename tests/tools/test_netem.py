@@ -47,9 +47,10 @@ class ArgumentsTest(unittest.TestCase):
 
     def test_bad_arguments(self):
         for words, complaint in (
-                (["--profile", "delay fast", "--", "true"], "--profile: delay TIME [JITTER"),
+                (["--profile", "delay fast", "--", "true"], "--profile: expected delay TIME "
+                 "[JITTER"),
                 (["--hosts", "0"], "from 1 to"),
-                (["--hosts", "2", "--on", "3", "--", "true"], "there are 2 hosts"),
+                (["--hosts", "2", "--on", "3", "--", "true"], "there are only 2 hosts"),
                 (["--each"], "--each needs"),
                 (["--mtu", "100"], "from 1280 to"),
                 (["COMMAND"], "unrecognized")):
@@ -291,7 +292,7 @@ class TrafficControlTest(unittest.TestCase):
     def test_without_tc(self):
         done = netem("--tc", "lo", "--", "true", PATH=self.directory)
         self.assertEqual(done.returncode, 1)
-        self.assertRegex(done.stderr, r"\Anetem.py: there is no tc .*\n\Z")
+        self.assertRegex(done.stderr, r"\Anetem.py: tc .* is not installed; .*\n\Z")
 
     @NEEDED
     def test_the_kernels_own(self):
@@ -301,7 +302,7 @@ class TrafficControlTest(unittest.TestCase):
                 with TrafficControl("lo", "delay 1ms") as control:
                     self.assertIn("Sent", control.counts())
             except RaftnetError as error:
-                self.assertRegex(str(error), "no netem qdisc|there is no tc")
+                self.assertRegex(str(error), "no netem qdisc|tc .* is not installed")
 
 
 if __name__ == "__main__":

@@ -30,7 +30,7 @@ class WithoutUnit(unittest.TestCase):
 
     def test_the_simulator(self):
         self.assertEqual(NetworkProfile.parse("delay 0 20ms"), NetworkProfile(0, 20))
-        with self.assertRaisesRegex(MalformedError, "100ms or 1s is needed"):
+        with self.assertRaisesRegex(MalformedError, "expected a time such as 100ms or 1s"):
             NetworkProfile.parse("delay 20")
 
     def test_delays_of_a_measurement(self):
@@ -53,7 +53,8 @@ class WithoutUnit(unittest.TestCase):
                   self.assertRaises(SystemExit) as end):
                 tool.main(*([words] if tool in (netem, demo) else []))
             self.assertEqual(end.exception.code, 2)
-            self.assertRegex(said.getvalue().splitlines()[-1], "has no unit|is no time")
+            self.assertRegex(said.getvalue().splitlines()[-1], "has no unit|expected a time such "
+                             "as")
 
 
 if __name__ == "__main__":

@@ -222,7 +222,8 @@ def _recovery(results: Row) -> tuple[str, dict[str, str]]:
                 ninth = values[min(len(values) - 1, round(0.9 * (len(values) - 1)))]
                 lines.append([system, text, *(f"{figure(value)} ms" for value in (
                     values[0], statistics.median(values), ninth, values[-1])), str(len(values))])
-    heads = ["system", "after kill -9 of the leader", "minimum", "median", "p90", "maximum", "kills"]
+    heads = ["system", "after kill -9 of the leader", "minimum", "median", "p90", "maximum",
+             "kills"]
     text = (f"The cluster has {recovery.NODES} nodes, and {recovery.CLIENTS} clients write "
             f"continuously.\n\n{table(heads, lines)}") if lines else ""
     return text, {"recovery.svg": plots.after_kills(rows)} if rows else {}

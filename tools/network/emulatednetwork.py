@@ -35,7 +35,8 @@ from tools.network.linkprofile import LinkProfile
 try:
     import fcntl
 except ImportError:             # Windows; whatever starts nodes comes by here
-    sys.exit("nodes and their tools need Linux, macOS or WSL; only mqclient.py runs on this system")
+    sys.exit("nodes and their tools require Linux, macOS or WSL; only mqclient.py and the client "
+             "library run on this system")
 
 HOSTS_MAX = 100
 MTU_DEFAULT = 1_500         # bytes of a packet, as Ethernet has it

@@ -227,7 +227,8 @@ class Caller:
         try:
             refusal = self.session.receive(*frame)
         except MalformedError as error:
-            raise InvariantError(f"sessions exactly once: {self.name} was sent {error}") from error
+            raise InvariantError(f"each request is executed exactly once: {self.name} received an "
+                                 f"invalid reply: {error}") from error
         if refusal is not None:
             if self.session.dead:
                 self._session_ended(refusal)
@@ -262,7 +263,8 @@ class Caller:
 
     def _expect(self, true: bool, answer) -> None:
         if not true:
-            raise InvariantError(f"sessions exactly once: {self.name} was answered {answer}")
+            raise InvariantError(f"each request is executed exactly once: {self.name} received an "
+                                 f"unexpected reply: {answer}")
 
     def _done(self) -> None:
         self._progress += 1

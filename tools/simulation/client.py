@@ -129,7 +129,7 @@ class SimulatedClient(Caller):
 
     def _give_up(self) -> None:
         if self.draining:
-            raise InvariantError("liveness: the queue is not drained within a minute")
+            raise InvariantError("liveness: the queue was not drained within a minute")
         self._unanswered.clear()
         super()._give_up()
 
@@ -165,7 +165,7 @@ class SimulatedClient(Caller):
                 operation.refused = status == Status.CANCELLED
                 self._note(operation.steps[0], status, payload)
             else:
-                self._expect(status == Status.OK, f"status {status} for a list")
+                self._expect(status == Status.OK, f"status {status} for a transaction")
                 pairs = commands.decode_execute_result(payload)
                 for step, (status, payload) in zip(operation.steps, pairs, strict=True):
                     self._note(step, status, payload)

@@ -54,8 +54,8 @@ _WORKERS_MAX = 4
 _WATCHERS_MAX = 3
 _TELL_MS = 5_000             # a watcher is told everything so soon
 _STORED_PERCENT = 50        # of them have one or another of the faults around snapshots and files
-_EMPTIED = "an emptied node never votes under its old id"
-_SET_ASIDE = "a damaged identity never votes or acknowledges again"
+_EMPTIED = "a wiped node never votes under its old id"
+_SET_ASIDE = "a damaged node never votes or acknowledges under its old id"
 
 
 @dataclass(slots=True)
@@ -171,7 +171,7 @@ class SimulatedCluster:
             return
         if node.node_id:
             self.lose(node.node_id, _EMPTIED)
-        self.note(node.address, "its directory is emptied")
+        self.note(node.address, "data directory wiped")
         node.disk = SimulatedDisk(node.address)
         node.old_copy = node.damaged = False
         node.times_healed = 0
@@ -190,7 +190,7 @@ class SimulatedCluster:
     def retire(self, node: SimulatedNode) -> None:
         """A node that does not run is never started again."""
         assert not node.running
-        self.note(node.address, "is gone for good")
+        self.note(node.address, "shut down permanently")
         if not node.old_copy:
             self.lost.add(node.node_id)
         del self.nodes[node.address]
@@ -201,7 +201,7 @@ class SimulatedCluster:
         del self.nodes[node.address]
         moved = node.address
         node.address = self.new_address()
-        self.note(node.address, f"is where {moved} moved to")
+        self.note(node.address, f"moved here from {moved}")
         node.start = Start(node.address, join=contact)
         self.nodes[node.address] = node
 
@@ -218,11 +218,11 @@ class SimulatedCluster:
         if not node.old_copy:
             healing = store.healing
             if healing is not None and healing.number != node.times_healed:
-                self.found_damage(node, "its files are set aside")
+                self.found_damage(node, "it set its files aside")
                 node.times_healed = healing.number
                 self.lose(node.node_id, _SET_ASIDE)
                 if store.node_id == node.node_id:
-                    raise InvariantError(f"{_SET_ASIDE}: {node.address} keeps its node id")
+                    raise InvariantError(f"{_SET_ASIDE}: {node.address} kept its node id")
             self.invariants.reopened(node, store)
         node.damaged = False
         for other in list(self.nodes.values()):
@@ -234,20 +234,21 @@ class SimulatedCluster:
     def found_damage(self, node: SimulatedNode, what) -> None:
         """A node says that its files are damaged: right, if they are."""
         if not node.damaged and not node.old_copy:
-            raise InvariantError(f"a promise's entries survive any crash: {node.address} finds "
-                                 f"damage, and nobody damaged its files: {what}; "
+            raise InvariantError(f"acknowledged entries survive any crash: {node.address} reported "
+                                 f"damage, but no damage was injected: {what}; "
                                  f"{self.trace.last(2)}")
 
     def refused_to_start(self, node: SimulatedNode) -> None:
         """A damaged directory was noticed, and nobody is known who could heal it. It is emptied."""
-        self.found_damage(node, "it does not start")
+        self.found_damage(node, "it refused to start")
         self.empty(node)
 
     def stopped_itself(self, node: SimulatedNode) -> None:
         """A node was told that its directory is an old copy: right, if it is one."""
         if not node.old_copy:
-            raise InvariantError(f"only an old copy is told so: {node.address} stops, and its "
-                                 f"directory is the newest: {self.trace.last(1)}")
+            raise InvariantError(f"only an outdated copy is rejected as outdated: {node.address} "
+                                 "stopped, although its data directory is up to date: "
+                                 f"{self.trace.last(1)}")
         self.empty(node)
 
     def ended(self, node: SimulatedNode) -> None:
@@ -376,8 +377,8 @@ class SimulatedCluster:
             if scheduler.now_ms > moment_ms:
                 moment_ms, happened = scheduler.now_ms, scheduler.happened
             elif scheduler.happened - happened > _EVENTS_A_MOMENT_MAX:
-                raise InvariantError(f"liveness: more than {_EVENTS_A_MOMENT_MAX} events in one "
-                                     "moment")
+                raise InvariantError(f"liveness: more than {_EVENTS_A_MOMENT_MAX} events without "
+                                     "the clock advancing")
         if steps is None:
             scheduler.now_ms = max(scheduler.now_ms, end_ms)
 

@@ -81,7 +81,7 @@ class DiskFaults:
     def spoil_received(self, node: SimulatedNode) -> None:
         """A byte of a snapshot that comes changes where it lies: it must not be used."""
         if RECEIVED_NAME in node.disk.list() and (size := len(node.disk.get(RECEIVED_NAME))):
-            self._cluster.note(node.address, f"its {RECEIVED_NAME}: a byte changes")
+            self._cluster.note(node.address, f"file {RECEIVED_NAME}: one byte changed")
             node.disk.spoil(RECEIVED_NAME, self._chosen.randrange(size))
 
     def _damage(self, node: SimulatedNode, name: str, how) -> None:
@@ -92,7 +92,7 @@ class DiskFaults:
         if name in files and (IDENTITY_NAME in files or name == HEALING_NAME):
             what = how(node, name, bytearray(node.disk.get(name)))
             if what:
-                self._cluster.note(node.address, f"its {name}: {what}")
+                self._cluster.note(node.address, f"file {name}: {what}")
                 node.damaged = True
 
     def _flip(self, node: SimulatedNode, name: str, data: bytearray) -> str:
@@ -100,7 +100,7 @@ class DiskFaults:
         position = self._chosen.randrange(max(1, _certain_bytes(name, data)))
         data[position] ^= 1 << self._chosen.randrange(8)
         node.disk.put(name, bytes(data))
-        return f"a bit of byte {position} is flipped"
+        return f"one bit of byte {position} flipped"
 
     def _overwrite(self, node: SimulatedNode, name: str, data: bytearray) -> str:
         """Some bytes with any others."""
@@ -116,23 +116,23 @@ class DiskFaults:
         new = new[:end - start]
         data[start:start + len(new)] = new
         node.disk.put(name, bytes(data))
-        return f"{len(new)} bytes from {start} on are others"
+        return f"{len(new)} bytes overwritten at offset {start}"
 
     def _cut(self, node: SimulatedNode, name: str, data: bytearray) -> str:
         end = _floor_end(node, data) if name == LOG_NAME else len(data)
         size = self._chosen.randrange(max(1, end))
         node.disk.put(name, bytes(data[:size]))
-        return f"it is cut from {len(data)} to {size} bytes"
+        return f"truncated from {len(data)} to {size} bytes"
 
     def _empty(self, node: SimulatedNode, name: str, data: bytearray) -> str:
         node.disk.put(name, b"")
-        return "it is emptied"
+        return "emptied"
 
     def _lose(self, node: SimulatedNode, name: str, data: bytearray) -> str:
         if name == IDENTITY_NAME and not _shows_history(node):
             return ""
         node.disk.lose(name)
-        return "it is gone"
+        return "deleted"
 
     def _exchange(self, node: SimulatedNode, name: str, data: bytearray) -> str:
         """With another node's; the other one keeps its own."""
@@ -143,7 +143,7 @@ class DiskFaults:
             return ""
         other = self._chosen.choice(others)
         node.disk.put(name, other.disk.get(name))
-        return f"it is that of {other.address}"
+        return f"replaced by the file of {other.address}"
 
 
 def _certain_bytes(name: str, data: bytearray) -> int:

@@ -21,8 +21,8 @@ ENQUEUE, DEQUEUE, PEEK, SIZE = "enqueue", "dequeue", "peek", "size"
 _CONSERVATION = "queue conservation"
 _FIFO = "first in, first out"
 _SESSION = "session order"
-_ATOMIC = "atomic lists"
-_EMPTY, _PEEK, _SIZE = "empty answers", "peek answers", "size answers"
+_ATOMIC = "atomic transactions"
+_EMPTY, _PEEK, _SIZE = "empty results", "peek results", "size results"
 
 
 class HistoryError(AssertionError):
@@ -108,13 +108,15 @@ def _accuse(error: Impossible) -> None:
     lost = [what for what in whats if isinstance(what, tuple)]
     if name != _SIZE and lost and any(event.low == NEVER for event in error.events):
         message, queue = lost[0]
-        raise HistoryError(f"{_CONSERVATION}: {_text(message)} is lost in {_text(queue)}: "
-                           f"came, and nobody can have taken it before {whats[0]}") from error
+        raise HistoryError(f"{_CONSERVATION}: {_text(message)} was lost from {_text(queue)}: it "
+                           "was enqueued, and no client can have dequeued it before "
+                           f"{whats[0]}") from error
     if name in (_FIFO, _CONSERVATION) and any(
             isinstance(what, Operation) and len(what.steps) > 1 for what in whats):
         name = _ATOMIC
     raise HistoryError(f"{name}: {error}: " + " | ".join(
-        str(what) if isinstance(what, Operation) else f"{_text(what[0])} taken by someone unknown"
+        str(what) if isinstance(what, Operation) else f"{_text(what[0])} dequeued by an unknown "
+        "client"
         for what in whats[:4])) from error
 
 
@@ -155,26 +157,29 @@ class _Judge:
         """Ids of one operation follow each other, so one tells all."""
         if self._first_ids.setdefault(operation, first_id) != first_id:
             name = _ATOMIC if len(operation.steps) > 1 else _CONSERVATION
-            raise HistoryError(f"{name}: {_text(message)} changed its id: {operation} began with "
-                               f"{self._first_ids[operation]}, or with {first_id}")
+            raise HistoryError(f"{name}: {_text(message)} changed its id: the first id of "
+                               f"{operation} was reported as both {self._first_ids[operation]} and "
+                               f"{first_id}")
 
     def _note_found(self, operation: Operation, at: int, step: Step) -> None:
         if len(step.answer) > step.count:
-            raise HistoryError(f"{_CONSERVATION}: more than were asked for: {operation}")
+            raise HistoryError(f"{_CONSERVATION}: more messages were returned than requested: "
+                               f"{operation}")
         for message_id, message in step.answer:
             asked = self._asked.get(message)
             if asked is None:
-                raise HistoryError(f"{_CONSERVATION}: {_text(message)} was never sent: {operation}")
+                raise HistoryError(f"{_CONSERVATION}: {_text(message)} was never enqueued: "
+                                   f"{operation}")
             origin, origin_at, offset = asked
             if origin.steps[origin_at].queue != step.queue:
-                raise HistoryError(f"{_CONSERVATION}: {_text(message)} is of another queue: "
+                raise HistoryError(f"{_CONSERVATION}: {_text(message)} belongs to another queue: "
                                    f"{origin} | {operation}")
             self._note_id(origin, message_id - offset, message)
             if step.kind == DEQUEUE:
                 before = self._went.setdefault(message, (operation, at))
                 if before != (operation, at):
-                    raise HistoryError(f"sessions exactly once: {_text(message)} came twice: "
-                                       f"{before[0]} | {operation}")
+                    raise HistoryError(f"each request is executed exactly once: {_text(message)} "
+                                       f"was dequeued twice: {before[0]} | {operation}")
 
     # --- rules
 
@@ -210,7 +215,7 @@ class _Judge:
         places.sort(key=lambda place: place[0])
         for left, right in zip(places, places[1:]):
             if left[0] == right[0]:
-                raise HistoryError(f"{_CONSERVATION}: two messages with id {left[0]}: "
+                raise HistoryError(f"{_CONSERVATION}: two messages have the id {left[0]}: "
                                    f"{left[2]} | {right[2]}")
         for message_id, message, operation, at, name in places:
             queue = self._queues[name]
@@ -251,8 +256,8 @@ class _Judge:
                 event.low = max(event.low, open_operations[at][0])
                 at += 1
             if gap < 0 or found < missing or not sums >> gap & 1 or event.low > event.high:
-                raise HistoryError(f"{_CONSERVATION}: {gap} ids before {message_id} cannot have "
-                                   f"been given to anybody: {operation}")
+                raise HistoryError(f"{_CONSERVATION}: no enqueue accounts for the {gap} ids before "
+                                   f"{message_id}: {operation}")
 
     def _arrange_enqueues(self) -> None:
         """One order of all enqueues, whatever their queue."""
@@ -318,7 +323,7 @@ class _Judge:
         last = first + len(answer) - 1
         rule = _PEEK if step.kind == PEEK else _FIFO
         if [i for i, _ in answer] != queue.ids[first:last + 1]:
-            raise HistoryError(f"{rule}: not the next in order: {place[0].what}")
+            raise HistoryError(f"{rule}: messages were returned out of order: {place[0].what}")
         if step.kind == PEEK:
             timeline.before(queue.came[last], place, rule)
             timeline.before(place, queue.went[first], rule)
@@ -357,5 +362,5 @@ class _Judge:
             for earlier in skipped if gone else ():
                 if any(s.messages and s.queue == step.queue for s in earlier.steps) and not (
                         queue.takers and queue.takers[0] <= self._events[gone[0]].high):
-                    raise HistoryError(f"{_SESSION}: executed without what stood before it, or "
-                                       f"that is lost: {earlier} | {operation}")
+                    raise HistoryError(f"{_SESSION}: an earlier request of the session was skipped "
+                                       f"or lost: {earlier} | {operation}")

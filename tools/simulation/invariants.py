@@ -96,15 +96,16 @@ class Invariants:
         """A node takes a message of one that greeted so: of the newest process that it met."""
         if node.met.get(hello.node_id) != (hello.boot, hello.process):
             raise InvariantError("two processes of one node id are never both accepted: "
-                                 f"{node.address} still hears the older one of {hello.address}")
+                                 f"{node.address} still accepts messages from the older process at "
+                                 f"{hello.address}")
 
     def sends(self, node, to: int, message, link) -> None:
         """A message goes to the process of that identity, whatever its address was. A handing over
         goes to one that has all, and a vote past all withholding follows one in its term (thesis
         3.10)."""
         if link.acceptor.node_id != to and not link.ended:
-            raise InvariantError(f"a message reaches the node that it is for: {node.address} sends "
-                                 f"one for {to:016x} to {link.acceptor.node_id:016x} at "
+            raise InvariantError(f"a message reaches only its intended node: {node.address} sent a "
+                                 f"message for {to:016x} to {link.acceptor.node_id:016x} at "
                                  f"{link.address}")
         raft = node.state.raft
         if type(message) is VoteReply and message.granted:
@@ -114,12 +115,14 @@ class Invariants:
             last = raft.log.last_index
             if raft.transfer_to == to and last >= raft.log.memory_from and not self.promises.holds(
                     to, last, raft.log.entry(last).data[:HEADER_BYTES]):
-                raise InvariantError(f"a transfer's target has caught up: {node.address} tells it "
-                                     f"to campaign without entry {last}")
+                raise InvariantError(f"a transfer's target has caught up: {node.address} told the "
+                                     "target to start an election, but the target lacks entry "
+                                     f"{last}")
         elif type(message) is Vote and message.transfer and (
                 (message.term - 1, raft.node_id) not in self._handed_over):
-            raise InvariantError(f"only the leader hands over: {node.address} campaigns past all "
-                                 f"withholding, and was not asked in term {message.term - 1}")
+            raise InvariantError(f"only the leader starts a leadership transfer: {node.address} "
+                                 "forced an election, although the leader of term "
+                                 f"{message.term - 1} did not ask it to")
 
     # --- after every event
 
@@ -136,8 +139,9 @@ class Invariants:
         if raft.role is Role.LEADER:
             leader = self._leaders.setdefault(raft.current_term, node)
             if leader is not node:
-                raise InvariantError(f"one leader a term [ElectionSafetyInv]: {leader.address} and "
-                                     f"{node.address} in term {raft.current_term}")
+                raise InvariantError(f"one leader per term [ElectionSafetyInv]: {leader.address} "
+                                     f"and {node.address} were both leaders in term "
+                                     f"{raft.current_term}")
         before = self._lives.get(node)
         if before is not None and before.raft is not raft:
             before = None
@@ -160,8 +164,8 @@ class Invariants:
                                   raft.transfer_to, removed)
         digest = self._digests.setdefault(machine.applied_index, machine.digest)
         if digest != machine.digest:
-            raise InvariantError(f"equal digests at equal applied index: {node.address} at "
-                                 f"{machine.applied_index}")
+            raise InvariantError(f"equal digests at equal applied index: {node.address} has a "
+                                 f"different digest at index {machine.applied_index}")
         # Old entries are applied out of the file over several turns.
         if not machine.applied_index <= log.applied_index <= log.commit_index <= log.last_index:
             raise InvariantError(f"applied <= committed <= last: {node.address}: "
@@ -173,15 +177,16 @@ class Invariants:
     def _check_forward(self, node, raft, before: _Life) -> None:
         address = node.address
         if raft.current_term < before.term:
-            raise InvariantError(f"the term never goes back: {address}")
+            raise InvariantError(f"the term never decreases: {address}")
         if raft.log.commit_index < before.commit_index:
-            raise InvariantError(f"commit_index never goes back: {address}")
+            raise InvariantError(f"commit_index never decreases: {address}")
         if raft.log.epoch == before.epoch + 1:
             self._check_cut(address, raft.log, before)
         campaigns = raft.role is not Role.FOLLOWER and not raft.pre_voting
         if before.removed and raft.current_term > before.term and campaigns:
-            raise InvariantError(f"a removed node knows its place: {address} campaigns in term "
-                                 f"{raft.current_term}, and was told")
+            raise InvariantError(f"a removed node never starts an election: {address} started an "
+                                 f"election in term {raft.current_term} after it learned of its "
+                                 "removal")
         if raft.role is not Role.LEADER:
             return
         if before.role is not Role.LEADER or before.term != raft.current_term:
@@ -190,14 +195,15 @@ class Invariants:
             self._check_leader_complete(address, raft)
             return
         if 0 != raft.transfer_to == before.transfer_to and raft.log.last_index != before.last_index:
-            raise InvariantError(f"a leader that hands over appends nothing: {address} in term "
-                                 f"{raft.current_term}")
+            raise InvariantError("a leader appends nothing during a leadership transfer: "
+                                 f"{address} in term {raft.current_term}")
         if raft.log.epoch != before.epoch or raft.log.last_index < before.last_index:
             raise InvariantError(f"leader append-only: {address} in term {raft.current_term}")
         for node_id, match in before.match.items():
             progress = raft.progress.get(node_id)
             if progress is not None and progress.match_index < match:
-                raise InvariantError(f"match_index never goes back: {address} of {node_id:x}")
+                raise InvariantError(f"match_index never decreases: {address} lowered it for node "
+                                     f"{node_id:x}")
             if progress is not None and progress.match_index > max(1, match):
                 self._check_match(address, raft, node_id, progress.match_index)
 
@@ -207,8 +213,8 @@ class Invariants:
         votes = sum(self.promises.vote(node_id, self.cluster_id, raft.current_term) == raft.node_id
                     for node_id in membership.voters)
         if votes < membership.quorum:
-            raise InvariantError(f"a quorum of voters elects: {address} leads term "
-                                 f"{raft.current_term} with {votes} votes")
+            raise InvariantError(f"a leader is elected by a quorum of voters: {address} became "
+                                 f"leader in term {raft.current_term} with only {votes} votes")
 
     def _check_match(self, address: str, raft, node_id: int, index: int) -> None:
         """What a leader newly counts for a follower of its term is on that follower's disk."""
@@ -219,7 +225,7 @@ class Invariants:
         header = (log.entry(index).data[:HEADER_BYTES] if log.memory_from <= index <= log.last_index
                   else known.entries.get(index, b""))     # whatever it is: committed long ago
         if index > log.last_index or not known.holds(index, header):
-            raise InvariantError(f"match_index is true: {address} counts entry {index} for "
+            raise InvariantError(f"match_index is accurate: {address} counts entry {index} for "
                                  f"{member.address}, whose disk does not hold it")
 
     def _check_cut(self, address: str, log, before: _Life) -> None:
@@ -229,8 +235,8 @@ class Invariants:
             term = self._entries[index, term][1]
             index -= 1
         if index == log.last_index < before.last_index and term == log.last_term:
-            raise InvariantError(f"only a conflict truncates [Raft 5.3]: {address} dropped all "
-                                 f"behind {index}, and nothing came instead")
+            raise InvariantError(f"only a conflict truncates [Raft 5.3]: {address} dropped the "
+                                 f"entries after {index} without replacing them")
 
     def _check_entries(self, node, before: _Life | None) -> None:
         """Log matching [LogMatchingInv]: one entry at an index and term, and one before it; and
@@ -242,8 +248,8 @@ class Invariants:
             entry = log.entry(index)
             seen = (entry.data[:HEADER_BYTES], log.term_at(index - 1))
             if self._entries.setdefault((index, entry.term), seen) != seen:
-                raise InvariantError(f"log matching [LogMatchingInv]: {node.address} has another "
-                                     f"entry at {index}, term {entry.term}")
+                raise InvariantError(f"log matching [LogMatchingInv]: {node.address} has a "
+                                     f"different entry at index {index}, term {entry.term}")
             if entry.kind == EntryKind.MEMBERSHIP and index > 1:
                 self._check_membership(node, log, index)
 
@@ -260,18 +266,18 @@ class Invariants:
         leads = raft.role is Role.LEADER and entry.term == raft.current_term
         if all(log.entry(i).kind != EntryKind.MEMBERSHIP
                for i in range(index + 1, log.last_index + 1)) and membership != raft.membership:
-            what = "does not follow the membership"
+            what = "does not use the newest membership"
         elif before is not None and voters_changed(before, membership) > 1:
-            what = "changes two voters"
+            what = "changes more than one voter"
         elif len({m.address for m in membership.members if m.voter}) < len(membership.voters):
             what = "lets two voters share an address"
         elif leads and earlier > log.commit_index:
-            what = "begins a change beside another"
+            what = "starts a change while another is in progress"
         elif leads and log.term_at(log.commit_index) != raft.current_term:
-            what = "changes the members before an entry of its term is committed"
+            what = "changes the membership before an entry of its term is committed"
         if what:
-            raise InvariantError(f"no two configurations able to decide apart: {node.address} "
-                                 f"{what} at {index}")
+            raise InvariantError(f"no two memberships can form disjoint quorums: {node.address} "
+                                 f"{what}, at index {index}")
         if leads and before is not None and before != membership:
             self._check_step(node, before, membership, index)
 
@@ -282,17 +288,18 @@ class Invariants:
         patience_ms = 2 * raft.election_timeout_ms + _LATEST_MS
         if voters_changed(before, after) and sum(
                 self._ran_within(n, patience_ms) for n in after.voters) < after.quorum:
-            raise InvariantError(f"a change keeps a quorum alive: {node.address} at {index}: "
-                                 f"{after}")
+            raise InvariantError(f"a membership change keeps a quorum alive: {node.address} "
+                                 f"appended this membership at index {index}: {after}")
         for member in after.members:
             earlier = before.member(member.node_id)
             if member.voter and earlier is not None and not earlier.voter:
                 known = self.promises.of(member.node_id)
                 if known is None or known.last_index + _CAUGHT_UP_ENTRIES < index - 1:
-                    raise InvariantError(f"promoted once it has caught up: {node.address} promotes "
-                                         f"{member.address} at {index}")
+                    raise InvariantError("a learner is promoted only after it has caught up: "
+                                         f"{node.address} promotes {member.address} at index "
+                                         f"{index}")
                 if earlier.stays and member.address not in before.target:
-                    raise InvariantError(f"a learner that stays is not promoted: {node.address} "
+                    raise InvariantError(f"a permanent learner is never promoted: {node.address} "
                                          f"promotes {member.address}")
         target = before.target
         if target and target == after.target and not all(
@@ -301,7 +308,7 @@ class Invariants:
                 if (after.member(member.node_id) is None and member.voter
                         and member.address not in target
                         and len(before.members_at(member.address)) == 1):
-                    raise InvariantError("a target is reached by adding first: "
+                    raise InvariantError("new members are added before old ones are removed: "
                                          f"{node.address} removes {member.address}")
 
     def _check_committed(self, node, before: _Life | None) -> None:
@@ -327,13 +334,14 @@ class Invariants:
                     self._members.append((index, self.membership))
                 self._check_durable(node, deciding, entry)
             elif self._committed[index] != seen:
-                raise InvariantError(f"state machine safety: {node.address} committed another "
-                                     f"entry at {index}")
+                raise InvariantError(f"state machine safety: {node.address} committed a different "
+                                     f"entry at index {index}")
         if 0 < log.membership_index <= log.commit_index and (
                 (log.membership_index, log.membership)
                 != self._snapshots.members_at(log.commit_index)):
-            raise InvariantError(f"members are those of the log: {node.address} has others at "
-                                 f"{log.membership_index}, with {log.commit_index} committed")
+            raise InvariantError(f"the membership matches the log: {node.address} has a different "
+                                 f"membership at index {log.membership_index} (commit index "
+                                 f"{log.commit_index})")
         self.highest_commit = max(self.highest_commit, log.commit_index)
 
     def _check_durable(self, node, deciding: list[Membership], entry) -> None:
@@ -354,13 +362,13 @@ class Invariants:
             ends.append((known.end if known is not None else (0, 0), holds))
         if holders < membership.quorum:
             return (f"committed is durable [CommittedIsDurableInv]: entry {entry.index} is "
-                    f"committed at {node.address}, and on {holders} disks")
+                    f"committed at {node.address}, but is stored on only {holders} disks")
         for end, holds in ends:
             if not holds and (sum(end >= other for other, _ in ends)
                               >= membership.quorum):
-                return (f"a quorum holds what is committed [QuorumLogInv]: entry {entry.index} is "
-                        f"committed at {node.address}, and its disks could elect a node that lacks "
-                        "it (figure 8)")
+                return (f"a quorum holds every committed entry [QuorumLogInv]: entry {entry.index} "
+                        f"is committed at {node.address}, but a node that lacks it could still be "
+                        "elected (figure 8 of the Raft paper)")
         return ""
 
     def _check_leader_complete(self, address: str, raft) -> None:

@@ -214,13 +214,13 @@ class MemberFaults:
             holder.node_id = copy.node_id
         else:
             holder.crash(power_loss=False)
-            cluster.lose(copy.node_id, "an old copy never votes or acknowledges")
+            cluster.lose(copy.node_id, "an outdated copy never votes or acknowledges")
         holder.disk = SimulatedDisk(holder.address)
         for name, data in copy.files.items():
             holder.disk.put(name, data)
         holder.old_copy = True
-        cluster.note(holder.address, f"holds an old copy of node {copy.node_id:016x}'s directory "
-                     f"(start {copy.boot})")
+        cluster.note(holder.address, f"holds an outdated copy of node {copy.node_id:016x}'s "
+                     f"directory (start {copy.boot})")
 
     def _can_be_noticed(self, copy: _Copy) -> bool:
         holder = self._cluster.holder(copy.node_id)

@@ -52,8 +52,8 @@ class NetworkProfile:
             elif name in _WORDS and 1 <= len(values) <= 2:
                 setattr(profile, name, _percent(values[0]))
             else:
-                raise MalformedError(f"{name!r}: delay TIME [TIME], or one of "
-                                     f"{', '.join(_WORDS)} with PERCENT, is needed")
+                raise MalformedError(f"invalid setting {name!r}: expected delay TIME [JITTER], or "
+                                     f"one of {', '.join(_WORDS)} followed by a percentage")
         return profile
 
 
@@ -64,13 +64,13 @@ def _milliseconds(text: str) -> int:
             return round(float(number) * factor)
     if text == "0":
         return 0
-    raise MalformedError(f"{text!r} is no time: 100ms or 1s is needed")
+    raise MalformedError(f"expected a time such as 100ms or 1s, got {text!r}")
 
 
 def _percent(text: str) -> float:
     number = text.removesuffix("%")
     if number == text or not number.replace(".", "", 1).isdigit() or float(number) > 100:
-        raise MalformedError(f"{text!r} is no share: 5% is needed")
+        raise MalformedError(f"expected a percentage such as 5%, got {text!r}")
     return float(number)
 
 

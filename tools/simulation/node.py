@@ -121,10 +121,10 @@ class SimulatedNode:
                 lambda text: self.cluster.note(self.address, text),
                 self.config.raft.log_memory_bytes_max)
         except DiskFullError:
-            self._give_up("does not start: the disk is full")
+            self._give_up("failed to start: the disk is full")
             return None
         except StorageError as error:
-            self._give_up(f"does not start: {error}")
+            self._give_up(f"failed to start: {error}")
             if self.disk.failures == failures:
                 self.cluster.refused_to_start(self)
             elif chosen.random() < 0.5:

@@ -89,7 +89,7 @@ class Promises:
         promise from now on. `node`: address, old_copy, replica (node_id, cluster_id)."""
         replica = node.replica
         known = self._by_id.get(replica.state.node_id)
-        ended = "an old copy never votes or acknowledges" if node.old_copy else (
+        ended = "an outdated copy never votes or acknowledges" if node.old_copy else (
             known is not None and known.ended)
         if ended and any(job.entries or (job.hard_state is not None and job.hard_state.voted_for)
                          for job in jobs):
@@ -125,7 +125,7 @@ class Promises:
             return
         before = self._votes.setdefault((node_id, known.cluster_id, known.term), known.voted_for)
         if before != known.voted_for:
-            raise InvariantError(f"one vote a term: {address} voted for {before:x} and "
+            raise InvariantError(f"one vote per term: {address} voted for {before:x} and "
                                  f"{known.voted_for:x} in term {known.term}")
 
     def vote_leaves(self, node, to: int, term: int) -> None:
@@ -140,7 +140,7 @@ class Promises:
             self._votes.setdefault(vote, to)
         if self._votes.get(vote) != to:
             raise InvariantError(
-                f"a vote is told once it is durable: {node.address} in term {term}")
+                f"a vote is sent only after it is durable: {node.address} in term {term}")
 
     def reopened(self, address: str, store, cluster_id: bytes | None) -> None:
         """A promise's entries survive any crash after it, and so do term and vote. `cluster_id`:
@@ -150,8 +150,8 @@ class Promises:
             return
         if store.cluster_id != known.cluster_id:
             if known.entries and known.cluster_id == cluster_id:
-                raise InvariantError(f"a promise's entries survive any crash: {address} forgot "
-                                     "its cluster")
+                raise InvariantError(f"acknowledged entries survive any crash: {address} lost its "
+                                     "cluster id")
             self._forget_alone(store.node_id, known)
             del self._by_id[store.node_id]  # a founding that was never complete was dropped
             return
@@ -159,7 +159,7 @@ class Promises:
         if state.current_term < known.term or (
                 state.current_term == known.term
                 and known.voted_for not in (0, state.voted_for)):
-            raise InvariantError(f"a promise's term and vote survive any crash: {address}: {state} "
+            raise InvariantError(f"the synced term and vote survive any crash: {address}: {state} "
                                  f"after term {known.term}, vote {known.voted_for:x}")
         snapshot = store.snapshot.meta if store.snapshot is not None else None
         held = {entry.index: entry.data[:HEADER_BYTES] for entry in _log_of(store)}
@@ -170,12 +170,12 @@ class Promises:
             # followed: then what stands there, or the log's end, shows a later term.
             other = _term(held[index]) if index in held else store.last_term
             if other <= _term(header):
-                raise InvariantError(f"a promise's entries survive any crash: {address} lacks "
+                raise InvariantError(f"acknowledged entries survive any crash: {address} lacks "
                                      f"entry {index}")
         end = held.get(known.snapshot_index, b"")   # a log that holds all of it needs no snapshot
         if (known.snapshot_index > (snapshot.index if snapshot is not None else 0)
                 and not (end and _term(end) == known.snapshot_term)):
-            raise InvariantError(f"a promise's entries survive any crash: {address} lacks the "
+            raise InvariantError(f"acknowledged entries survive any crash: {address} lacks the "
                                  f"snapshot up to entry {known.snapshot_index}")
         # What was replayed is durable from now on, whether or not a job told of it.
         known.term, known.voted_for = state.current_term, state.voted_for

@@ -53,20 +53,20 @@ class Settling:
         self._heal()
         try:
             self._await(lambda: "" if all(c.idle for c in cluster.callers) else
-                        "a client is not answered")
+                        "a client is still waiting for a reply")
             self._drain()
             self._await(self._what_is_missing)
             self._check_states()
             self._await(self._who_is_owed_an_answer)
             self._cut_off_a_follower()
         except _Stuck:
-            cluster.note("", "no quorum of whole nodes is left")
+            cluster.note("", "no quorum of intact nodes is left")
             return False
         return True
 
     def _heal(self) -> None:
         cluster = self._cluster
-        cluster.note("", "everything heals")
+        cluster.note("", "all faults are repaired")
         cluster.faults.end()
         cluster.network.heal()
         if not self._stays_slow:
@@ -94,7 +94,7 @@ class Settling:
         while True:
             before = len(drainer.received)
             drainer.drain()
-            self._await(lambda: "" if drainer.idle else "the queue is not drained")
+            self._await(lambda: "" if drainer.idle else "the queue is not empty")
             if len(drainer.received) == before:
                 break
 
@@ -108,7 +108,7 @@ class Settling:
             if not cluster.can_decide():
                 raise _Stuck
             if scheduler.now_ms >= end:
-                raise InvariantError(f"liveness: not within {limit_ms} ms: {missing}")
+                raise InvariantError(f"liveness: {limit_ms} ms passed, and {missing}")
             if scheduler.now_ms >= self._help_ms:
                 self._help_ms = scheduler.now_ms + _HELP_EVERY_MS
                 self._help_who_asks_in_vain()
@@ -127,23 +127,23 @@ class Settling:
         cluster = self._cluster
         leader = self._leader()
         if leader is None:
-            return "not one leader"
+            return "there is no single leader"
         log = leader.state.raft.log
         membership = log.membership
         if log.membership_index > log.commit_index:
-            return "a change is under way"
+            return "a membership change is in progress"
         applied = leader.state.machine.applied_index, leader.state.machine.digest
         for node in cluster.nodes.values():
             if not node.running:
-                return f"{node.address} does not run"
+                return f"{node.address} is not running"
             replica = node.replica
             if replica.state.phase is not Phase.RUNNING or cluster.is_foreign(node):
-                return f"{node.address} is not taken in"
+                return f"{node.address} has not joined the cluster"
             if membership.member(node.node_id) is None:
                 if not replica.state.is_removed and self._reaches_a_member(node, membership):
                     return f"{node.address} does not know that it was removed"
             elif (replica.state.machine.applied_index, replica.state.machine.digest) != applied:
-                return f"{node.address} is not equal"
+                return f"{node.address} does not have the leader's state"
             elif (too_long := why_too_long(node)):
                 return too_long
         return self._what_is_missing_of(membership)
@@ -157,11 +157,11 @@ class Settling:
             if holder is None:
                 continue        # only a person can remove it
             if holder.address != member.address:
-                return f"{holder.address} is known at {member.address}"
+                return f"the node at {holder.address} is still listed at {member.address}"
             if not member.voter and not member.stays:
                 return f"{member.address} is still a learner"
         if membership.target and all(self._may_become_a_member(a) for a in membership.target):
-            return f"the target {membership.target} is not reached"
+            return f"the target membership {membership.target} has not been reached"
         return ""
 
     def _check_states(self) -> None:
@@ -173,7 +173,7 @@ class Settling:
             if (machine.applied_index == leader.state.machine.applied_index
                     and b"".join(encode_state(machine)) != state):
                 raise InvariantError(f"equal states at equal applied index: {node.address} and "
-                                     f"{leader.address} at {machine.applied_index}")
+                                     f"{leader.address} differ at index {machine.applied_index}")
 
     def _may_become_a_member(self, address: str) -> bool:
         """Whether somebody is there, and no removed node, which only a person can empty."""
@@ -183,7 +183,7 @@ class Settling:
 
     def _who_is_owed_an_answer(self) -> str:
         owed = [o.name for o in self._cluster.operators if o.is_owed_an_answer]
-        return f"no answer for {', '.join(owed)}" if owed else ""
+        return f"no reply has reached {', '.join(owed)}" if owed else ""
 
     def _reaches_a_member(self, node: SimulatedNode, membership: Membership) -> bool:
         """Whether where a removed node looks for members is one."""
@@ -202,7 +202,8 @@ class Settling:
             if node.running and self._asks_in_vain(node, membership):
                 contact = cluster.contact(node)
                 if contact:
-                    cluster.note(node.address, "asks in vain, and is told whom to ask")
+                    cluster.note(node.address, "cannot reach the cluster; restarting it with a new "
+                                 "contact")
                     node.crash(power_loss=False)
                     cluster.empty(node, Start(node.address, join=contact))
                     node.boot()
@@ -236,7 +237,7 @@ class Settling:
         who was removed must not either when it begins anew."""
         cluster = self._cluster
         self._await(lambda: self._what_is_missing() or (
-            "" if all(n.disk_idle for n in cluster.nodes.values()) else "a disk hangs"))
+            "" if all(n.disk_idle for n in cluster.nodes.values()) else "a disk is still busy"))
         leader = self._leader()
         membership = leader.state.raft.membership
         voters = [m for m in membership.members if m.voter and cluster.is_whole(m.node_id)]
@@ -257,10 +258,11 @@ class Settling:
         # Long enough that its timeout passes, whatever that is.
         timeout_ms = cluster.nodes[away].state.raft.election_timeout_ms
         cluster.run_until(self._scheduler.now_ms + _ABSENCE_MS + _TIMEOUTS * timeout_ms)
-        cluster.note(away, "is back")
+        cluster.note(away, "is reconnected")
         cluster.network.heal()
         cluster.run_until(self._scheduler.now_ms + _RETURN_MS + timeout_ms)
         leads = leader.running and leader.state.leads
         if not leads or leader.state.raft.current_term != term:
-            raise InvariantError(f"a settled leader stays: {leader.address} lost term {term} when "
-                                 f"{away} came back")
+            raise InvariantError("a returning node does not depose a stable leader: "
+                                 f"{leader.address} lost the leadership of term {term} when {away} "
+                                 "reconnected")

@@ -40,8 +40,9 @@ class SnapshotRules:
         """What is durable."""
         held = store.snapshot.meta.index if store.snapshot is not None else 0
         if store.log_base_index > held:
-            raise InvariantError(f"base <= snapshot <= committed: {address}: the log begins after "
-                                 f"entry {store.log_base_index}, the snapshot ends with {held}")
+            raise InvariantError(f"base <= snapshot <= committed: {address}: the log starts after "
+                                 f"entry {store.log_base_index}, but the snapshot ends at entry "
+                                 f"{held}")
 
     def check_cut(self, node, compaction: Compaction) -> None:
         """A node's log is to be cut: not while a follower installs, or it would need the next
@@ -50,21 +51,22 @@ class SnapshotRules:
         raft = replica.state.raft
         if (compaction.base_index > raft.log.base_index and installing_to(raft)
                 and replica.state.store.log_bytes < node.config.snapshot.held_log_bytes_max):
-            raise InvariantError(f"the cut waits while an install runs: {node.address} cuts its "
-                                 f"log behind entry {compaction.base_index}")
+            raise InvariantError(f"log compaction waits for snapshot transfers: {node.address} "
+                                 f"compacted its log up to entry {compaction.base_index}")
 
     def check_snapshot(self, address: str, meta: SnapshotMeta) -> None:
         """One that a node has in place."""
         term, _ = self._terms.get(meta.index, (0, 0))
         if term != meta.term:
-            raise InvariantError(f"a snapshot holds only committed entries: {address} has one up "
-                                 f"to entry {meta.index} of term {meta.term}, not {term}")
+            raise InvariantError(f"a snapshot holds only committed entries: {address} has a "
+                                 f"snapshot up to entry {meta.index} of term {meta.term}, not "
+                                 f"{term}")
         if self._digests.setdefault(meta.index, meta.digest) != meta.digest:
-            raise InvariantError(f"a snapshot has the cluster's digest: {address} has another one "
-                                 f"at entry {meta.index}")
+            raise InvariantError(f"a snapshot has the cluster's digest: {address} has a different "
+                                 f"digest at entry {meta.index}")
         if (meta.membership_index, meta.membership) != self.members_at(meta.index):
-            raise InvariantError(f"a snapshot has the cluster's members: {address} has others up "
-                                 f"to entry {meta.index}")
+            raise InvariantError(f"a snapshot has the cluster's members: {address} has different "
+                                 f"members at entry {meta.index}")
 
     def members_at(self, index: int) -> tuple[int, Membership] | None:
         """The newest membership at or below a committed index."""
@@ -81,8 +83,8 @@ def why_too_long(node) -> str:
     grown = max(limits.log_bytes_min, limits.log_per_snapshot * (held.size if held else 0))
     behind = store.bytes_behind(held.index if held else 0)
     if behind > grown + _SLACK_BYTES:
-        return (f"{node.address} has {behind} bytes of log behind its snapshot, and makes a new "
-                f"one after {grown}")
+        return (f"{node.address} has {behind} bytes of log after its snapshot, but should take a "
+                f"new snapshot at {grown} bytes")
     kept = store.log_bytes - behind
     if kept > max(limits.tail_bytes, limits.log_bytes_min, grown) + _SLACK_BYTES:
         return f"the log of {node.address} keeps {kept} bytes before its snapshot"

@@ -90,7 +90,7 @@ class Timeline:
         if first[0] is not second[0]:
             first[0].after.append((second[0], rule))
         elif first[1] >= second[1]:
-            raise Impossible(rule, [first[0]], "its steps contradict each other")
+            raise Impossible(rule, [first[0]], "the steps of this operation contradict each other")
 
     def settle(self) -> None:
         """Raises Impossible."""
@@ -139,7 +139,8 @@ class Timeline:
         while earlier[circle[-1]][0] is not event:
             circle.append(earlier[circle[-1]][0])
             rules.append(earlier[circle[-1]][1])
-        raise Impossible(rules[0], circle, "each must be before the other: " + ", ".join(
+        raise Impossible(rules[0], circle, "these operations cannot be ordered, because these "
+                         "rules form a cycle: " + ", ".join(
             dict.fromkeys(rules)))
 
     @staticmethod
@@ -161,7 +162,8 @@ class Timeline:
         while origin.cause is not None and origin not in seen:
             seen.add(origin)
             origin = origin.cause[0]
-        raise Impossible(rule, [event, origin], "the first must be after the second")
+        raise Impossible(rule, [event, origin], "the first operation would have to follow the "
+                         "second, but it finished earlier")
 
     @staticmethod
     def _lower_highs(order: list[Event]) -> None:
@@ -205,7 +207,7 @@ class Timeline:
         possible = self._possible(choice)
         if not possible:
             raise Impossible(choice.rule, [event, *_witness(choice)],
-                             "at no moment did the queue hold so many")
+                             "the queue never held that number of messages during the operation")
         low = min(low for _, low, _ in possible)
         high = max(high for _, _, high in possible)
         changed = low > event.low or high < event.high

@@ -197,7 +197,7 @@ class SimulatedWatcher(Caller):
 
     def _told(self, event: WatchEvent) -> None:
         if event.changes is None:
-            self._expect(self._ends, "the end of a watch that was not ended")
+            self._expect(self._ends, "an end marker for a watch that was not cancelled")
             self.record = None
             self._progress += 1
             self._later(self.scheduler.randint(0, THINK_MS), self._next)

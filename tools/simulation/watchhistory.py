@@ -80,16 +80,17 @@ class WatchHistory:
     def _check_beginning(self, record: WatchRecord, known: list[tuple[int, int]]) -> None:
         for (left, _), (right, _) in zip(record.events, record.events[1:]):
             if right.index < left.index:
-                self._accuse(record, f"index {right.index} was told after {left.index}")
+                self._accuse(record, f"index {right.index} was reported after {left.index}")
         for event, now_ms in record.events:
             last = max([event.index, *(change.index for change in event.changes)])
             if last >= len(self._committed_ms) or self._committed_ms[last] > now_ms:
-                self._accuse(record, f"entry {last} was told before it was committed")
+                self._accuse(record, f"entry {last} was reported before it was committed")
         if record.events and not record.asked.local and not record.asked.from_index:
             first = record.events[0][0].index
             before = max((index for ms, index in known if ms < record.asked_ms), default=0)
             if first < before:
-                self._accuse(record, f"it begins at {first}, while {before} was known")
+                self._accuse(record, f"the watch started at index {first}, although a client had "
+                             f"already seen index {before}")
 
     # --- keys
 
@@ -108,7 +109,7 @@ class WatchHistory:
         for event, _ in events:
             for change in event.changes:
                 if told == len(right) or change != right[told]:
-                    self._accuse(record, f"was told {change}, and the next is "
+                    self._accuse(record, f"received {change}, expected "
                                  f"{right[told] if told < len(right) else 'none'}")
                 told += 1
             self._check_complete(record, right, told, event.index)
@@ -118,14 +119,14 @@ class WatchHistory:
             snapshot_index, held = record.gone
             missed = sum(change.index > record.told for change in self._changes)
             if record.told >= snapshot_index and missed <= held:
-                self._accuse(record, f"WATCH_GONE after {record.told}, and there were only "
-                             f"{missed} changes since")
+                self._accuse(record, f"received WATCH_GONE after index {record.told}, although "
+                             f"only {missed} changes followed")
 
     def _check_complete(self, record: WatchRecord, right: list[Change], told: int,
                         index: int) -> None:
         if told < len(right) and right[told].index <= index:
-            self._accuse(record, f"all up to {index} is said to be told, and {right[told]} is "
-                         "missing")
+            self._accuse(record, f"the watch claims to be complete up to index {index}, but "
+                         f"{right[told]} is missing")
 
     def _check_state(self, record: WatchRecord, event: WatchEvent) -> None:
         """A watch from now on begins with what its key has."""
@@ -135,8 +136,8 @@ class WatchHistory:
             version, value = self._items[event.index][name]
             right = [Change(EventType.PUT, name, version, event.index, value)]
         if event.changes != right:
-            self._accuse(record, f"begins with {event.changes} at {event.index}, the model has "
-                         f"{right}")
+            self._accuse(record, f"the watch started with {event.changes} at index {event.index}, "
+                         f"but the model has {right}")
 
     # --- queues
 
@@ -147,13 +148,13 @@ class WatchHistory:
                 last = change.version, change.value
                 if (change.type, change.name) != (EventType.SIZE, name) or (
                         self._sizes[change.index][name] != last):
-                    self._accuse(record, f"size {change.version}, {decode_sizes(change.value)} at "
-                                 f"{change.index}, the model has "
+                    self._accuse(record, f"size {change.version}, {decode_sizes(change.value)} was "
+                                 f"reported at index {change.index}, but the model has "
                                  f"{self._sizes[change.index][name]}")
             if self._sizes[event.index][name] != last:
-                self._accuse(record, f"all up to {event.index} is said to be told, and the size is "
-                             f"{self._sizes[event.index][name]}, not {last}")
+                self._accuse(record, f"the watch claims to be complete up to index {event.index}, "
+                             f"but the size is {self._sizes[event.index][name]}, not {last}")
         if record.applied is not None and record.events and (
                 record.told < record.applied and self._sizes[record.applied][name] != last
                 and len(set(s[name] for s in self._sizes[record.applied:])) == 1):
-            self._accuse(record, f"the size at {record.applied} was never told")
+            self._accuse(record, f"the size at index {record.applied} was never reported")

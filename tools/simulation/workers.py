@@ -343,8 +343,8 @@ class SimulatedWorker(Caller):
         try:
             self._learn_from(command, status, payload)
         except MalformedError as error:
-            raise InvariantError(f"reference answers: {self.name} was told something else: "
-                                 f"{error}: {describe_command(command)}") from error
+            raise InvariantError(f"replies match the model: {self.name} received a reply of the "
+                                 f"wrong form: {error}: {describe_command(command)}") from error
 
     def _learn_from(self, command: bytes, status: int, payload: bytes) -> None:
         operation = command[0]

@@ -27,7 +27,7 @@ from tools.simulation.promises import InvariantError
 from tools.simulation.reference import Answered, Reference
 from tools.simulation.watchhistory import WatchHistory
 
-_REFERENCE = "reference answers"
+_REFERENCE = "replies match the model"
 _REAL_TIME = "real time order"
 _EXCLUSION = "lease exclusion"
 _CONSERVATION = "work conservation"
@@ -153,8 +153,8 @@ class WorkHistory:
                 self._check_read(reads[at], model, now_ms)
                 at += 1
         if at < len(reads):
-            raise _broken(_REAL_TIME, f"{reads[at].caller} read at {reads[at].index}, "
-                                      f"and nothing behind {len(self._entries)} was committed")
+            raise _broken(_REAL_TIME, f"{reads[at].caller} read at index {reads[at].index}, but no "
+                          f"entry after {len(self._entries)} was committed")
         for request, answer in told.items():
             self._check_answer(answer, given.get(request, []))
         self.watches.check(self._check_real_time(given))
@@ -173,19 +173,18 @@ class WorkHistory:
         known = [self._asked.get((answer.session, reply.first_sequence + offset))
                  for offset in range(reply.count)]
         if not given:
-            raise _broken(_REFERENCE, f"{answer.caller} was answered, and the log holds no "
-                                      f"such request: {_what(known)}")
+            raise _broken(_REFERENCE, f"{answer.caller} received a reply, but the log holds no "
+                          f"such request: {_what(known)}")
         told = _results(reply, [command for command, _ in known])
         found = [(answered, ms) for answered, ms in given if told == answered.told]
         if not found:
             self._accuse(answer.caller, known, told, [answered for answered, _ in given])
         if min(ms for _, ms in found) > answer.at_ms:
-            raise _broken(_REAL_TIME, f"{answer.caller} was answered at {answer.at_ms} ms, "
-                                      f"and the entry was committed at {found[0][1]} ms: "
-                                      f"{_what(known)}")
+            raise _broken(_REAL_TIME, f"{answer.caller} received a reply at {answer.at_ms} ms, but "
+                          f"the entry was not committed until {found[0][1]} ms: {_what(known)}")
         if any(ms < asked_ms for _, ms in found for _, asked_ms in known):
-            raise _broken(_REAL_TIME, f"committed at {found[0][1]} ms, before {answer.caller} "
-                                      f"asked: {_what(known)}")
+            raise _broken(_REAL_TIME, f"a request was committed at {found[0][1]} ms, before "
+                          f"{answer.caller} sent it: {_what(known)}")
 
     def _accuse(self, caller: str, known: list, told: list, given: list[Answered]) -> None:
         """Put the difference into one line, under the name that says most."""
@@ -200,20 +199,20 @@ class WorkHistory:
                     told, right = [mine], [other]
                     break
         command = known[0][0] if known and known[0] is not None else b""
-        raise _broken(name, f"{caller} was told {_results_text(command, told)}, the model says "
-                            f"{_results_text(command, right)}{where or '; ' + _what(known)}")
+        raise _broken(name, f"{caller} received {_results_text(command, told)}, but the model "
+                      f"expects {_results_text(command, right)}{where or '; ' + _what(known)}")
 
     def _check_read(self, read: _Read, model: Reference, now_ms: int) -> None:
         if now_ms > read.at_ms:
-            raise _broken(_REAL_TIME, f"{read.caller} read at entry {read.index} at "
-                                      f"{read.at_ms} ms, and it was committed at {now_ms} ms")
+            raise _broken(_REAL_TIME, f"{read.caller} read at entry {read.index} at {read.at_ms} "
+                          f"ms, but that entry was not committed until {now_ms} ms")
         right = model.read(read.command)
         if (read.status, read.payload) != right:
             told = (read.status, read.payload)
             name = _name_of(read.command, told, model.leased())
             raise _broken(name, f"{read.caller} read {_results_text(read.command, [told])} at "
-                                f"{read.index}, the model says "
-                                f"{_results_text(read.command, [right])}: {_text(read.command)}")
+                          f"index {read.index}, but the model expects "
+                          f"{_results_text(read.command, [right])}: {_text(read.command)}")
 
     def _check_real_time(self, given: dict) -> list[tuple[int, int]]:
         """A linearizable read is at or behind all that anybody knew when it was asked. Returns what
@@ -230,9 +229,9 @@ class WorkHistory:
                 highest = max(highest, known[at][1])
                 at += 1
             if read.index < highest:
-                raise _broken(_REAL_TIME, f"{read.caller} asked at {read.asked_ms} ms and read "
-                                          f"at {read.index}, while {highest} was known: "
-                                          f"{_text(read.command)}")
+                raise _broken(_REAL_TIME, f"{read.caller} sent a read at {read.asked_ms} ms that "
+                              f"returned index {read.index}, although a client had already seen "
+                              f"index {highest}: {_text(read.command)}")
         return known
 
 
