@@ -72,7 +72,7 @@ def member_list(text: str) -> list[str]:
     """Addresses with commas between them, none of them twice."""
     addresses = server_list(text)
     if len(set(addresses)) != len(addresses):
-        raise argparse.ArgumentTypeError("an address is given twice")
+        raise argparse.ArgumentTypeError("an address is listed twice")
     return addresses
 
 
@@ -84,7 +84,7 @@ def member(text: str) -> str:
 def member_in_words(words: list[str]) -> str:
     """The same, where host and port may be two words."""
     if len(words) > 2:
-        raise argparse.ArgumentTypeError("one member at a time: host:port, or host and port")
+        raise argparse.ArgumentTypeError("expected one member, as HOST:PORT or HOST PORT")
     if len(words) == 2:
         host, port = words
         words = [f"[{host}]:{port}" if ":" in host and "[" not in host else f"{host}:{port}"]
@@ -102,28 +102,28 @@ def path(text: str) -> str:
 def file_name(text: str) -> str:
     """The name of a file to write."""
     if text in ("", "-"):
-        raise argparse.ArgumentTypeError("the name of a file is needed")
+        raise argparse.ArgumentTypeError(f"expected a file name, got {text!r}")
     return text
 
 
 def secret_file(text: str) -> str:
     """The path of a secret file."""
     if is_url(text):
-        raise argparse.ArgumentTypeError("a file is needed, not a URL: give the URL with -s")
+        raise argparse.ArgumentTypeError("expected a file, got a URL; pass the URL with -s")
     return path(file_name(text))
 
 
 def queue(text: str) -> str:
     """A queue's name."""
     if not text:
-        raise argparse.ArgumentTypeError("a queue's name is not empty")
+        raise argparse.ArgumentTypeError("the queue name must not be empty")
     return text
 
 
 def key(text: str) -> str:
     """A key."""
     if not text:
-        raise argparse.ArgumentTypeError("a key is not empty")
+        raise argparse.ArgumentTypeError("the key must not be empty")
     return text
 
 
@@ -138,7 +138,7 @@ def receipt(text: str) -> str:
 def dedup_id(text: str) -> str:
     """A deduplication id."""
     if not text:
-        raise argparse.ArgumentTypeError("an id is not empty")
+        raise argparse.ArgumentTypeError("the deduplication id must not be empty")
     return text
 
 
@@ -146,7 +146,7 @@ def duration(text: str) -> float:
     """A time above 0, in seconds."""
     seconds = wait(text)
     if not seconds:
-        raise argparse.ArgumentTypeError("a time above 0 is needed")
+        raise argparse.ArgumentTypeError(f"expected a duration greater than 0, got {text!r}")
     return seconds
 
 
@@ -170,7 +170,8 @@ def size(text: str) -> int:
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
     if found > SEQUENCE_MAX:
-        raise argparse.ArgumentTypeError(f"{text!r} is too much: at most {SEQUENCE_MAX} bytes")
+        raise argparse.ArgumentTypeError(f"{text!r} is too large: the maximum is {SEQUENCE_MAX} "
+                                         "bytes")
     return found
 
 
@@ -205,12 +206,12 @@ def _bounded(text: str, limit: str) -> float:
 
 def positive(text: str) -> int:
     """A whole number from 1 on."""
-    return _whole(text, 1, SEQUENCE_MAX, "from 1 on")
+    return _whole(text, 1, SEQUENCE_MAX, "of at least 1")
 
 
 def number(text: str) -> int:
     """A whole number from 0 on."""
-    return _whole(text, 0, SEQUENCE_MAX, "from 0 on")
+    return _whole(text, 0, SEQUENCE_MAX, "of at least 0")
 
 
 def message_count(text: str) -> int:
@@ -221,7 +222,7 @@ def message_count(text: str) -> int:
 
 def taken_count(text: str) -> int | None:
     """So many messages, in as many requests as that needs; None: all."""
-    return None if text == "all" else _whole(text, 1, COUNT_MAX, "from 1 on, or all,")
+    return None if text == "all" else _whole(text, 1, COUNT_MAX, "of at least 1, or 'all'")
 
 
 def shown_count(text: str) -> int:
@@ -242,7 +243,7 @@ def _whole(text: str, least: int, most: int, words: str) -> int:
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
     if found is None or not least <= found <= most:
-        raise argparse.ArgumentTypeError(f"{text!r}: a whole number {words} is needed")
+        raise argparse.ArgumentTypeError(f"expected an integer {words}, got {text!r}")
     return found
 
 
@@ -257,11 +258,14 @@ def resumed(text: str) -> tuple[bytes, int, int | None]:
     except ValueError:
         data = b""
     if len(data) != SESSION_BYTES or data in (NO_SESSION, INTERNAL_SESSION):
-        raise argparse.ArgumentTypeError("32 hexadecimal digits, a colon and a number are needed")
+        raise argparse.ArgumentTypeError("expected the token that the interrupted command printed, "
+                                         "which starts with 32 hexadecimal digits, a colon and a "
+                                         "number")
     if not colon:
         return data, positive(sequence), None
     if (len(checksum) not in (CHECKSUM_DIGITS, 2 * CHECKSUM_DIGITS)
             or not set(checksum) <= set("0123456789abcdef")):
-        raise argparse.ArgumentTypeError(f"{checksum!r}: {CHECKSUM_DIGITS} hexadecimal digits are "
-                                         "needed behind the second colon")
+        raise argparse.ArgumentTypeError(f"expected {CHECKSUM_DIGITS} or {2 * CHECKSUM_DIGITS} "
+                                         "hexadecimal digits after the token's second colon, got "
+                                         f"{checksum!r}")
     return data, positive(sequence), int(checksum, 16)

@@ -33,7 +33,7 @@ def main(argv: list[str]) -> int:
     if hasattr(arguments, "topic"):
         return _help(parser, arguments.topic)
     if sys.stdout is None:
-        sys.stderr.write(f"{CLIENT_NAME}: stdout is closed: nothing was sent to any node\n")
+        sys.stderr.write(f"{CLIENT_NAME}: stdout is closed, so the command was not run\n")
         return REFUSED
     output = Output(sys.stdout.buffer, sys.stderr, arguments.json)
     for warning in parser.take_warnings():
@@ -50,7 +50,7 @@ def main(argv: list[str]) -> int:
         if arguments.action is not None:
             return run(arguments, arguments, output)
         if sys.stdin is None or not sys.stdin.isatty():
-            parser.error("a command is needed (without one: a prompt, on a terminal)")
+            parser.error("expected a command (the interactive prompt opens only on a terminal)")
         from raftnet.cli.shell import Prompt    # readline is wanted by the prompt alone
         with open_client(arguments, output) as client:
             return Prompt(client, arguments, output).loop()

@@ -135,7 +135,7 @@ class Output:
     def nothing_in(self, queue: str) -> None:
         """No message came out of that queue."""
         if self.for_people:
-            self.say(f"nothing in queue {describe_name(to_bytes(queue))}")
+            self.say(f"no ready messages in queue {describe_name(to_bytes(queue))}")
 
     def read_at(self, local: str | None, index: int | None) -> None:
         """With --local: up to where that node has seen everything, on stderr."""

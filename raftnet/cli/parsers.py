@@ -4,9 +4,9 @@ import argparse
 import functools
 
 from raftnet import CLIENT_COMMAND, CLIENT_NAME, IS_CHECKOUT, VERSION
-from raftnet.cli import arguments as kinds
+from raftnet.cli import arguments as kinds, helpformat
 from raftnet.cli.commands import catalog
-from raftnet.cli.commands.helptopics import INSTALLED_PROGRAMS, OTHER_WORDS
+from raftnet.cli.commands.helptopics import INSTALLED_PROGRAMS
 from raftnet.cli.editing import completion, typos
 from raftnet.cli.exitstatus import WRONG_ARGUMENTS
 from raftnet.cli.nextcommand import PROGRAM
@@ -18,20 +18,25 @@ from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
 
 _PROGRAMS = """\
-other programs, each with --help:
-  raftnet cluster                  a cluster on this machine, until Ctrl-C
-  raftnet node ADDRESS             one node, until Ctrl-C
-  raftnet web                      HTTP for curl, browsers and other languages
-  zattd                            the same, started as a node of zatt
+other programs (each has its own --help):
+  raftnet cluster       run a cluster on this machine, until Ctrl-C
+  raftnet node ADDRESS  run one node, until Ctrl-C
+  raftnet web           serve the HTTP API and the dashboard
+  zattd                 run a node with the command line of zatt's server
 
 """
-_UNITS = """\
-a TIME is 10s, 5m, 1h30m or 250ms, a SIZE is 64M or 1.5G; numbers alone are
-seconds and bytes"""
-_EXIT = """\
-exit status: 0 done; 1 refused, with the reason; 2 wrong arguments; 3 nothing
-there; 4 no answer in time (the line says whether the outcome is known, and
-how to resume)"""
+_EPILOG = """\
+A TIME is a duration such as 10s, 5m, 1h30m or 250ms. A SIZE is a size such as
+64M or 1.5G. A number without a unit means seconds or bytes.
+
+exit status:
+  0  success
+  1  the request was refused; the reason is on stderr
+  2  invalid arguments
+  3  nothing was found, for example in an empty queue
+  4  timeout; stderr shows whether the outcome is known, and how to resume
+
+For alternative command spellings and importing from zatt, see `help compat`."""
 
 
 class CommandParser(RepeatWarningParser):
@@ -64,12 +69,12 @@ class CommandParser(RepeatWarningParser):
         like = self._like_an_option(message) if "unrecognized" in message else ""
         if taken and typos.TAKE_TEXT.intersection((*self.prog.split(), *words)) and (
                 "required: " in message or "unrecognized" in message):
-            message += f"{like} (put a text that begins with - after --, as in: -- {taken[0]})"
+            message += f"{like} (to pass text that starts with -, put it after --: -- {taken[0]})"
         else:
             message += like or typos.hint(message, [*self.prog.split()[1:], *words])
         if self.prog[:1] in ("", " "):      # at the prompt
-            self.exit(WRONG_ARGUMENTS, f"{CLIENT_NAME}: {one_line(hide_tokens(message))}; help "
-                      f"{self.prog.strip() or 'COMMAND'} shows what it takes\n")
+            self.exit(WRONG_ARGUMENTS, f"{CLIENT_NAME}: {one_line(hide_tokens(message))}; see "
+                      f"`help {self.prog.strip() or 'COMMAND'}`\n")
         super().error(one_line(message))
 
     def _like_an_option(self, message: str) -> str:
@@ -87,13 +92,14 @@ class CommandParser(RepeatWarningParser):
         if action.metavar == "COMMAND":
             like = did_you_mean(str(value), (*action.choices, *INSTALLED_PROGRAMS))
             raise argparse.ArgumentError(None, f"{value!r} is not a command"
-                                         + (like or "; --help lists them"))
+                                         + (like or "; --help lists the commands"))
         like = did_you_mean(str(value), action.choices)
         if isinstance(action, argparse._SubParsersAction):
-            raise argparse.ArgumentError(None, f"{value!r} is not a word of {self.prog.split()[-1]}"
-                                         + (like or f"; there are {', '.join(action.choices)}"))
-        raise argparse.ArgumentError(action, f"{value!r}: one of {', '.join(action.choices)} is "
-                                     f"needed{like}")
+            raise argparse.ArgumentError(None,
+                                         f"{value!r} is not a subcommand of {self.prog.split()[-1]}"
+                                         + (like or f"; choose from {', '.join(action.choices)}"))
+        raise argparse.ArgumentError(action, f"expected one of {', '.join(action.choices)}, got "
+                                     f"{value!r}{like}")
 
 
 class _UnnamedParser:
@@ -112,16 +118,17 @@ def build_parser(words: list[str] | None = None) -> CommandParser:
     that they do not name are left out, which would take longer than all else."""
     parser = CommandParser(
         prog=CLIENT_COMMAND, formatter_class=argparse.RawDescriptionHelpFormatter,
-        epilog="\n\n".join([("" if IS_CHECKOUT else _PROGRAMS) + OTHER_WORDS, _UNITS, _EXIT]))
+        epilog=("" if IS_CHECKOUT else _PROGRAMS) + _EPILOG)
     _add_general(parser)
     parser.add_argument("--version", action="version", version=f"raftnet {VERSION}")
     parser.set_defaults(action=None, servers=None, timeout=None, json=False,
                         no_redirect=False, build_parser=build_parser)   # the last for `completion`
     add_commands(parser, general=True, words=words)
     parser.usage = "%(prog)s [OPTION...] COMMAND ..."      # not before: commands would repeat it
-    parser.description = "\n".join([
-        "Client of a raftnet cluster. Without a command: a prompt. More about a command:",
-        f"{PROGRAM} COMMAND --help", "", *catalog.overview(commands_of(parser))])
+    parser.description = (
+        "Command-line client for a raftnet cluster. Without a command, it opens an\n"
+        f"interactive prompt. For details, run `{PROGRAM} help COMMAND`.\n\n"
+        f"{catalog.overview(commands_of(parser))}")
     return parser
 
 
@@ -132,17 +139,19 @@ def commands_of(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentP
 
 def _add_general(parser: argparse.ArgumentParser) -> None:
     """The options that stand before or behind a command; the defaults are the main parser's."""
-    group = parser.add_argument_group("options of every command")
+    group = parser.add_argument_group("common options")
     add = functools.partial(group.add_argument, default=argparse.SUPPRESS)
     add("-s", "--servers", dest="servers", metavar="ADDRESS,...", type=kinds.servers,
-        help=f"nodes to ask, host:port each, or a raftnet:// URL (default: ${URL_VARIABLE}, else "
-        f"${SERVERS_VARIABLE}, else {SERVERS_DEFAULT})")
+        help="nodes to connect to, each as host:port, or a raftnet:// URL (default: "
+        f"${URL_VARIABLE}, then ${SERVERS_VARIABLE}, then {SERVERS_DEFAULT})")
     _add_secret(group, parser.prog)
     add("--timeout", metavar="TIME", type=kinds.duration,
-        help="time limit, as 10s, 5m or 250ms (default: 30s, up to 120s on a slow network)")
+        help="how long to wait for a reply, including retries (default: 30s; up to 2m on a slow "
+        "network)")
     add("--json", action="store_true", help="print results as JSON")
     add("--no-redirect", action="store_true",
-        help="ask the first server only, and show its refusal and the leader")
+        help="contact only the first server; if it is not the leader, print its refusal and the "
+        "leader's address")
 
 
 def _add_secret(group, prog: str) -> None:
@@ -150,9 +159,9 @@ def _add_secret(group, prog: str) -> None:
     before the command's name."""
     group.add_argument(
         "--secret", dest=f"{completion.SECRET}{prog}", metavar="FILE", type=kinds.secret_file,
-        action="append", default=argparse.SUPPRESS, help="connect as root, with the cluster's "
-        f"secret file; twice (new, then old) while it is being changed (default: ${SECRET_VARIABLE}"
-        f", unless ${URL_VARIABLE} is set)")
+        action="append", default=argparse.SUPPRESS, help="connect with full rights (as root), "
+        "using the cluster's secret file; while the secret is being changed, pass the option "
+        f"twice, new file first (default: ${SECRET_VARIABLE}, unless ${URL_VARIABLE} is set)")
 
 
 def secret_files(arguments: argparse.Namespace) -> list[str]:
@@ -182,15 +191,15 @@ def add_commands(parser: argparse.ArgumentParser, required: bool = False, genera
         help=argparse.SUPPRESS if general else None)        # the description has them by groups
 
     within = {"": commands}
+    program = PROGRAM if general else "" if with_secret else None       # in the examples
     for command in catalog.COMMANDS.values():
         if not general and not command.at_prompt:
             continue
         parent, _, name = command.name.rpartition(" ")
-        listed = {"help": command.description} if command.summary or parent else {}
+        listed = {"help": helpformat.first_sentence(command)} if command.summary or parent else {}
         added = within[parent].add_parser(
-            name, description=command.description, epilog=command.epilog, **listed,
-            formatter_class=argparse.RawDescriptionHelpFormatter if command.epilog
-            else argparse.HelpFormatter)
+            name, description=command.description, epilog=helpformat.epilog(command, program),
+            formatter_class=helpformat.HelpFormatter, **listed)
         added.set_defaults(command=command, action=command.action)
         if general:
             _add_general(added)
@@ -199,4 +208,5 @@ def add_commands(parser: argparse.ArgumentParser, required: bool = False, genera
         for add_to in command.arguments:
             add_to(added)
         if not command.action and not command.arguments:        # its subcommands follow
-            within[name] = added.add_subparsers(metavar="WORD", title="words", required=True)
+            within[name] = added.add_subparsers(metavar="SUBCOMMAND", title="subcommands",
+                                                required=True)

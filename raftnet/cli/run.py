@@ -16,7 +16,8 @@ from raftnet.cli.lines.lineplace import LinePlace
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.core.authentication import is_unauthenticated
-from raftnet.errors import FrameError, MalformedError, NoAnswerError, RaftnetError, RefusedError
+from raftnet.errors import (ErrorCode, FrameError, MalformedError, NoAnswerError, RaftnetError,
+                            RefusedError)
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import describe_name
 
@@ -25,8 +26,8 @@ def open_client(options: argparse.Namespace, output: Output,
                 resume: tuple[bytes, int, int | None] | None = None) -> Client:
     """A client as the options say."""
     def nobody(text: str) -> None:
-        output.say(f"{text}; `{CLUSTER_COMMAND}` starts a cluster on this machine, -s "
-                   "names the nodes of another one")
+        output.say(f"{text}; start a local cluster with `{CLUSTER_COMMAND}`, or pass your "
+                   "cluster's addresses with -s")
 
     return Client(options.endpoint, options.timeout, resume=resume, nobody=nobody,
                   redirected=output.say_once if output.for_people else None)
@@ -77,8 +78,8 @@ def run_steps(steps: list[argparse.Namespace], words: list[list[str]], options: 
         found = found or status
         if status not in (DONE, NOTHING_THERE):
             if len(steps) > 1:
-                left = "; ".join(map(shlex.join, words[place + 1:])) or "nothing"
-                output.say(f"that was: {shlex.join(words[place])}; not begun: {left}")
+                left = "; ".join(map(shlex.join, words[place + 1:])) or "none"
+                output.say(f"failed command: {shlex.join(words[place])}; not run: {left}")
             return status
     return found
 
@@ -91,20 +92,19 @@ def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> i
             status = arguments.action(client, arguments, output)
     except NoAnswerError as error:
         if is_unauthenticated(error.__cause__):     # sessions belong to their token
-            output.say(f"{error}; under another token, --resume may execute it a second time")
+            output.say(f"{error}; with a different access token, --resume may execute the request "
+                       "a second time")
             return NO_ANSWER
-        output.say(f"{error}; `{CLIENT_COMMAND} why` tells what is wrong")
+        output.say(f"{error}; run `{CLIENT_COMMAND} why` to diagnose the problem")
         if error.resume is not None:
-            output.say("to learn the outcome, give the same command again within 5 minutes with "
-                       f"{output.resumed_with}--resume {client.resume_token} (later it only tells "
-                       "the outcome)")
+            output.say("to get the outcome, repeat the command within 5 minutes with "
+                       f"{output.resumed_with}--resume {client.resume_token} (after that, it only "
+                       "reports the outcome and does not retry)")
         return NO_ANSWER
     except RefusedError as error:
-        if error.status != Status.FORBIDDEN:
+        if error.code != ErrorCode.FORBIDDEN:
             raise
-        role, _, prefix = client.rights()       # the status alone names neither
-        output.say(f"{error} (this token has the role {role.name.lower()}"
-                   + (f" and the prefix {describe_name(prefix)})" if prefix else ")"))
+        output.say(_forbidden_text(client, arguments.command.name, error))
         return REFUSED
     except KeyboardInterrupt:
         if client.resume_token in (None, output.printed_token) or not hasattr(arguments, "resume"):
@@ -118,6 +118,16 @@ def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> i
     return status
 
 
+def _forbidden_text(client: Client, command: str, error: RefusedError) -> str:
+    """Return the refusal with the command's name, because a node knows only frames."""
+    text = str(error).replace("FORBIDDEN: ", f"FORBIDDEN: cannot run `{command}`: ", 1)
+    if error.status != Status.FORBIDDEN:
+        return text
+    role, _, prefix = client.rights()       # the status alone names neither
+    return (f"{text} (this token has the role {role.name.lower()}"
+            + (f" and the prefix {describe_name(prefix)})" if prefix else ")"))
+
+
 def _interrupted(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Ctrl-C broke off a request that may have been executed."""
     output.interrupted()
@@ -126,8 +136,8 @@ def _interrupted(client: Client, arguments: argparse.Namespace, output: Output) 
         again = argparse.Namespace(**vars(arguments) | {"wait": MOMENT_S})
         if ask_again(client, lambda own: arguments.action(own, again, output)) is not None:
             return INTERRUPTED
-    output.say("interrupted; to learn the outcome, give the same command again within 5 minutes "
-               f"with {output.resumed_with}--resume {client.resume_token}")
+    output.say("interrupted; to get the outcome, repeat the command within 5 minutes with "
+               f"{output.resumed_with}--resume {client.resume_token}")
     return INTERRUPTED
 
 
@@ -138,7 +148,7 @@ def _waiting_line(client: Client, arguments: argparse.Namespace, output: Output)
         yield
         return
     from raftnet.cli.terminal.progress import WaitingLine       # scripts do not need it
-    otherwise = "answers of all nodes" if arguments.command.asks_all_nodes else ""
+    otherwise = "replies from all nodes" if arguments.command.asks_all_nodes else ""
     with WaitingLine(output.stderr, lambda: client.awaited or otherwise) as line:
         output.hide, output.show, output.count = line.hide, line.show, line.count
         yield
@@ -150,8 +160,8 @@ def _unwritten(client: Client, output: Output) -> int:
     closed = isinstance(error, BrokenPipeError)     # whoever read our output has enough
     if token is not None:
         client.keep_replies()
-        output.say(f"it was executed, but the result could not be written: {error.strerror}; to "
-                   "have it, give the same command again within 5 minutes with "
+        output.say("the request was executed, but its result could not be written: "
+                   f"{error.strerror}; to get the result, repeat the command within 5 minutes with "
                    f"{output.resumed_with}--resume {token}")
     elif not closed:
         output.say(f"the result could not be written: {error.strerror}")

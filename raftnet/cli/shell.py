@@ -37,8 +37,9 @@ _ADDRESS_COLUMNS = 40       # of the prompt
 _ENDS = ("exit", "quit", "EOF")
 _HELP = "help"
 _HELP_END = """
-help COMMAND explains one; help words: other ways to write them; Tab completes.
-Ctrl-C ends a command, Ctrl-D or exit the prompt."""
+`help COMMAND` explains a command, and `help all` has a summary of each one.
+`help compat` lists alternative spellings. Tab completes commands and names.
+Ctrl-C interrupts a command. Ctrl-D or `exit` closes the prompt."""
 
 
 class Prompt(cmd.Cmd):
@@ -96,14 +97,15 @@ class Prompt(cmd.Cmd):
         status = self._status
         if status is None:
             found = one_line(self._refusal) or (
-                f"No answer yet from {', '.join(self._client.servers)}: why tells more.")
+                f"No reply yet from {', '.join(self._client.servers)}. Type `why` for details.")
         elif not status.members:
-            found = f"{status.address} belongs to no cluster yet."
+            found = f"{status.address} is not in a cluster yet."
         else:
             found = (f"Cluster {status.cluster_id.hex()[:8]}, members "
                      f"{', '.join(member.address for member in status.members)}; "
-                     f"{f'{status.leader} leads' if status.leader else 'no leader now'}.")
-        return f"{textwrap.fill(found, 79)}\nhelp lists the commands, exit or Ctrl-D leaves."
+                     f"{f'the leader is {status.leader}' if status.leader else 'no leader'}.")
+        return (f"{textwrap.fill(found, 79)}\n"
+                "Type `help` to list the commands, and `exit` or Ctrl-D to quit.")
 
     def onecmd(self, line: str) -> bool:
         """Perform one line; True where it was the last."""
@@ -148,7 +150,7 @@ class Prompt(cmd.Cmd):
         """None where it was said what is wrong."""
         if words[0] not in self._commands and not words[0].startswith("--sec"):
             like = did_you_mean(words[0], [*self._commands, "exit", _HELP])
-            self._output.say(f"{words[0]!r} is not a command{like or '; help lists them'}")
+            self._output.say(f"{words[0]!r} is not a command{like or '; help lists the commands'}")
             return None
         try:
             arguments = self._parser.parse_args(kinds.mark_literals(words))
@@ -157,13 +159,17 @@ class Prompt(cmd.Cmd):
         given = (*getattr(arguments, "message", ()), getattr(arguments, "file", ""),
                  getattr(arguments, "value", ""))
         if any(map(kinds.means_stdin, given)):
-            self._output.say("- reads all of stdin, which is the prompt here: use the command line")
+            self._output.say("- (read from stdin) does not work at the prompt; run the command "
+                             "from your shell")
             return None
         return arguments
 
     def _help(self, names: list[str]) -> None:
         if not names or names[0] in (_HELP, *_ENDS):
-            self.stdout.write("\n".join([*catalog.overview(self._commands), _HELP_END, ""]))
+            self.stdout.write(f"{catalog.compact_overview(self._commands)}\n{_HELP_END}\n")
+            return
+        if names == [helptopics.ALL]:
+            self.stdout.write(f"{catalog.overview(self._commands)}\n")
             return
         try:
             self.stdout.write(helptopics.explain(self._parser, names))
@@ -185,9 +191,11 @@ class Prompt(cmd.Cmd):
             names = (*completion.listed_commands(self._parser), "exit", _HELP)
             found = [typed.with_rest(name, True) for name in names if name.startswith(typed.word)]
         else:
+            topics = (helptopics.ALL, helptopics.COMPAT) if typed.words == [_HELP] else ()
             if typed.words[0] == _HELP:
                 typed = typed._replace(words=typed.words[1:])
             found = completion.complete(self._parser, typed, self._names)
+            found += [typed.with_rest(name, True) for name in topics if name.startswith(typed.word)]
         # readline knows no quotes: a word with a space in it has an end of its own there
         before = 0 if text is None else len(typed.written) - len(text)
         return [word[before:] for word in found]

@@ -31,18 +31,18 @@ def _read_address(text: str) -> str:
     word = text.translate(_WIDE).strip(AROUND + ",;")
     scheme, mark, rest = word.partition("://")
     if mark and scheme.lower() in _ENCRYPTED:
-        raise MalformedError(f"{text!r}: nodes speak no {scheme}, and a scheme enables no "
-                             f"encryption: write {_host_and_port(rest)}, and for TLS use --secret "
+        raise MalformedError(f"{text!r}: nodes do not support {scheme}://, and it would not enable "
+                             f"encryption; write {_host_and_port(rest)}, and for TLS use --secret "
                              "FILE or a raftnet:// URL")
     if scheme.lower() == "raftnet" and "@" in rest:
-        raise MalformedError("a URL stands where an address is needed: write HOST:PORT here, and "
-                             "give the URL alone, with -s or in RAFTNET_URL")
+        raise MalformedError("expected an address (HOST:PORT), got a URL; pass the URL on its own, "
+                             "with -s or in RAFTNET_URL")
     word = (rest if mark else word).rstrip("/")
     if "/" in word or "@" in word:
-        raise MalformedError(f"{text!r} has more than an address: write {_host_and_port(word)}")
+        raise MalformedError(f"expected only HOST:PORT, got {text!r}; write {_host_and_port(word)}")
     if "," in word or ";" in word:
-        raise MalformedError(f"{text!r} is several addresses, where one is needed (where a command "
-                             "takes several: with blanks between them)")
+        raise MalformedError(f"expected one address, got {text!r} (if the command takes several "
+                             "addresses, separate them with spaces)")
     host, _, port = word.rpartition(":")
     if host.isdigit() and not port.isdigit() and port:
         word = f"{port}:{host}"                 # 5001:127.0.0.1

@@ -14,10 +14,10 @@ from raftnet.input.plaintext import describe_latin
 
 Pairs = list[tuple[str, object]]
 # What stands where JSON was expected to go on, and what that means.
-_HINTS = {"“": 'quotes are ", not “ or ”', "'": "quotes are \", not '",
-          "#": "there are no comments", "/": "there are no comments", "T": "it is written true",
-          "F": "it is written false", "N": "nothing is written null",
-          "`": "lines with ``` are no part of it"}
+_HINTS = {"“": 'use " for quotes, not “ or ”', "'": "use \" for quotes, not '",
+          "#": "JSON does not allow comments", "/": "JSON does not allow comments",
+          "T": "write true in lower case", "F": "write false in lower case",
+          "N": "write null for a missing value", "`": "remove the lines with ```"}
 _HINTS |= dict.fromkeys("”„‟‘’«»", _HINTS["“"])
 
 
@@ -39,9 +39,9 @@ def read_json(data: bytes, say: Callable[[str], None],
                                         parse_int=_integer))
     except json.JSONDecodeError as error:
         hint = _hint(error)
-        raise MalformedError(f"not JSON: {error}{hint and ': '}{hint}") from error
+        raise MalformedError(f"invalid JSON: {error}{hint and '; '}{hint}") from error
     except (ValueError, RecursionError) as error:
-        raise MalformedError(f"not JSON: {error}") from error
+        raise MalformedError(f"invalid JSON: {error}") from error
 
 
 def _integer(text: str) -> int | _Number:
@@ -101,8 +101,8 @@ def _decoded(data: bytes, say: Callable[[str], None]) -> str:
         return data.decode(encoding)
     except UnicodeDecodeError as error:
         if not encoding.startswith("utf-8"):
-            raise MalformedError(f"save it as UTF-8: it begins as {encoding.upper()}, and then is "
-                                 f"none: {error}") from error
+            raise MalformedError(f"the input starts as {encoding.upper()} but is not valid "
+                                 f"{encoding.upper()} ({error}); save it as UTF-8") from error
         say(describe_latin(error))
         return data.decode(encoding, "surrogateescape")
 
@@ -110,14 +110,14 @@ def _decoded(data: bytes, say: Callable[[str], None]) -> str:
 def _hint(error: json.JSONDecodeError) -> str:
     """What to do, where that can be told."""
     if not error.doc.strip():
-        return "it is empty"
+        return "the input is empty"
     at = error.doc[error.pos:error.pos + 1]
     if error.msg.startswith("Invalid \\escape"):
-        return "a backslash is written \\\\"
+        return "write a backslash as \\\\"
     if error.msg.startswith("Extra data"):
-        return "all of it stands in one list, [..., ...]"
+        return "put all items in one list: [..., ...]"
     # Python 3.13 points at the comma, older ones at what follows.
     before, behind = error.doc[:error.pos].rstrip(), error.doc[error.pos:].lstrip(", \t\r\n")
     if behind[:1] in ("]", "}") and (at == "," or before.endswith(",")):
-        return f"no comma stands before {behind[0]}"
+        return f"remove the comma before {behind[0]}"
     return _HINTS.get(at, "")

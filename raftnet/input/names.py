@@ -9,11 +9,11 @@ QUOTES = {"“": "”“", "„": "“”", "‘": "’", "«": "»", "»": "«"
 def describe_name(name: str) -> str:
     """What surely nobody wants in this name; or nothing."""
     if len(name) > 1 and name[-1] in QUOTES.get(name[0], ""):
-        return "typographic quotes, which the shell does not know,"
+        return "typographic quotes, which the shell does not remove"
     if name.endswith("\r") and "\n" not in name:
-        return "a line end (from a file with Windows line ends?)"
+        return "a trailing carriage return (probably from a file with Windows line endings)"
     if name.strip(INVISIBLE) != name or "\u00a0" in name:
-        return "a blank or sign that cannot be seen, as web pages have them,"
+        return "an invisible character (probably copied from a web page)"
     return ""
 
 

@@ -13,6 +13,6 @@ def read_path(text: str) -> str:
         return text
     variable = re.match(r"\$\w+|\$\{\w+\}|%\w+%", text)
     if variable is not None:
-        raise MalformedError(f"{text!r}: nothing puts a value in the place of {variable[0]} here: "
-                             "write the path itself")
+        raise MalformedError(f"{text!r}: the variable {variable[0]} is not expanded here; write "
+                             "the actual path")
     return os.path.expanduser(text)

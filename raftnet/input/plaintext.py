@@ -16,10 +16,10 @@ _MARKS = ((codecs.BOM_UTF8, "utf-8"), (codecs.BOM_UTF32_LE, "utf-32"),
           (codecs.BOM_UTF32_BE, "utf-32"), (codecs.BOM_UTF16_LE, "utf-16"),
           (codecs.BOM_UTF16_BE, "utf-16"))      # the mark of UTF-16 begins that of UTF-32
 _SHOWN_BYTES = 40
-_NO_MARK = ("this looks like UTF-16 without a byte-order mark, and is kept byte for byte; iconv -f "
-            "UTF-16LE -t UTF-8 converts a file")
-_NO_LINES = ("this is one line, as nothing but carriage returns divides it; tr '\\r' '\\n' makes "
-             "lines of them")
+_NO_MARK = ("the input looks like UTF-16 without a byte-order mark, and is kept unchanged; to "
+            "convert it, use iconv -f UTF-16LE -t UTF-8")
+_NO_LINES = ("the input has carriage returns but no line feeds, so it is read as one line; to "
+             "split it, use tr '\\r' '\\n'")
 
 
 def describe_latin(error: UnicodeDecodeError) -> str:
@@ -27,8 +27,8 @@ def describe_latin(error: UnicodeDecodeError) -> str:
     start = error.object.rfind(b"\n", 0, error.start) + 1
     start = max(start, error.start - _SHOWN_BYTES // 2)
     line = error.object[start:start + _SHOWN_BYTES].partition(b"\n")[0].rstrip(b"\r")
-    return (f"'{line.decode('utf-8', 'backslashreplace')}' is no UTF-8 (Latin-1?): such bytes are "
-            "kept as they are; iconv -f LATIN1 -t UTF-8 converts a file")
+    return (f"'{line.decode('utf-8', 'backslashreplace')}' is not valid UTF-8 (perhaps Latin-1), "
+            "and is kept unchanged; to convert the input, use iconv -f LATIN1 -t UTF-8")
 
 
 def clean_blocks(blocks: Iterator[bytes | None], say: Callable[[str], None]
@@ -97,8 +97,8 @@ class _Text:
         try:
             text = decoder.decode(data, last).encode()
         except UnicodeError as error:
-            raise MalformedError(f"behind line {self._lines} the text is no longer what its "
-                                 f"byte-order mark says: {error}") from error
+            raise MalformedError(f"after line {self._lines}, the input does not match the encoding "
+                                 f"of its byte-order mark: {error}") from error
         self._lines += text.count(b"\n")
         return text
 
@@ -121,13 +121,13 @@ class _Text:
             if end >= 0:
                 self._windows = data[:end].endswith(b"\r")
                 if self._windows and os.linesep != "\r\n":      # there they are as they should be
-                    self._found.append("Windows line ends")
+                    self._found.append("Windows line endings")
             elif last and self._returns > len(data):    # not only the one that may be held
                 self._say(_NO_LINES)
             if (end >= 0 or last) and self._found:
-                self._say(f"stdin is {self._encoding}text with {' and '.join(self._found)}: the "
-                          f"messages are {'UTF-8 ' if self._encoding else ''}without that (--raw "
-                          "keeps every byte)")
+                self._say(f"stdin is {self._encoding}text with {' and '.join(self._found)}; "
+                          f"converting it to plain {'UTF-8 ' if self._encoding else ''}lines (use "
+                          "--raw to keep every byte)")
         if self._windows is False:
             return data
         if data.endswith(b"\r") and not last:

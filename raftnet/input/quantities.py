@@ -47,7 +47,7 @@ def read_time(text: str, say: Callable[[str], None] | None = None) -> float:
         if re.fullmatch(_DOUBTFUL, word):
             if say is None:
                 raise _doubt(word)
-            say(f"{word} is {seconds:g} s: without the point it is a thousand times as long")
+            say(f"{word} is read as {seconds:g} s; if the point is a thousands separator, omit it")
     if not 0 <= seconds <= SECONDS_MAX:         # refuses nan too
         raise _no_time(text)
     return seconds
@@ -77,7 +77,8 @@ def read_size(text: str) -> int:
     if found is None or factor is None or not found[2] and not found[1].isdigit():
         if found is not None and not found[2]:
             _decimal(found[1])                  # says that it is doubtful, where it is
-        raise MalformedError(f"{text!r} is not a size: write {SIZE_FORMS}, or a number of bytes")
+        raise MalformedError(f"{text!r} is not a size: use a form such as {SIZE_FORMS}, or a "
+                             "number of bytes")
     if found[1].isdigit():
         return int(found[1][:40]) * factor
     return int(_decimal(found[1]) * factor)
@@ -115,9 +116,10 @@ def _doubt(word: str) -> MalformedError:
     assert found is not None, "only called for these"
     whole, rest = found.groups()
     decimals = rest.rstrip("0")
-    return MalformedError(f"{word!r} may be {whole}{'.' if decimals else ''}{decimals} or "
-                          f"{whole}{rest}: write one of these")
+    return MalformedError(f"{word!r} is ambiguous: write either "
+                          f"{whole}{'.' if decimals else ''}{decimals} or {whole}{rest}")
 
 
 def _no_time(text: str) -> MalformedError:
-    return MalformedError(f"{text!r} is not a time: write {TIME_FORMS}, or a number of seconds")
+    return MalformedError(f"{text!r} is not a duration: use a form such as {TIME_FORMS}, or a "
+                          "number of seconds")

@@ -81,8 +81,9 @@ def _meant(word: str, names: Names, takes_text: bool, is_first: bool) -> list[st
     if option not in names:
         return [word]
     if takes_text and alone[0] in LONG_DASHES:
-        raise MalformedError(f"{alone} begins with a long dash, as web pages have it: type {option}"
-                             f" (a text that begins so stands behind --, as in: -- {alone})")
+        raise MalformedError(f"{alone} starts with a long dash, probably copied from a web page; "
+                             f"type {option} (if it is meant as text, put it after --, as in: -- "
+                             f"{alone})")
     rest = bare[len(name):]
     return [option, *rest[1:].split(_NO_BREAK)] if rest[:1] == _NO_BREAK else [option + rest]
 

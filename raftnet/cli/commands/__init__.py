@@ -24,10 +24,10 @@ class Section(enum.Enum):
 
     MESSAGES = "messages"
     QUEUES = "queues"
-    SHELL = "your shell"
-    KEYS = "keys"
-    CLUSTER = "the cluster"
-    FILES = "files and the log"
+    KEYS = "keys and transactions"
+    CLUSTER = "cluster"
+    FILES = "backups and the log"
+    SHELL = "other"
 
 
 Summary = tuple[Section, int, str]      # section, position in it, help line
@@ -39,7 +39,7 @@ class Command:
 
     name: str
     summary: Summary | None             # None: not in the overview
-    description: str
+    description: str                    # its first sentence is the summary in lists of subcommands
     arguments: tuple[Argument, ...]
     action: Action | None = None
     epilog: str | None = None
@@ -83,8 +83,8 @@ def one_of(*options: Argument) -> Argument:
     return add
 
 
-def local_option(text: str = "what this node has applied, whoever leads: perhaps old; stderr says "
-                 "up to which index", more: str = "") -> Argument:
+def local_option(text: str = "read from this node instead of the leader; the result may be stale, "
+                 "and stderr shows the log index that it reflects", more: str = "") -> Argument:
     """Declare --local, which asks one node instead of the leader."""
     return argument("--local", metavar="ADDRESS", type=kinds.node_address, help=text + more)
 
@@ -92,9 +92,9 @@ def local_option(text: str = "what this node has applied, whoever leads: perhaps
 def resume_option(kind: Callable[[str], object] = kinds.resumed, more: str = "") -> Argument:
     """Declare --resume, for a command that changes something in one request."""
     return argument("--resume", metavar="TOKEN", type=kind,
-                    help="learn the outcome of an earlier request: give the token that it printed, "
-                    f"and the same arguments as then{more}")
+                    help="resume an interrupted request and print its outcome; pass the token "
+                    f"that the earlier command printed, and the same arguments{more}")
 
 
 QUEUE = argument("-q", "--queue", metavar="QUEUE", type=kinds.queue, default="default",
-                 help="name of the queue (default: default)")
+                 help='queue name (default: "default")')

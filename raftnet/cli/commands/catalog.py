@@ -1,6 +1,5 @@
 """All commands by name, and their overview for --help and for `help` at the prompt."""
 
-import itertools
 from collections.abc import Container
 
 from raftnet.cli.commands import (
@@ -22,23 +21,32 @@ from raftnet.cli.commands import (
 _FILES = (messages, queues, execute, keys, log, watch, cluster, security, work, zatt, helptopics,
           completion)
 COMMANDS = {command.name: command for file in _FILES for command in file.COMMANDS}
-TEXT_COLUMNS = 24       # the longest help line with which the overview fits a screen of 80 x 24
+_COLUMNS = 79
 
 
-def overview(names: Container[str]) -> list[str]:
-    """Return the help lines of these commands by section, in two columns of similar length."""
-    summaries = [(*each.summary, name) for name, each in COMMANDS.items() if each.summary]
+def _sections(names: Container[str]) -> list[tuple[str, list[tuple[str, str]]]]:
+    """Return each heading that has any of these commands, with their names and summaries."""
+    summaries = [(*each.summary, name) for name, each in COMMANDS.items()
+                 if each.summary and name in names]
     summaries.sort(key=lambda summary: summary[1])
-    name_columns = max(len(name) for *_, name in summaries)
-    lines: list[str] = []
-    ends: list[int] = []
-    for heading in Section:
-        rows = [f"  {name:{name_columns}}  {text}" for section, _, text, name in summaries
-                if section is heading and name in names]
-        if rows:
-            lines += [f"{heading.value}:", *rows, ""]
-            ends.append(len(lines))
-    half = min(ends, key=lambda end: abs(2 * end - len(lines)))
-    pairs = itertools.zip_longest(lines[:half - 1], lines[half:-1], fillvalue="")
-    return [f"{left:{2 + name_columns + 2 + TEXT_COLUMNS}} {right}".rstrip()
-            for left, right in pairs]
+    found = [(f"{heading.value}:", [(name, text) for section, _, text, name in summaries
+                                    if section is heading]) for heading in Section]
+    return [(heading, rows) for heading, rows in found if rows]
+
+
+def overview(names: Container[str]) -> str:
+    """Return these commands by section, each on a line with its summary."""
+    sections = _sections(names)
+    width = max(len(name) for _, rows in sections for name, _ in rows)
+    return "\n\n".join("\n".join([heading, *(f"  {name:{width}}  {text}" for name, text in rows)])
+                       for heading, rows in sections)
+
+
+def compact_overview(names: Container[str]) -> str:
+    """Return only the names of these commands, by section."""
+    import textwrap  # only help needs it
+    sections = _sections(names)
+    width = max(len(heading) for heading, _ in sections) + 2
+    return "\n".join(textwrap.fill(", ".join(name for name, _ in rows), _COLUMNS,
+                                   initial_indent=heading.ljust(width),
+                                   subsequent_indent=" " * width) for heading, rows in sections)

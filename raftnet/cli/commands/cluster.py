@@ -25,15 +25,16 @@ STATUS_TIMEOUT_S = 5.0
 SECOND_LOOK_S = 1.0         # what moves within it does not stand still
 LOOK_PARTS = 4              # of the time limit: two looks, of two rounds of questions mostly
 _NO_WAIT = argument("--no-wait", action="store_true",
-                    help="return at once; the change goes on by itself")
+                    help="return immediately; the membership change continues in the background")
 
 
 @COMMANDS.add(
-    "status", (Section.CLUSTER, 2, "each node's role and log"),
-    "ask each node for its role, term and indexes",
+    "status", (Section.CLUSTER, 2, "show each node's role and log position"),
+    "Show each node's role, Raft term and log indexes.",
     argument("address", metavar="ADDRESS", nargs="*", type=kinds.node_address,
-             help="these nodes alone (default: the servers and all members)"),
-    asks_all_nodes=True)
+             help="the nodes to query (default: the --servers and all members)"),
+    asks_all_nodes=True,
+    examples=("status", "status 127.0.0.1:5002"))
 def status(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Ask each node how it is. Fail if the servers belong to several clusters."""
     endpoint = client.endpoint.at(arguments.address or client.known_nodes)
@@ -62,13 +63,15 @@ COMMANDS += stats.COMMANDS      # Tab and tools/encode.py list it here
 
 
 @COMMANDS.add(
-    "members", (Section.CLUSTER, 4, "who belongs to it"),
-    "print who belongs to the cluster, as the leader sees it; with --set: change it, one step "
-    "after the other. Columns that do not fit the terminal are left out; a pipe and --json get all",
+    "members", (Section.CLUSTER, 4, "list or change the cluster's members"),
+    "List the cluster's members, as reported by the leader. With --set, change the membership, one "
+    "step at a time. Columns that do not fit the terminal are omitted; piped output and --json "
+    "always have all columns.",
     argument("--set", metavar="ADDRESS,...", type=kinds.member_list, help="make exactly these "
-             "nodes the members, all of them voters, and wait until it is done; the leader goes on "
-             "by itself, also after a fail-over. Nodes that are no members yet must run, and be "
-             "empty"), _NO_WAIT)
+             "nodes the voting members, and wait until the change is complete; the cluster "
+             "continues the change even after a failover; new nodes must be running, with empty "
+             "data directories"), _NO_WAIT,
+    examples=("members", "members --set node1:5001,node2:5001,node4:5001"))
 def members(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Show who belongs to the cluster, as the leader sees it; with --set, change it."""
     if arguments.set is not None:
@@ -93,14 +96,16 @@ def members(client: Client, arguments: argparse.Namespace, output: Output) -> in
 
 
 @COMMANDS.add(
-    "add", (Section.CLUSTER, 5, "take a node in"),
-    "add a node and wait until it is a voter. It must run, and be empty: "
-    f"{raftnet.NODE_COMMAND} ADDRESS --join LEADER starts one that joins by itself",
+    "add", (Section.CLUSTER, 5, "add a node"),
+    "Add a node to the cluster and wait until it is a voting member. The node must be running, "
+    f"with an empty data directory. Alternatively, start the node with `{raftnet.NODE_COMMAND} "
+    "ADDRESS --join LEADER`, and it joins automatically.",
     argument("address", metavar="ADDRESS", type=kinds.node_address,
-             help="where it runs, host:port"),
-    argument("--learner", action="store_true", help="as a permanent learner: it receives "
-             "everything and has no vote (start it without --join)"),
-    _NO_WAIT, stray_word="port")
+             help="the new node's address, as host:port"),
+    argument("--learner", action="store_true", help="add the node as a permanent learner, which "
+             "replicates all data but does not vote; start such a node without --join"),
+    _NO_WAIT, stray_word="port",
+    examples=("add 127.0.0.1:5004",))
 def add(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Have a running, empty node taken in."""
     return _tell(client.add(arguments.address, arguments.learner, not arguments.no_wait,
@@ -118,25 +123,31 @@ class _MemberInWords(argparse.Action):
 
 
 @COMMANDS.add(
-    "remove", (Section.CLUSTER, 6, "remove a node for ever"),
-    "remove a member for ever; its process runs until you stop it",
+    "remove", (Section.CLUSTER, 6, "remove a node permanently"),
+    "Remove a node from the cluster permanently. The node's process keeps running until you stop "
+    "it.",
     argument("member", metavar="ADDRESS|NODE_ID", type=kinds.member,
-             help="host:port, or the 16 hexadecimal digits that members shows"), stray_word="port")
+             help="the node's host:port, or its id (16 hexadecimal digits, as shown by the members "
+             "command)"), stray_word="port",
+    examples=("remove 127.0.0.1:5003",))
 @COMMANDS.add(
     "remove_server_from_list", None,
-    "other words for remove; ADDRESS may be two words, host and port",
+    "Remove a node from the cluster permanently. This is an alias of the remove command that also "
+    "accepts the host and the port as two arguments.",
     argument("member", metavar="ADDRESS", nargs="+", action=_MemberInWords,
-             help="host:port, or host port"))
+             help="the node's address, as HOST:PORT or HOST PORT"))
 def remove(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Remove a member."""
     return _tell(client.remove(arguments.member), output)
 
 
 @COMMANDS.add(
-    "transfer", (Section.CLUSTER, 7, "choose another leader"),
-    "hand the leadership over to a voter",
-    argument("address", metavar="ADDRESS", type=kinds.node_address, help="the new leader"),
-    stray_word="port")
+    "transfer", (Section.CLUSTER, 7, "transfer leadership to another node"),
+    "Transfer leadership to another voting member.",
+    argument("address", metavar="ADDRESS", type=kinds.node_address,
+             help="the new leader's address, as host:port"),
+    stray_word="port",
+    examples=("transfer 127.0.0.1:5002",))
 def transfer(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Hand the leadership over."""
     return _tell(client.transfer(arguments.address), output)
@@ -161,11 +172,13 @@ def _print_changed(changed: Changed, output: Output) -> None:
 
 
 @COMMANDS.add(
-    "snapshot", (Section.FILES, 2, "have nodes save theirs"),
-    "make a snapshot of everything acknowledged so far; prints a line each. (Nodes make them by "
-    "themselves, whenever their logs have grown.) With addresses, one node after the other",
+    "snapshot", (Section.FILES, 2, "take a snapshot and compact the log"),
+    "Take a snapshot and compact the log. The snapshot includes every write acknowledged so far. "
+    "Nodes also take snapshots automatically as their logs grow. Prints one line per node.",
     argument("address", metavar="ADDRESS", nargs="*", type=kinds.node_address,
-             help="these nodes, each of what it has applied (default: the leader)"))
+             help="the nodes that take a snapshot, one after another, each of its own current "
+             "state (default: the leader)"),
+    examples=("snapshot",))
 def snapshot(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Have the leader, or each of the named nodes in turn, make a snapshot."""
     found, result = [], DONE
@@ -187,31 +200,34 @@ def snapshot(client: Client, arguments: argparse.Namespace, output: Output) -> i
 
 
 @COMMANDS.add(
-    "backup", (Section.FILES, 1, "save all into a file"),
-    "read a consistent snapshot of the running cluster into a file: everything acknowledged so "
-    "far. The time limit counts from the last byte; it follows a change of leader by itself. Exit "
-    "status 1 where the file cannot be written: then there is none",
-    argument("path", metavar="FILE", type=kinds.file_name, help="must not exist; it is written as "
-             "FILE.partial beside it, and renamed when it is whole"),
-    local_option("from this node, whoever leads: what it has applied, which may be old. For when a "
-                 "majority is lost"),
-    argument("--force", action="store_true", help="replace FILE where it exists"))
+    "backup", (Section.FILES, 1, "back up the cluster's data to a file"),
+    "Save a consistent snapshot of the running cluster to a file. The backup includes every write "
+    "acknowledged so far, and continues automatically if the leader changes. The --timeout is "
+    "counted from the last byte received. If the file cannot be written, the command leaves no "
+    "file and exits with status 1.",
+    argument("path", metavar="FILE", type=kinds.file_name, help="the file to create; it is written "
+             "as FILE.partial and renamed when it is complete"),
+    local_option("back up this node's state instead of the leader's; it may be stale, but this "
+                 "works even if the cluster has lost its quorum"),
+    argument("--force", action="store_true", help="overwrite FILE if it exists (default: refuse)"),
+    examples=("backup cluster.backup", "backup cluster.backup --local 127.0.0.1:5002"))
 def backup(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Read a snapshot of the running cluster into a file."""
     path, local = arguments.path, arguments.local
     if output.stderr.isatty():
-        output.say(f"asking {local or 'the leader'} for a snapshot")
+        output.say(f"requesting a snapshot from {local or 'the leader'}")
     try:
         held = client.backup(path, local, arguments.force, output.say)
     except NoAnswerError as error:
         if local is not None:
             raise
-        raise NoAnswerError(f"{error}; --local ADDRESS saves what that one node has applied",
+        raise NoAnswerError(f"{error}; use --local ADDRESS to back up a single node's state, which "
+                            "may be stale",
                             error.known) from error
     if output.as_json:
         output.document({"file": path} | _snapshot_object(held))
     else:
-        output.line(f"{path}: {held.text}, of {held.address}")
+        output.line(f"{path}: {held.text}, from {held.address}")
     return DONE
 
 
@@ -221,9 +237,11 @@ def _snapshot_object(held: HeldSnapshot) -> dict:
 
 
 @COMMANDS.add(
-    "why", (Section.CLUSTER, 1, "faults, and what to do"),
-    "ask all nodes what is wrong and what to do: a finding a line, the most important first. Exit "
-    "status: 0 all is well, 1 something is wrong, 4 no node answers", asks_all_nodes=True)
+    "why", (Section.CLUSTER, 1, "diagnose problems and suggest fixes"),
+    "Check all nodes for problems and suggest fixes. Prints one finding per line, the most "
+    "important first. Exits with status 0 if all is well, 1 if there is a problem, and 4 if no "
+    "node responds.", asks_all_nodes=True,
+    examples=("why", "why -s 10.0.0.1:5001"))
 def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Say why something stands still. Where it seems so, a second look tells what moves. A member
     that has just stopped answering is looked at until the leader hears it, or gives it up."""

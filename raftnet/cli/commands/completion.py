@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from raftnet import CLIENT_COMMAND, IS_CHECKOUT
 from raftnet.cli.commands import Commands, Section, argument
-from raftnet.cli.commands.helptopics import INSTALLED_PROGRAMS
+from raftnet.cli.commands.helptopics import COMPAT, INSTALLED_PROGRAMS
 from raftnet.cli.editing import completion, typedline
 from raftnet.cli.exitstatus import DONE
 from raftnet.cli.nextcommand import PROGRAM
@@ -22,9 +22,9 @@ from raftnet.errors import MalformedError
 COMMANDS = Commands()
 
 _BASH = """\
-# Tab for raftnet in bash. In ~/.bashrc: source <(PROGRAM completion bash)
+# Tab completion for raftnet in bash. Add to ~/.bashrc: source <(PROGRAM completion bash)
 
-_raftnet_ask() {        # COUNT: so many words call the program
+_raftnet_ask() {        # $1: the number of words that start the program
     local word words program=()
     IFS=$' \\t' read -a words <<< "$COMP_LINE"      # COMP_WORDS splits a path at @ : and =
     for word in "${words[@]:0:$1}"; do program+=("${word/#\\~\\//$HOME/}"); done
@@ -58,10 +58,10 @@ fi
 """
 _ZSH = """\
 #compdef AUTOLOADED
-# Tab for raftnet in zsh. In ~/.zshrc: source <(PROGRAM completion zsh)
-# Or save this script as _raftnet in a folder of $fpath.
+# Tab completion for raftnet in zsh. Add to ~/.zshrc: source <(PROGRAM completion zsh)
+# Or save this script as _raftnet in a directory on $fpath.
 
-_raftnet_ask() {        # COUNT: so many words call the program
+_raftnet_ask() {        # $1: the number of words that start the program
     local -a found program
     program=("${(@Q)words[1,$1]}")
     program=("${(@)program/#\\~\\//$HOME/}")
@@ -91,9 +91,10 @@ _SCRIPTS = {"bash": (_BASH, _BASH_PYTHON, ""), "zsh": (_ZSH, _ZSH_PYTHON, _ZSH_E
 
 
 @COMMANDS.add(
-    "completion", (Section.SHELL, 1, "Tab in bash and zsh"),
-    "print a script that makes Tab know the commands, their options, and the queues, keys and "
-    f"nodes that there are. In ~/.bashrc: source <({PROGRAM} completion bash)",
+    "completion", (Section.SHELL, 1, "print a tab completion script for bash or zsh"),
+    "Print a tab completion script for bash or zsh. The script completes commands and options, "
+    "and the names of the cluster's queues, keys and nodes.\n\nTo enable it, add this line to "
+    f"~/.bashrc:\n  source <({PROGRAM} completion bash)",
     argument("shell", metavar="SHELL", choices=tuple(_SCRIPTS), help="bash or zsh"),
     # The scripts pass the number of words that start the program, the shell's word-break
     # characters other than spaces, and the line up to the cursor.
@@ -119,6 +120,7 @@ def answer(count: int, breaks: str, line: str,
     """Return the completions, without the part that the shell keeps before one of `breaks`."""
     typed = typedline.read(line)
     typed = typed._replace(words=typed.words[count:])
+    topics = (COMPAT,) if typed.words == ["help"] else ()
     if typed.words[:1] == ["help"]:
         typed = typed._replace(words=typed.words[1:])
     parser = build_parser(typed.words)
@@ -127,7 +129,8 @@ def answer(count: int, breaks: str, line: str,
     if names is not None:
         names.close()
     if not typed.words:
-        found += [f"{name} " for name in INSTALLED_PROGRAMS if name.startswith(typed.written)]
+        found += [f"{name} " for name in (*INSTALLED_PROGRAMS, *topics)
+                  if name.startswith(typed.written)]
     if not breaks:
         return found
     if typed.quote:         # bash adds a closing quote unless the text ends with one

@@ -22,48 +22,60 @@ EXECUTE_FILE_BYTES_MAX = 16 * 1024 * 1024
 _NAMED = ("enqueue", "dequeue", "lease", "put", "get", "delete", "peek", "size", "purge", "kv",
           "queue")          # what an operation or a condition has beside the name of a queue or key
 _JSON = """\
-FILE holds a list of operations, or {"when": [conditions], "do": [operations]}: all of them are
-done, where all conditions hold, or none. A time S is a number of seconds, or a text like "1h30m".
+FILE contains a JSON list of operations, or an object of the form
+{"when": [conditions], "do": [operations]}. The operations run only if all
+conditions hold. A time S is a number of seconds or a string such as "1h30m".
 
-operations:
-  {"enqueue": QUEUE, "messages": [TEXT, ...]}   "priority", "delay", "ttl", "dedup": [ID, ...]
-  {"dequeue": QUEUE}                            "count"
-  {"lease": QUEUE, "seconds": S}                "count", "consumer"
-  {"ack": RECEIPT}                              or a list of receipts, here and below
-  {"nack": RECEIPT}                             "delay": S or "backoff", "reason" (of
-                                                which at most 255 bytes are kept)
+operations, with their optional fields:
+  {"enqueue": QUEUE, "messages": [TEXT, ...]}
+                                     "priority", "delay", "ttl",
+                                     "dedup": [ID, ...]
+  {"dequeue": QUEUE}                 "count"
+  {"lease": QUEUE, "seconds": S}     "count", "consumer"
+  {"ack": RECEIPT}
+  {"nack": RECEIPT}                  "delay": S or "backoff",
+                                     "reason" (truncated to 255 bytes)
   {"extend": RECEIPT, "seconds": S}
-  {"put": KEY, "value": TEXT}                   "ttl"
-  {"get": KEY}  {"delete": KEY}
-  {"peek": QUEUE}                               "count"
+  {"put": KEY, "value": TEXT}        "ttl"
+  {"get": KEY}
+  {"delete": KEY}
+  {"peek": QUEUE}                    "count"
   {"size": QUEUE}
-  {"purge": QUEUE}                              "limit": of messages, at most 10000, which all
-                                                purges and leases of a list may take together;
-                                                "leased": true, also those under a lease
+  {"purge": QUEUE}                   "limit" (maximum number of messages),
+                                     "leased": true (also leased messages)
+
+The operations ack, nack and extend also accept a list of receipts. One
+transaction can purge and lease at most 10000 messages in total.
 
 conditions:
-  {"kv": KEY, "equals": TEXT}    {"kv": KEY, "version": N}      (0: it is absent)
-  {"kv": KEY, "absent": true}    {"kv": KEY, "present": true}
-  {"queue": QUEUE, "at_least": N, "at_most": N}     messages that are ready
-  {"leased": RECEIPT}                               that lease has not ended
+  {"kv": KEY, "equals": TEXT}        the key has this value
+  {"kv": KEY, "version": N}          the key has this version (0: no such key)
+  {"kv": KEY, "absent": true}        the key does not exist
+  {"kv": KEY, "present": true}       the key exists
+  {"queue": QUEUE, "at_least": N, "at_most": N}
+                                     the number of ready messages is in range
+  {"leased": RECEIPT}                the lease is still active
 
-exit status 1 where a condition does not hold, a receipt is stale or a queue is full: then nothing
-was done, and the line says which one it was; also where the list would do too much at once. A purge
-that did not reach all messages is done all the same
-"""
+The command changes nothing and exits with status 1 if a condition does not
+hold, a receipt is stale, a queue is full or the transaction is too large. The
+error message names the cause. A purge that stops at its limit does not make
+the transaction fail."""
 
 
 @COMMANDS.add(
-    "execute", (Section.KEYS, 3, "many steps, all or none"),
-    "perform a list of operations on any queues and keys atomically, all or none, given as JSON",
-    argument("file", metavar="FILE", help="a JSON file; - for stdin"),
-    resume_option(), epilog=_JSON)
+    "execute", (Section.KEYS, 3, "run a transaction"),
+    "Run a transaction on queues and keys. Either all of its operations take effect, or none of "
+    "them do. Prints the result of each operation as JSON.",
+    argument("file", metavar="FILE",
+             help="a JSON file with the transaction, or - to read it from stdin"),
+    resume_option(), epilog=_JSON,
+    examples=("execute transaction.json", 'execute \'[{"ack": "3:1"}, {"delete": "job/3"}]\''))
 def execute(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Perform a list of operations atomically; a JSON object a line, or one list with --json."""
     name = arguments.file
     if name != "-" and not _is_json(name) and not os.path.lexists(name):
-        raise MalformedError(f"{name!r}: there is no such file, and no such command (execute takes "
-                             "a file of operations, or a command with its words)")
+        raise MalformedError(f"{name!r} is neither a file nor a command; execute takes a JSON file "
+                             "with a transaction, or a command with its arguments")
     operations, when = split_document(read_document(name, output.say))
     _tell_names([operations, when], output)
     found = [outcome_object(outcome) for outcome in client.execute(operations, when)]
@@ -80,8 +92,8 @@ def _tell_names(lists: list, output: Output) -> None:
         for field in _NAMED if isinstance(each, dict) else ():
             name = each.get(field)
             if isinstance(name, str) and (describe_name(name) or is_padded(name)):
-                strange = describe_name(name) or "blanks around it"
-                output.say_once(f"{json.dumps(name)} has {strange} in its name")
+                strange = describe_name(name) or "leading or trailing spaces"
+                output.say_once(f"the name {json.dumps(name)} has {strange}")
 
 
 def read_document(name: str, say: Callable[[str], None]) -> object:
@@ -110,5 +122,5 @@ def _read_file(name: str) -> bytes:
     except OSError as error:
         raise MalformedError(str(error.strerror)) from error
     if len(data) > EXECUTE_FILE_BYTES_MAX:
-        raise MalformedError(f"longer than {EXECUTE_FILE_BYTES_MAX} bytes")
+        raise MalformedError(f"larger than the maximum of {EXECUTE_FILE_BYTES_MAX} bytes")
     return data

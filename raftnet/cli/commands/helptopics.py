@@ -10,30 +10,41 @@ from raftnet.cli.editing import completion
 from raftnet.input.suggestions import did_you_mean
 
 COMMANDS = Commands()
-OTHER_WORDS = """\
-other words for:
-  execute enqueue 1                enqueue 1; so with every command
-  queue("1") -> queue("2")         enqueue 1, then enqueue 2; a real arrow does
-                                   as well (a shell needs single quotes around)
-  remove_server_from_list IP PORT  remove IP:PORT
+COMPAT, ALL = "compat", "all"       # topics that are not commands
+_COMPAT_ALIAS = "words"
+_COMPAT_TEXT = """\
+These spellings are accepted for compatibility:
 
-for those who come from zatt:
-  zatt import DIRECTORY            copy what a node of it has kept"""
+  execute enqueue 1                same as `enqueue 1`; works for any command
+  queue("1") -> queue("2")         same as `enqueue 1`, then `enqueue 2`
+  remove_server_from_list IP PORT  same as `remove IP:PORT`
+
+The arrow -> can also be the Unicode arrow (U+2192). In a shell, put single
+quotes around the whole chain of calls.
+
+To migrate from zatt, a replicated dictionary for Python:
+
+  zatt import DIRECTORY            copy a zatt node's data into the cluster
+"""
 PROGRAMS = ("cluster", "node", "web")
 INSTALLED_PROGRAMS = () if raftnet.IS_CHECKOUT else PROGRAMS
 _RUN_PROGRAM = ("import sys; sys.path.append(sys.argv.pop(1)); "
                 "from raftnet.__main__ import main; main()")
 
 COMMANDS.add(
-    "help", (Section.SHELL, 2, "explain a command"), "list the commands, or explain one",
-    argument("topic", metavar="COMMAND", nargs="*", help="for example enqueue, kv put or node"),
+    "help", (Section.SHELL, 2, "show the help for a command"),
+    "Show the help for a command, or list all commands.",
+    argument("topic", metavar="COMMAND", nargs="*", help="a command such as enqueue, kv put or "
+             "node, or compat for alternative spellings (default: list all commands)"),
     at_prompt=False)
 
 
 def explain(parser: argparse.ArgumentParser, topic: list[str]) -> str:
     """Return the help of the command that `topic` names; raise ValueError if there is none."""
-    if topic == ["words"]:
-        return f"{OTHER_WORDS}\n"
+    if topic in ([COMPAT], [_COMPAT_ALIAS]):
+        return _COMPAT_TEXT
+    if topic == [ALL]:
+        return parser.format_help()
     if topic and topic[0] in PROGRAMS:
         return _program_help(topic[0])
     for place, word in enumerate(topic):
@@ -41,11 +52,11 @@ def explain(parser: argparse.ArgumentParser, topic: list[str]) -> str:
         if commands is None:        # the remaining words are arguments
             break
         if word not in commands and place:
-            raise ValueError(f"{word!r} is not a word of {topic[place - 1]}" + (
-                did_you_mean(word, commands) or f"; there are {', '.join(commands)}"))
+            raise ValueError(f"{word!r} is not a subcommand of {topic[place - 1]}" + (
+                did_you_mean(word, commands) or f"; choose from {', '.join(commands)}"))
         if word not in commands:
-            like = did_you_mean(word, [*commands, *PROGRAMS])
-            raise ValueError(f"{word!r} is not a command{like or '; help lists them'}")
+            like = did_you_mean(word, [*commands, *PROGRAMS, COMPAT])
+            raise ValueError(f"{word!r} is not a command{like or '; help lists the commands'}")
         parser = commands[word]
     return parser.format_help().replace("usage:  ", "usage: ", 1)       # the prompt has no name
 

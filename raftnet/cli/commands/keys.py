@@ -25,10 +25,10 @@ from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvIt
 COMMANDS = Commands()
 TIME_WAIT_S = 5.0               # for the time that is left: no more, where nothing can be written
 KEYS_AT_ONCE = 100              # listed: they are written before more are asked for
-_STDIN = "- reads all of stdin, with the newline at its end; after --, it is the text -"
-_KEY = argument("key", metavar="KEY", type=kinds.key, help="1 to 255 bytes")
+_STDIN = "- reads it from stdin, including any final newline (after --, a - is taken literally)"
+_KEY = argument("key", metavar="KEY", type=kinds.key, help="the key, 1 to 255 bytes long")
 _TTL = argument("--ttl", metavar="TIME", type=kinds.ttl, default=0.0,
-                help="the key expires after this time (default: never)")
+                help="time to live: the key expires after this time (default: never)")
 
 
 class _Value(argparse.Action):
@@ -50,17 +50,18 @@ class _Where(argparse.Action):
             namespace.value = values
 
 
-COMMANDS.add("kv", (Section.KEYS, 1, "get put delete list cas"),
-             "the key-value store: kv get, put, delete, list, cas")
+COMMANDS.add("kv", (Section.KEYS, 1, "read and write keys (get, put, delete, list, cas)"),
+             "Read and write keys in the key-value store.",
+             examples=("kv put colour blue", "kv get colour"))
 
 
 @COMMANDS.add(
-    "kv get", None, "print a key's value; exit status 3 where it is absent", _KEY,
-    argument("--verbose", action="store_true", help="print version, time to live that is left, and "
-             "value, a line each, and on stderr the log index of all this, from which watch --from "
-             "goes on without a gap. Of a key that expires, this and --json ask the time, which "
-             "costs an entry in the log"),
-    local_option())
+    "kv get", None, "Print a key's value. Exits with status 3 if the key does not exist.", _KEY,
+    argument("--verbose", action="store_true", help="also print the version and the remaining time "
+             "to live, and print on stderr the log index to pass to watch --from; for a key with a "
+             "time to live, --verbose and --json write a log entry to get the current time"),
+    local_option(),
+    examples=("kv get colour",))
 def get(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print a key's value; with --verbose what else is known of it, too."""
     key = to_bytes(arguments.key)
@@ -82,15 +83,20 @@ def get(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 @COMMANDS.add(
-    "kv put", None, "set a key; prints its new version. With a condition that does not hold: the "
-    "value that it has, and exit status 1", resume_option(), _KEY,
-    argument("value", metavar="VALUE", help=f"may be empty; {_STDIN}"), _TTL,
+    "kv put", None, "Set a key and print its new version. If the condition of --if-absent or "
+    "--if-version does not hold, the command prints the current value and exits with status 1.",
+    resume_option(), _KEY,
+    argument("value", metavar="VALUE", help=f"the value, which may be empty; {_STDIN}"), _TTL,
     one_of(argument("--if-absent", action=_Where, nargs=0, const=ConditionKind.ABSENT,
-                    help="only if the key does not exist"),
+                    help="set the key only if it does not exist"),
            argument("--if-version", metavar="N", action=_Where, const=ConditionKind.VERSION,
                     type=kinds.number,
-                    help="only if it has this version (0: if the key does not exist)")),
-    takes_text=True, creates_names=True)
+                    help="set the key only if it has this version (0: only if it does not exist); "
+                    "cannot be combined with --if-absent")),
+    takes_text=True, creates_names=True,
+    examples=("kv put colour blue",
+              "kv put session/42 active --ttl 1h --if-absent",
+              "kv put config - < config.json"))
 def put(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Set a key; prints its new version."""
     value, condition = value_given(arguments.value), condition_given(arguments)
@@ -99,13 +105,16 @@ def put(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 @COMMANDS.add(
-    "kv delete", None, "remove a key; prints the version of the deletion; exit status 3 where it "
-    "is absent. With a condition that does not hold: the value that it has, and exit status 1",
+    "kv delete", None, "Delete a key and print the version of the deletion. Exits with status 3 if "
+    "the key does not exist. If the condition of --if-value or --if-version does not hold, the "
+    "command prints the current value and exits with status 1.",
     resume_option(), _KEY,
     one_of(argument("--if-value", metavar="V", action=_Where, const=ConditionKind.EQUALS,
-                    help=f"only if it has this value; {_STDIN}"),
+                    help=f"delete the key only if it has this value; {_STDIN}"),
            argument("--if-version", metavar="N", action=_Where, const=ConditionKind.VERSION,
-                    type=kinds.positive, help="only if it has this version")))
+                    type=kinds.positive, help="delete the key only if it has this version; cannot "
+                    "be combined with --if-value")),
+    examples=("kv delete colour", "kv delete colour --if-value blue"))
 def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Remove a key; prints the version of the deletion."""
     condition = condition_given(arguments)
@@ -113,12 +122,15 @@ def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int
 
 
 @COMMANDS.add(
-    "kv list", None, "print key, tab, value of all keys that begin with PREFIX, in byte order; "
-    "exit status 3 where there are none",
-    argument("prefix", metavar="PREFIX", nargs="?", default="", help="default: all"),
-    argument("--verbose", action="store_true", help="print on stderr the log index from which "
-             "watch --from goes on without a gap; with --json: an object of index and keys"),
-    local_option())
+    "kv list", None, "List keys and their values. Each line has a key, a tab and the value, and "
+    "the keys are sorted in byte order. Exits with status 3 if no key matches.",
+    argument("prefix", metavar="PREFIX", nargs="?", default="",
+             help="list only the keys that start with this prefix (default: all keys)"),
+    argument("--verbose", action="store_true", help='print on stderr the log index to pass to '
+             'watch --from, so that no change is missed; with --json, print an object with "index" '
+             'and "keys"'),
+    local_option(),
+    examples=("kv list", "kv list session/"))
 def list_keys(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print keys and values in byte order."""
     items = client.kv_list(to_bytes(arguments.prefix), arguments.local)
@@ -140,13 +152,15 @@ def list_keys(client: Client, arguments: argparse.Namespace, output: Output) -> 
 
 
 @COMMANDS.add(
-    "kv cas", None, "set a key to NEW where its value is OLD; prints its new version, or, with "
-    "exit status 1, the value that it has instead", resume_option(), _KEY,
+    "kv cas", None, "Set a key to NEW if its value is OLD (compare-and-swap). Prints the new "
+    "version. If the key has a different value, the command prints that value and exits with "
+    "status 1.", resume_option(), _KEY,
     argument("old", metavar="OLD", action=_Value,
              help=f"the value that the key must have now; {_STDIN}"),
     argument("new", metavar="NEW", action=_Value,
-             help="the new value; - reads it from stdin, unless OLD does"),
-    _TTL, takes_text=True, creates_names=True)
+             help="the new value; - reads it from stdin, unless OLD is also -"),
+    _TTL, takes_text=True, creates_names=True,
+    examples=("kv cas colour blue red",))
 def cas(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Set a key that has a certain value; where it has another, print that one."""
     if means_stdin(arguments.old) and means_stdin(arguments.new):
@@ -223,5 +237,5 @@ def _time_left_ms(client: Client, key: bytes, found: KvItem, local: str | None,
     try:
         return client.kv_time_left_ms(key, found, TIME_WAIT_S)
     except (RefusedError, NoAnswerError) as error:
-        output.say(f"the time that is left is not known: {error}")
+        output.say(f"cannot determine the remaining time to live: {error}")
         return None

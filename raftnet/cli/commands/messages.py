@@ -26,45 +26,54 @@ COMMANDS = Commands()
 REQUEST_MESSAGES_MAX = 1_000
 REQUEST_MESSAGE_BYTES_MAX = 256 * 1024
 _RECEIPTS = argument("receipt", metavar="RECEIPT", nargs="+", type=kinds.receipt,
-                     help="ID:DELIVERY, as dequeue --lease printed it")
+                     help="a receipt (ID:DELIVERY), as printed by dequeue --lease")
 
 
 @COMMANDS.add(
-    "enqueue", (Section.MESSAGES, 1, "append messages"),
-    "append messages to a queue; prints a message id a line", QUEUE,
-    argument("message", metavar="MESSAGE", nargs="+", help="a message; a single - reads a message "
-             "per line of stdin. Behind -- every word is a message, whatever it begins with"),
-    argument("--raw", action="store_true", help="with -: keep every byte between two line feeds. "
-             "Without it, Windows line ends, a byte-order mark and UTF-16 give the same messages "
-             "as a clean file"),
+    "enqueue", (Section.MESSAGES, 1, "add messages to a queue"),
+    "Add messages to the end of a queue. Prints the id of each message, one per line.", QUEUE,
+    argument("message", metavar="MESSAGE", nargs="+", help="the text of a message, or a single - "
+             "to read one message per line from stdin; every argument after -- is a message, even "
+             "if it starts with -"),
+    argument("--raw", action="store_true", help="when reading stdin, keep each line byte for byte "
+             "(default: convert UTF-16 to UTF-8, and remove Windows line endings and a byte-order "
+             "mark)"),
     argument("--priority", metavar="0..7", type=kinds.priority, default=0,
-             help="higher ones are delivered first (default: 0)"),
+             help="messages with a higher priority are delivered first (default: 0)"),
     argument("--delay", metavar="TIME", type=kinds.delay, default=0.0,
-             help="deliver it so much later at the earliest"),
+             help="do not deliver the messages until this time has passed (default: no delay)"),
     argument("--ttl", metavar="TIME", type=kinds.ttl, default=0.0,
-             help="drop it if nobody takes it within this time of being ready (with --delay: after "
-             "the delay). Default: 0, which means the queue's setting"),
-    argument("--dedup", metavar="ID", type=kinds.dedup_id, help="an id of yours: the same one again"
-             " within the queue's window adds nothing, and prints the id of the earlier message"),
-    resume_option(lineplace.resumed, "; with -, the same input"),
-    takes_text=True, creates_names=True, stray_word="message")
+             help="time to live: a message expires if it is not dequeued within this time, counted "
+             "from the end of any --delay (default: 0, which uses the queue's ttl setting)"),
+    argument("--dedup", metavar="ID", type=kinds.dedup_id, help="deduplication id; if the same id "
+             "was used within the queue's dedup-window, add nothing and print the id of the "
+             "earlier message"),
+    resume_option(lineplace.resumed, "; when reading stdin, also pass the same input"),
+    takes_text=True, creates_names=True, stray_word="message",
+    examples=("enqueue -q jobs 'send mail'",
+              "enqueue -q jobs --delay 10m --priority 7 reminder",
+              "enqueue -q jobs - < jobs.txt"))
 def enqueue(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Messages from the arguments, or with `-` from stdin."""
     queue = client.queue(arguments.queue)
     if any(map(means_stdin, arguments.message)):
         if len(arguments.message) > 1:
             raise MalformedError("- reads messages from stdin and must be the only argument; to "
-                                 "send the text -, put it after --: enqueue -- - ...")
+                                 "send - as a message, put it after --: enqueue -- - ...")
         if isinstance(arguments.resume, tuple):
-            raise MalformedError("that --resume is of messages that were arguments, not -")
+            raise MalformedError("this --resume token is for messages that were passed as "
+                                 "arguments; pass the same messages instead of -")
         if arguments.dedup is not None:
-            raise MalformedError("--dedup needs its message as an argument, not -")
+            raise MalformedError("--dedup does not work with stdin (-); pass the message as an "
+                                 "argument")
         from raftnet.cli.lines.lineactions import enqueue_lines     # slow to load
         return enqueue_lines(client, arguments, output)
     if isinstance(arguments.resume, lineplace.LinePlace):
-        raise MalformedError("that --resume is of lines: give - and the same input")
+        raise MalformedError("this --resume token is for messages that were read from stdin; pass "
+                             "- and the same input")
     if arguments.dedup is not None and len(arguments.message) > 1:
-        raise MalformedError("--dedup is for one message: enqueue them one by one")
+        raise MalformedError("--dedup applies to a single message; enqueue the messages one at a "
+                             "time")
     requests = _cut([message_data(to_bytes(message)) for message in arguments.message])
     options = (arguments.priority, arguments.delay, arguments.ttl,
                None if arguments.dedup is None else [arguments.dedup])
@@ -83,7 +92,8 @@ def enqueue(client: Client, arguments: argparse.Namespace, output: Output) -> in
     if output.as_json:
         output.document(enqueued_object(found, duplicates))
     elif duplicates:
-        output.say("nothing was added: that id was enqueued before, as the message printed")
+        output.say("duplicate --dedup id, so nothing was added; the printed id belongs to the "
+                   "earlier message")
     return DONE
 
 
@@ -111,34 +121,39 @@ def _resumed_place(resume: tuple[bytes, int, int | None], commands: list[bytes])
         if sequence - 1 in places:      # always, unless it was the prompt, whose session goes on
             places = [sequence - 1]
     if len(places) != 1:
-        raise MalformedError(f"--resume: none of the {len(commands)} requests of these messages is "
-                             "the earlier one: give the same arguments as before")
+        raise MalformedError("--resume: the token does not match these messages; pass the same "
+                             "arguments as before")
     return places[0]
 
 
 @COMMANDS.add(
-    "dequeue", (Section.MESSAGES, 2, "take the first messages"),
-    "take messages from the head of a queue; prints a message a line, with --lease: receipt, tab, "
-    "message", QUEUE,
+    "dequeue", (Section.MESSAGES, 2, "receive messages, with or without a lease"),
+    "Remove messages from the head of a queue and print them, one per line. With --lease, each "
+    "line has a receipt, a tab and the message. Exits with status 3 if no message is ready.", QUEUE,
     argument("--wait", metavar="TIME", type=kinds.wait, default=0.0,
-             help="wait up to so long for a first message. Consumers are served in the order in "
-             "which they began to wait; after each hour a wait begins again, at the end"),
-    argument("--lease", metavar="TIME", type=kinds.lease, help="lease them for so long: a message "
-             "that is not acknowledged (ack) by then returns to its old place, and is delivered "
-             "again"),
+             help="if no message is ready, wait up to this long for one (default: do not wait); "
+             "waiting consumers are served in order of arrival, and a consumer moves to the back "
+             "of the line after each hour"),
+    argument("--lease", metavar="TIME", type=kinds.lease, help="lease the messages for this long "
+             "(a visibility timeout) instead of removing them; a message that is not acknowledged "
+             "in time returns to its position in the queue and is redelivered"),
     argument("--consumer", metavar="NAME",
-             help="with --lease: the name that leases and histories show (default: host:pid)"),
+             help="with --lease, the consumer name that the leases and inspect commands show "
+             "(default: host:pid)"),
     argument("-n", dest="count", metavar="COUNT", type=kinds.taken_count, default=Unsaid(1),
-             help="at most this many messages, or all (default: 1; with --follow: no end)"),
-    argument("--follow", action="store_true", help="go on with those that come later, until "
-             "Ctrl-C, or none came for S seconds where --wait S is given"),
-    resume_option(), stray_word="count", dead_letter_hint=(NOTHING_THERE,), is_polled=True)
+             help='maximum number of messages, or "all" (default: 1; unlimited with --follow)'),
+    argument("--follow", action="store_true", help="keep printing messages as they arrive, until "
+             "Ctrl-C; with --wait, stop when no message has arrived for that long"),
+    resume_option(), stray_word="count", dead_letter_hint=(NOTHING_THERE,), is_polled=True,
+    examples=("dequeue -q jobs",
+              "dequeue -q jobs --lease 30s --wait 10s",
+              "dequeue -q jobs --follow"))
 def dequeue(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Take messages from the head, with --lease for a time."""
     if arguments.follow:
         if arguments.lease is not None:
-            raise MalformedError("--follow takes messages for good: leave out --lease, or lease "
-                                 "them one after the other")
+            raise MalformedError("--follow removes messages permanently, so it cannot be combined "
+                                 "with --lease; omit one of the two options")
         return Following(client, arguments, output).run()
     if arguments.lease is not None:
         pieces = client.queue(arguments.queue).lease_pieces(
@@ -175,7 +190,8 @@ def tell_taken(client: Client, pieces: Iterator[list], arguments: argparse.Names
         if told:
             if output.as_json:
                 listed.end()        # what was taken must be readable
-            error.args = (f"{told} messages were taken and printed; of the others: {error}",)
+            error.args = (f"{told} messages were dequeued and printed, then the next request "
+                          f"failed: {error}",)
         raise
     output.resumed_with = asked_with        # there was none
     if output.as_json:
@@ -187,11 +203,13 @@ def tell_taken(client: Client, pieces: Iterator[list], arguments: argparse.Names
 
 
 @COMMANDS.add(
-    "peek", (Section.MESSAGES, 3, "look at the first ones"),
-    "show the first messages of a queue that are ready, and leave them there", QUEUE,
+    "peek", (Section.MESSAGES, 3, "show messages without removing them"),
+    "Print the first ready messages of a queue without removing them. Exits with status 3 if no "
+    "message is ready.", QUEUE,
     argument("-n", dest="count", metavar="COUNT", type=kinds.message_count, default=1,
-             help="at most this many messages (default: 1)"),
-    local_option(), stray_word="count", dead_letter_hint=(NOTHING_THERE,))
+             help="maximum number of messages (default: 1)"),
+    local_option(), stray_word="count", dead_letter_hint=(NOTHING_THERE,),
+    examples=("peek -q jobs -n 10",))
 def peek(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Show the first messages."""
     messages = client.queue(arguments.queue).peek(arguments.count, arguments.local)
@@ -204,9 +222,11 @@ def peek(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 @COMMANDS.add(
-    "ack", (Section.MESSAGES, 4, "leased ones are done"),
-    "acknowledge leased messages, which removes them for good; prints what was done, a line each. "
-    "Exit status 1 where a receipt is stale: that lease has ended", _RECEIPTS, resume_option())
+    "ack", (Section.MESSAGES, 4, "acknowledge leased messages"),
+    "Acknowledge leased messages, which removes them permanently. Prints the outcome for each "
+    "receipt. Exits with status 1 if a receipt is stale, for example because its lease has "
+    "expired.", _RECEIPTS, resume_option(),
+    examples=("ack 3:1", "ack 3:1 4:2"))
 def ack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """The messages are done with."""
     check_receipt_count(len(arguments.receipt))
@@ -214,17 +234,21 @@ def ack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 @COMMANDS.add(
-    "nack", (Section.MESSAGES, 5, "give leased ones back"),
-    "give leased messages back: at once to their old place, or later to the tail, with --delay or "
-    "--backoff; at the queue's delivery limit, to the dead letters. Exit status 1 where a receipt "
-    "is stale",
+    "nack", (Section.MESSAGES, 5, "return leased messages to the queue for a retry"),
+    "Return leased messages to their queue, so that they are redelivered. By default, a message "
+    "returns to its original position immediately. A message that has reached the queue's "
+    "delivery-limit moves to the dead-letter queue instead. Exits with status 1 if a receipt is "
+    "stale, for example because its lease has expired.",
     one_of(argument("--delay", metavar="TIME", type=kinds.delay, default=0.0,
-                    help="to the tail, so much later (default: 0, at once and to their old place)"),
-           argument("--backoff", action="store_true", help="to the tail, after the queue's "
-                    "back-off, which doubles with every delivery")),
+                    help="return the messages to the end of the queue after this delay (default: "
+                    "0, which returns them to their original position immediately)"),
+           argument("--backoff", action="store_true", help="return the messages to the end of the "
+                    "queue after the queue's backoff delay, which doubles with each delivery; "
+                    "cannot be combined with --delay")),
     argument("--reason", metavar="TEXT", type=kinds.reason, default="",
-             help="what its history shows, cut where it has more than 255 bytes"),
-    _RECEIPTS, resume_option())
+             help="reason to record in each message's history, truncated to 255 bytes"),
+    _RECEIPTS, resume_option(),
+    examples=("nack 3:1", "nack --backoff --reason 'connection refused' 3:1"))
 def nack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """The messages are to be delivered again."""
     check_receipt_count(len(arguments.receipt))
@@ -234,10 +258,13 @@ def nack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 @COMMANDS.add(
-    "extend", (Section.MESSAGES, 6, "make leases end later"),
-    "make leases end so long from now. Exit status 1 where a receipt is stale",
-    argument("--lease", metavar="TIME", type=kinds.lease, required=True, help="from now"),
-    _RECEIPTS, resume_option())
+    "extend", (Section.MESSAGES, 6, "extend leases"),
+    "Extend the leases of messages in flight. Exits with status 1 if a receipt is stale, for "
+    "example because its lease has expired.",
+    argument("--lease", metavar="TIME", type=kinds.lease, required=True,
+             help="new duration of the leases, counted from now"),
+    _RECEIPTS, resume_option(),
+    examples=("extend --lease 5m 3:1",))
 def extend(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """The leases are to end later."""
     check_receipt_count(len(arguments.receipt))
@@ -255,5 +282,5 @@ def _tell(arguments: argparse.Namespace, outcomes: list[Outcome], done: str,
     stale = outcomes.count(Outcome.STALE)
     if stale:
         output.say(f"{stale} of {len(told)} receipts {'is' if stale == 1 else 'are'} stale: "
-                   f"{STALE_MEANING}; take a longer lease, or extend it in time")
+                   f"{STALE_MEANING}; use a longer lease, or extend it before it expires")
     return REFUSED if stale else DONE

@@ -26,21 +26,23 @@ COMMANDS = Commands()
 SETTING_OPTIONS = {name: name.replace("_", "-") for name in NAMES}
 # A command that changes or removes a whole queue has no default queue.
 _QUEUE_NEEDED = argument("-q", "--queue", metavar="QUEUE", type=kinds.queue, required=True,
-                         help="name of the queue")
+                         help="queue name")
 _LOCAL_WITH_TIME = local_option(
-    more=". Its time is that of the entry at that index, and stands still while nothing is written "
-    "(without --local, the question is an entry itself)")
+    more="; times are relative to that log entry, so they do not advance while nothing is written "
+    "(without --local, this command writes a log entry to get the current time)")
 
 
-def _shown_count(default: int) -> Argument:
+def _shown_count(noun: str, default: int) -> Argument:
     return argument("-n", dest="count", metavar="COUNT", type=kinds.shown_count, default=default,
-                    help=f"at most this many (default: {default})")
+                    help=f"maximum number of {noun} (default: {default})")
 
 
 @COMMANDS.add(
-    "size", (Section.QUEUES, 2, "count ready messages"),
-    "print how many messages of a queue are ready", QUEUE, local_option(),
-    stray_word="queue", dead_letter_hint=(DONE,), is_polled=True)
+    "size", (Section.QUEUES, 2, "count the messages that are ready for delivery"),
+    "Print the number of ready messages in a queue. Delayed and leased messages are not counted.",
+    QUEUE, local_option(),
+    stray_word="queue", dead_letter_hint=(DONE,), is_polled=True,
+    examples=("size -q jobs",))
 def size(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Count the messages."""
     found = client.queue(arguments.queue).size(arguments.local)
@@ -54,8 +56,9 @@ def size(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 @COMMANDS.add(
     "queues", (Section.QUEUES, 1, "list the queues"),
-    "print the queues that hold messages (ready, delayed or leased) or were configured, and how "
-    "many messages are ready", local_option())
+    "List the queues, each with its number of ready messages. A queue is listed if it has been "
+    "configured or contains messages (ready, delayed or leased).", local_option(),
+    examples=("queues", "queues --json"))
 def queues(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """List the queues that hold messages."""
     found = client.queues(arguments.local)
@@ -68,9 +71,12 @@ def queues(client: Client, arguments: argparse.Namespace, output: Output) -> int
 
 
 @COMMANDS.add(
-    "describe", (Section.QUEUES, 3, "all counts and settings"),
-    "print what a queue holds (ready, delayed, leased, waiting consumers) and its settings",
-    QUEUE, local_option(), stray_word="queue", dead_letter_hint=(DONE,))
+    "describe", (Section.QUEUES, 3, "show a queue's message counts and settings"),
+    "Show a queue's counts and settings. The counts cover ready, delayed and leased messages, and "
+    "waiting consumers. Durations and sizes have units on a terminal; piped output has plain "
+    "seconds and bytes.",
+    QUEUE, local_option(), stray_word="queue", dead_letter_hint=(DONE,),
+    examples=("describe -q jobs",))
 def describe(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print what a queue holds, and its settings."""
     found = client.queue(arguments.queue).describe(arguments.local)
@@ -78,15 +84,17 @@ def describe(client: Client, arguments: argparse.Namespace, output: Output) -> i
     if output.as_json:
         output.document(description_object(arguments.queue, found))
         return DONE
-    output.rows(description_rows(arguments.queue, found))
+    output.rows(description_rows(arguments.queue, found, readable=output.for_people))
     return DONE
 
 
 @COMMANDS.add(
-    "leases", (Section.QUEUES, 5, "who has which message"),
-    "print the oldest deliveries under way: receipt, when it ends, when it was taken, which "
-    "delivery it is, consumer", QUEUE, _shown_count(100), _LOCAL_WITH_TIME,
-    stray_word="queue", dead_letter_hint=(NOTHING_THERE,))
+    "leases", (Section.QUEUES, 5, "list leased messages and their consumers"),
+    "List the leased (in-flight) messages of a queue, oldest lease first. Each line shows the "
+    "receipt, the time until the lease expires, the age of the lease, the delivery count and the "
+    "consumer.", QUEUE, _shown_count("leases", 100), _LOCAL_WITH_TIME,
+    stray_word="queue", dead_letter_hint=(NOTHING_THERE,),
+    examples=("leases -q jobs",))
 def leases(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the oldest deliveries under way."""
     now_ms, found = client.queue(arguments.queue).leases(arguments.count, arguments.local)
@@ -102,11 +110,13 @@ def leases(client: Client, arguments: argparse.Namespace, output: Output) -> int
 
 
 @COMMANDS.add(
-    "inspect", (Section.QUEUES, 6, "histories, dead letters"),
-    "print the first messages that are ready, with priority, deliveries and origin, and under each "
-    "its history, as dead letters have one", QUEUE, _shown_count(10),
-    argument("--sent", action="store_true", help="also when each was sent"),
-    _LOCAL_WITH_TIME, stray_word="queue", dead_letter_hint=(DONE, NOTHING_THERE))
+    "inspect", (Section.QUEUES, 6, "show messages with their delivery history"),
+    "Show the first ready messages of a queue in detail. Each message is printed with its id, "
+    "priority, delivery count and original queue, followed by its delivery history. Use this "
+    "command to see why messages are in a dead-letter queue.", QUEUE, _shown_count("messages", 10),
+    argument("--sent", action="store_true", help="also show when each message was enqueued"),
+    _LOCAL_WITH_TIME, stray_word="queue", dead_letter_hint=(DONE, NOTHING_THERE),
+    examples=("inspect -q jobs.dead",))
 def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the first messages with what is known of them, their history in lines under them."""
     now_ms, found = client.queue(arguments.queue).inspect(arguments.count, arguments.local)
@@ -143,36 +153,45 @@ def _event_line(event: Event, now_ms: int) -> bytes:
 
 
 @COMMANDS.add(
-    "configure", (Section.QUEUES, 4, "change settings"),
-    "change the settings that are given, and print them; without options, print all settings of "
-    "the queue", _QUEUE_NEEDED,
+    "configure", (Section.QUEUES, 4, "change a queue's settings"),
+    "Change a queue's settings and print the new values. Settings that you omit keep their values. "
+    "If you pass no settings, the command prints all of them. The defaults below apply to a queue "
+    "that has not been configured.", _QUEUE_NEEDED,
     argument("--dead-letter", metavar="QUEUE",
-             help='where its dead letters go ("": to QUEUE.dead)'),
-    argument("--delivery-limit", metavar="N", type=kinds.number, help="after this many deliveries "
-             "a message that comes back is a dead letter (0: never; default: 20)"),
-    argument("--ttl", metavar="TIME", type=kinds.ttl, help="drop messages that stay ready for this "
-             "long, or send them to the queue that --dead-letter names (0: never)"),
+             help="name of the dead-letter queue; \"\" restores the default (default: this queue's "
+             "name followed by .dead)"),
+    argument("--delivery-limit", metavar="N", type=kinds.number, help="maximum number of "
+             "deliveries of a message; if the last one fails, the message moves to the dead-letter "
+             "queue (0: unlimited; default: 20)"),
+    argument("--ttl", metavar="TIME", type=kinds.ttl, help="time to live of messages that are "
+             "enqueued without their own --ttl; see also --expired (default: 0, never expire)"),
     argument("--max-messages", metavar="N", type=kinds.number,
-             help="it holds no more (0: any number)"),
+             help="maximum queue length, including leased and delayed messages (default: 0, "
+             "unlimited)"),
     argument("--max-bytes", metavar="SIZE", type=kinds.size,
-             help="it holds no more (0: any number)"),
-    argument("--overflow", type=str.lower, choices=WORDS["overflow"], help="when the queue is "
-             "full: refuse new messages (the default), or send the oldest to the dead letters"),
+             help="maximum total size of the queue's messages (default: 0, unlimited)"),
+    argument("--overflow", type=str.lower, choices=WORDS["overflow"], help="action when the queue "
+             "is full: refuse new messages, or move the oldest messages to the dead-letter queue "
+             "(default: refuse)"),
     argument("--dedup-window", metavar="TIME", type=kinds.ttl,
-             help="how long ids of enqueue --dedup are remembered (0: not at all; default: 5m)"),
-    argument("--backoff", metavar="TIME", type=kinds.delay, help="delay of nack --backoff after "
-             "the first delivery, doubling with each (default: 1s)"),
+             help="how long the ids of enqueue --dedup are remembered (0: no deduplication; "
+             "default: 5m)"),
+    argument("--backoff", metavar="TIME", type=kinds.delay, help="retry delay of nack --backoff "
+             "after the first delivery; it doubles with each further delivery (default: 1s)"),
     argument("--backoff-max", metavar="TIME", type=kinds.delay,
-             help="and no longer than this (default: 10m)"),
-    argument("--expired", type=str.lower, choices=WORDS["expired"], help="messages whose time to "
-             "live ends: send them to the queue that --dead-letter names (the default), or drop "
-             "them"),
-    resume_option(), creates_names=True)
+             help="maximum retry delay of nack --backoff (default: 10m)"),
+    argument("--expired", type=str.lower, choices=WORDS["expired"], help="action when a message "
+             "expires: dead-letter moves it to the queue set with --dead-letter, or drops it if "
+             "none is set; drop always drops it (default: dead-letter)"),
+    resume_option(), creates_names=True,
+    examples=("configure -q jobs --delivery-limit 5 --ttl 1h",
+              "configure -q jobs --max-messages 10000 --max-bytes 64M",
+              "configure -q jobs"))
 def configure(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Change settings; without any, print them."""
     settings = settings_given(arguments)
     if arguments.resume is not None and not settings:
-        raise MalformedError("--resume needs the settings that were to be changed")
+        raise MalformedError("--resume needs the same settings as the interrupted command")
     queue = client.queue(arguments.queue)
     if settings:
         queue.configure(**settings)
@@ -183,7 +202,7 @@ def configure(client: Client, arguments: argparse.Namespace, output: Output) -> 
     if output.as_json:
         output.document(settings_object(found, arguments.queue))
     else:
-        output.rows(setting_rows(found, arguments.queue))
+        output.rows(setting_rows(found, arguments.queue, readable=output.for_people))
     return DONE
 
 
@@ -195,9 +214,9 @@ def _warn_of_no_dead_letters(queue: Queue, given: dict, output: Output) -> None:
     if not useless or given.get("dead_letter") or default_dead_letter(to_bytes(queue.name)):
         return
     if "dead_letter" in given or not queue.describe().settings[Setting.DEAD_LETTER]:
-        output.say(f"this queue has no dead-letter queue, as its name ends in .dead or has no room "
-                   f"for that ending: {' and '.join(useless)} without effect until --dead-letter "
-                   "names one")
+        output.say(f"{' and '.join(useless)} will have no effect until you set --dead-letter: this "
+                   "queue has no default dead-letter queue, because its name ends in .dead or is "
+                   "too long to add .dead")
 
 
 def settings_given(arguments: argparse.Namespace) -> dict:
@@ -211,12 +230,14 @@ def settings_given(arguments: argparse.Namespace) -> dict:
 
 
 @COMMANDS.add(
-    "purge", (Section.QUEUES, 8, "remove all messages"),
-    "remove all messages of a queue that nobody holds under a lease; prints how many",
+    "purge", (Section.QUEUES, 8, "remove all messages from a queue"),
+    "Remove all messages from a queue, except leased messages. Prints the number of messages "
+    "removed. Exits with status 3 if there were none.",
     _QUEUE_NEEDED,
-    argument("--leased", action="store_true", help="also those that somebody holds: their receipts "
-             "are stale then, and the queue is empty"),
-    resume_option(), dead_letter_hint=(NOTHING_THERE,))
+    argument("--leased", action="store_true", help="also remove leased messages, which leaves the "
+             "queue empty; their receipts become stale"),
+    resume_option(), dead_letter_hint=(NOTHING_THERE,),
+    examples=("purge -q jobs",))
 def purge(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Remove what nobody holds under a lease, or everything."""
     removed = client.queue(arguments.queue).purge(arguments.leased)
@@ -224,9 +245,11 @@ def purge(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 @COMMANDS.add(
-    "delete", (Section.QUEUES, 9, "forget an empty queue"),
-    "forget an empty queue's settings. Exit status 1 while it holds messages or consumers wait, 3 "
-    "where there is none", _QUEUE_NEEDED, resume_option())
+    "delete", (Section.QUEUES, 9, "delete an empty queue"),
+    "Delete an empty queue and its settings. Exits with status 1 if the queue contains messages or "
+    "has waiting consumers, and with status 3 if it does not exist.", _QUEUE_NEEDED,
+    resume_option(),
+    examples=("delete -q jobs",))
 def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Forget an empty queue."""
     found = client.queue(arguments.queue).delete()
@@ -236,24 +259,29 @@ def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int
 
 
 @COMMANDS.add(
-    "redrive", (Section.QUEUES, 7, "send dead letters back"),
-    "send the messages of a dead-letter queue back to where they came from, to the tail; prints "
-    "how many. Messages that came from no other queue stay", _QUEUE_NEEDED,
+    "redrive", (Section.QUEUES, 7, "move dead letters back to their original queues"),
+    "Move the messages in a dead-letter queue back to their original queues. Each message goes to "
+    "the end of its queue. Messages that did not come from another queue are not moved. Prints the "
+    "number of messages moved.", _QUEUE_NEEDED,
     argument("--to", metavar="QUEUE", default="",
-             help="to this queue instead, also messages that came from no other queue"),
+             help="move the messages to this queue instead, including messages that did not come "
+             "from another queue"),
     one_of(argument("-n", dest="count", metavar="COUNT", type=kinds.positive,
-                    help="only the first COUNT (default: all)"),
+                    help="move only the first COUNT messages (default: all)"),
            argument("--id", dest="ids", metavar="ID", nargs="+", type=kinds.positive,
-                    help="only the messages with these ids, as inspect shows them")),
-    resume_option(), dead_letter_hint=(NOTHING_THERE,))
+                    help="move only the messages with these ids, as shown by inspect; cannot be "
+                    "combined with -n")),
+    resume_option(), dead_letter_hint=(NOTHING_THERE,),
+    examples=("redrive -q jobs.dead", "redrive -q jobs.dead --id 4 7"))
 def redrive(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Send dead letters back."""
     ids = arguments.ids and list(dict.fromkeys(arguments.ids))
     moved = client.queue(arguments.queue).redrive(arguments.to, arguments.count, ids)
     if ids and moved < len(ids):
-        output.say(f"{len(ids) - moved} of {len(ids)} messages were not moved: they are not ready "
-                   "in this queue" + ("" if arguments.to else ", or are no dead letters, which "
-                                      "only --to QUEUE moves"))
+        output.say(f"{len(ids) - moved} of {len(ids)} messages were not moved: they are not among "
+                   "this queue's ready messages" + ("" if arguments.to else ", or they are not "
+                                                    "dead letters (use --to QUEUE to move such "
+                                                    "messages)"))
     elif not ids and not arguments.to and moved.in_vain:
         output.say(_stay_text(moved))
     return _count("moved", moved, output, {"left": moved.left})
@@ -262,13 +290,12 @@ def redrive(client: Client, arguments: argparse.Namespace, output: Output) -> in
 def _stay_text(moved: Moved) -> str:
     """Why a redrive moved no more."""
     if moved.in_vain == moved.left:
-        return (f"the messages that are left ({moved.left}) came from no other queue, and are no "
-                "dead letters to be sent back; --to QUEUE moves them there")
+        return (f"the remaining messages ({moved.left}) are not dead letters, so they have no "
+                "original queue; use --to QUEUE to move them")
     further = "" if moved.in_vain == MachineConfig().purge_count_max else \
-        "without -n, or with a larger one, more are looked at; "
-    return (f"there is no dead letter among the first {moved.in_vain} of {moved.left} messages, "
-            f"and those behind were not looked at: {further}--to QUEUE moves all messages there, "
-            "dead letters or not")
+        "omit or increase -n to check more, or "
+    return (f"the first {moved.in_vain} of {moved.left} messages are not dead letters, and the "
+            f"rest were not checked; {further}use --to QUEUE to move messages of any kind")
 
 
 def _count(word: str, count: int, output: Output, more: dict | None = None) -> int:

@@ -14,18 +14,21 @@ from raftnet.report.jsonforms import text_object
 from raftnet.wire.describevalues import describe_name
 
 COMMANDS = Commands()
-_NAME = argument("name", metavar="TOKEN_NAME", help="as `token list` shows it")
+_NAME = argument("name", metavar="TOKEN_NAME", help="the token's name, as shown by `token list`")
 
-COMMANDS.add("secret", (Section.CLUSTER, 8, "create a secret file"),
-             "create the secret file of a cluster: secret new FILE", at_prompt=False)
+COMMANDS.add("secret", (Section.CLUSTER, 8, "create the secret file that secures a cluster"),
+             "Create the secret file that secures a cluster.", at_prompt=False,
+             examples=("secret new cluster.secret",))
 
 
 @COMMANDS.add(
-    "secret new", None, "create a secret file with the program openssl; no node is contacted. Copy "
-    "the file to each node's machine, and start the nodes with --secret FILE. Whoever can read it "
-    "has all rights in the cluster",
-    argument("file", metavar="FILE", type=kinds.secret_file, help="must not exist"),
-    at_prompt=False, needs_cluster=False, shows_progress=False)
+    "secret new", None, "Create a new secret file. This command needs the openssl program, and "
+    "does not contact any node. Copy the file to each node's machine, and start the nodes with "
+    "--secret FILE. Anyone who can read the file has full access to the cluster.",
+    argument("file", metavar="FILE", type=kinds.secret_file,
+             help="the file to create; it must not exist yet"),
+    at_prompt=False, needs_cluster=False, shows_progress=False,
+    examples=("secret new cluster.secret",))
 def new_secret(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Write a new secret file."""
     from raftnet.security.generating import create_secret  # slow to load, seldom needed
@@ -38,21 +41,28 @@ def new_secret(client: Client, arguments: argparse.Namespace, output: Output) ->
     return DONE
 
 
-COMMANDS.add("token", (Section.CLUSTER, 9, "create list url revoke"),
-             "manage the tokens with which programs connect to a secured cluster")
+COMMANDS.add("token", (Section.CLUSTER, 9, "manage access tokens (create, list, url, revoke)"),
+             "Manage the access tokens that programs use to connect to a secured cluster.",
+             examples=("token create shop --secret cluster.secret",
+                       "token list --secret cluster.secret"))
 
 
 @COMMANDS.add(
-    "token create", None, "create a token and print its URL, for RAFTNET_URL or -s; needs --secret",
-    argument("name", metavar="NEW_NAME", help="up to 63 of a-z, 0-9, _ and -"),
+    "token create", None, "Create a token and print its URL. Clients use the URL in RAFTNET_URL or "
+    "with -s. This command needs --secret.",
+    argument("name", metavar="NEW_NAME",
+             help="a name for the token: up to 63 characters from a-z, 0-9, _ and -"),
     argument("--role", metavar="ROLE", choices=("read", "write", "admin"), default="write",
-             help="read; write, which also changes queues and keys; or admin, which also changes "
-             "members, takes backups, and lists and revokes tokens (default: write)"),
+             help="read, write or admin; write can also change queues and keys; admin can also "
+             "change the membership, take backups, and list and revoke tokens (default: write)"),
     argument("--prefix", metavar="TEXT", default="", help="allow only the queues, keys and locks "
-             "whose names begin with this text; not for admin (default: all)"),
+             "whose names start with this text; not available for the admin role (default: all "
+             "names)"),
     argument("--expires", metavar="TIME", type=kinds.duration,
-             help="lifetime, as 12h or 90d (default: never expires)"),
-    resume_option())
+             help="the token's lifetime, such as 12h or 90d (default: never expires)"),
+    resume_option(),
+    examples=("token create shop --prefix shop. --secret cluster.secret",
+              "token create audit --role read --secret cluster.secret"))
 def create_token(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Create a token and print its URL."""
     _check_secret(client)
@@ -61,7 +71,9 @@ def create_token(client: Client, arguments: argparse.Namespace, output: Output) 
 
 
 @COMMANDS.add("token list", None,
-              "print each token's name, role, prefix and expiry (UTC); needs the role admin")
+              "List each token's name, role, prefix and expiry time (UTC). This command needs the "
+              "admin role.",
+              examples=("token list --secret cluster.secret",))
 def list_tokens(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the tokens, including expired ones."""
     tokens = client.tokens()
@@ -83,8 +95,9 @@ def _expiry(expires_ms: int) -> str:
     return f"{text} (expired)" if expires_ms <= 1000 * time.time() else text
 
 
-@COMMANDS.add("token url", None, "print a token's URL again, made with the first --secret and the "
-              "addresses of the current members", _NAME)
+@COMMANDS.add("token url", None, "Print the URL of an existing token. The URL is built from the "
+              "first --secret file and the addresses of the current members.", _NAME,
+              examples=("token url shop --secret cluster.secret",))
 def token_url(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the URL of an existing token."""
     _check_secret(client)
@@ -105,8 +118,10 @@ def _print_url(url: str, arguments: argparse.Namespace, output: Output) -> int:
     return DONE
 
 
-@COMMANDS.add("token revoke", None, "delete a token and end its connections; needs the role admin. "
-              "Exit status 3 if no token has the name", _NAME, resume_option())
+@COMMANDS.add("token revoke", None, "Delete a token and close its connections. This command needs "
+              "the admin role. Exits with status 3 if the token does not exist.", _NAME,
+              resume_option(),
+              examples=("token revoke shop --secret cluster.secret",))
 def revoke_token(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Revoke a token."""
     existed = client.revoke_token(arguments.name)
@@ -120,12 +135,14 @@ def revoke_token(client: Client, arguments: argparse.Namespace, output: Output) 
 
 
 @COMMANDS.add(
-    "pipe", (Section.SHELL, 3, "netcat with TLS"),
-    "copy stdin to a node, and the node's answers to stdout, like nc -N. With a URL or --secret it "
-    "first does TLS and authenticates; the reply to that is not printed. It ends when the node "
-    "closes the connection. The time limit applies to connecting only",
-    argument("address", metavar="ADDRESS", type=kinds.node_address, help="the node, host:port"),
-    at_prompt=False, shows_progress=False, stray_word="port")
+    "pipe", (Section.SHELL, 3, "open a raw connection to a node (like netcat, with TLS)"),
+    "Send stdin to a node and copy its replies to stdout, like nc -N. With a URL or --secret, the "
+    "command first sets up TLS and authenticates; the authentication reply is not printed. The "
+    "command exits when the node closes the connection. The --timeout applies only to connecting.",
+    argument("address", metavar="ADDRESS", type=kinds.node_address,
+             help="the node's address, as host:port"),
+    at_prompt=False, shows_progress=False, stray_word="port",
+    examples=("pipe 127.0.0.1:5001 < request.bin",))
 def pipe(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Copy bytes between the standard streams and a node."""
     from raftnet.cli.lines.piping import Pipe  # seldom needed

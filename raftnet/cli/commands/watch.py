@@ -19,15 +19,20 @@ from raftnet.report.jsonforms import watched_object
 COMMANDS = Commands()
 _WHATS = {"key": watching.KEY, "prefix": watching.PREFIX, "queue": watching.QUEUE}
 _LISTED = "listed"          # what a listing found, in the place of the type
-_TEXT = """print what changes, as it happens, an event a line: index, type, key, version, value.
-Types are put, deleted and expired; gone says that changes were missed, then follow all keys that
-are there as listed; of a queue only size: messages ready, leased, delayed, and bytes of the ready
-ones. A key begins with what it is now; a prefix begins with nothing, only changes follow: to have
-all keys first and no gap behind them, list them with kv list PREFIX --verbose, which says an index
-(so does kv get), then watch prefix PREFIX --from INDEX. With the index of a line it goes on behind
-that line: nothing is missed, and what was printed before may come again (changes of one log entry,
-a listing that was not ended), with a version no higher than before. A watch outlives its node and
-goes on at the next leader; it ends with Ctrl-C"""
+_TEXT = (
+    "Print changes to a key, a key prefix or a queue as they happen. Each line is one event, with "
+    "its log index, type, key, version and value. The watch runs until Ctrl-C, and continues on "
+    "the next leader if its node fails.\n\n"
+    'For keys, the event types are "put", "deleted" and "expired". A "gone" event means that '
+    'changes were missed; it is followed by a "listed" event for each existing key. For a queue, '
+    'the only type is "size", which shows the numbers of ready, leased and delayed messages, and '
+    'the bytes of the ready messages.\n\n'
+    "A watch on a key starts with the key's current state. A watch on a prefix prints only new "
+    "changes. To get all keys and every later change, run `kv list PREFIX --verbose`, which prints "
+    "a log index, and then `watch prefix PREFIX --from INDEX`.\n\n"
+    "To resume a watch, pass the index of its last line to --from. No change is missed, but the "
+    "changes of one log entry, or an unfinished listing, may be printed again. A repeated event "
+    "never has a higher version than before.")
 
 
 def name_of(what: str, name: str) -> bytes:
@@ -43,16 +48,19 @@ def what_of(what: str) -> int:
 
 
 @COMMANDS.add(
-    "watch", (Section.KEYS, 2, "see changes as they come"), " ".join(_TEXT.split()),
-    argument("what", metavar="key|prefix|queue", choices=_WHATS, help="what to watch"),
+    "watch", (Section.KEYS, 2, "print changes to keys or a queue as they happen"), _TEXT,
+    argument("what", metavar="key|prefix|queue", choices=_WHATS,
+             help="watch one key, all keys with a prefix, or a queue"),
     argument("name", metavar="NAME",
-             help="of the key or queue, or the prefix of keys ('' for all)"),
+             help="the key, the prefix ('' for all keys) or the queue name"),
     argument("--from", dest="from_index", metavar="INDEX", type=kinds.positive, default=0,
-             help="the changes after this index first, as kv list --verbose or a line of watch says"
-             " one (default: a key as it is, of a prefix what comes; a queue always as it is)"),
+             help="start with the changes after this log index, as printed by watch, or by kv get "
+             "or kv list with --verbose (default: start now); a watch on a queue always starts "
+             "with the current size"),
     argument("--count", dest="events", metavar="N", type=kinds.positive, default=0,
-             help="end after this many events (default: never)"),
-    local_option("this node's own state, leader or not"))
+             help="exit after this many events (default: unlimited)"),
+    local_option("watch this node instead of the leader; its state may be stale"),
+    examples=("watch key colour", "watch prefix session/ --from 120", "watch queue jobs"))
 def watch(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print events."""
     name = name_of(arguments.what, arguments.name)

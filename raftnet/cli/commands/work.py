@@ -13,23 +13,29 @@ COMMANDS = Commands()
 
 
 @COMMANDS.add(
-    "work", (Section.MESSAGES, 7, "a function for each"),
-    "call a function for each message of a queue, in several processes, until Ctrl-C or SIGTERM. "
-    "When it returns, its message is acknowledged. When it raises, or its process dies, the "
-    "message comes back after the queue's back-off. The function gets the message: message.text, "
-    ".data, .json(). What was not begun at the end goes back at once", QUEUE,
-    argument("function", metavar="MODULE:FUNCTION", help="as tasks:send_mail, of tasks.py in the "
-             "current folder, or of any module that Python finds"),
+    "work", (Section.MESSAGES, 7, "run a worker pool"),
+    "Run a pool of worker processes that call a Python function for each message in a queue. The "
+    "pool runs until Ctrl-C or SIGTERM.\n\nThe function receives the message, which has .text, "
+    ".data and .json(). If the function returns, the message is acknowledged. If it raises an "
+    "exception or its process dies, the message is retried after the queue's backoff delay. At "
+    "shutdown, messages whose jobs have not started are returned to the queue immediately.", QUEUE,
+    argument("function", metavar="MODULE:FUNCTION", help="the function to call; for example, "
+             "tasks:send_mail is send_mail in tasks.py, in the current directory or on Python's "
+             "import path"),
     argument("--processes", metavar="N", type=kinds.positive, default=4,
-             help="how many (default: 4)"),
-    argument("--lease", metavar="TIME", type=kinds.lease, default=30.0, help="after this time "
-             "others get the messages of a machine that died; while it lives, work may take any "
-             "time (default: 30s)"),
-    argument("--prefetch", metavar="N", type=kinds.message_count, default=1, help="messages that "
-             "each process takes at once: more for very short work (default: 1)"),
-    argument("--grace", metavar="TIME", type=kinds.wait, default=8.0, help="what is under way at "
-             "the end may take so long; then it is cut off, and goes back (default: 8s)"),
-    at_prompt=False, shows_progress=False)
+             help="number of worker processes (default: 4)"),
+    argument("--lease", metavar="TIME", type=kinds.lease, default=30.0, help="if this machine "
+             "dies, its messages are redelivered after this time; the pool extends its leases, so "
+             "a job can take longer (default: 30s)"),
+    argument("--prefetch", metavar="N", type=kinds.message_count, default=1, help="number of "
+             "messages that each process leases at once; increase it for very short jobs (default: "
+             "1)"),
+    argument("--grace", metavar="TIME", type=kinds.wait, default=8.0, help="time that running jobs "
+             "get to finish at shutdown; after that, they are stopped and their messages are "
+             "returned to the queue (default: 8s)"),
+    at_prompt=False, shows_progress=False,
+    examples=("work tasks:send_mail -q mail",
+              "work tasks:resize -q images --processes 8 --grace 1m"))
 def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Run the pool until a signal arrives. The exit status after SIGTERM is 0."""
     import logging  # slow to load, seldom needed

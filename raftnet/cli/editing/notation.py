@@ -21,7 +21,7 @@ _OPTIONS_OF_EXECUTE = ("--resume", "--json", "--no-redirect", "-s", "--secret", 
                        "--help")
 _CALL = re.compile(r"\s*[^\W\d]\w*\(")
 _PLAIN_QUOTES = str.maketrans("“”„‘’", "\"\"\"''")
-_FORM = 'that is written queue("text"), dequeue() or request_log(), with -> between several'
+_FORM = 'expected calls such as queue("text"), dequeue() or request_log(), separated by ->'
 
 
 def split_line(line: str) -> list[list[str]]:
@@ -45,7 +45,8 @@ def split_arguments(argv: list[str]) -> tuple[list[str], list[list[str]]]:
         return [], [argv]
     steps, options = _split_calls(" ".join(argv[first:last])), argv[last:]
     if options and not options[0].startswith("-"):
-        raise ValueError(f"{options[0]!r}: texts stand in the brackets, as in queue(\"text\")")
+        raise ValueError(f'unexpected argument {options[0]!r}: put text inside the parentheses, as '
+                         'in queue("text")')
     return argv[:place], [[words[0], *options, *words[1:]] for words in steps]
 
 
@@ -71,8 +72,8 @@ def without_execute(words: list[str], commands: Container[str]) -> list[str]:
     name = words[at]
     if os.path.exists(name) and not os.path.isdir(name):
         if words[at + 1:] and words[at + 1] not in _OPTIONS_OF_EXECUTE:
-            raise ValueError(f"a file here has the name {name}, and execute performs files: for "
-                             f"the command {name}, leave out the word execute")
+            raise ValueError(f"{name} is both a command and a file in this directory, so execute "
+                             "would read the file; to run the command, omit the word execute")
         return words
     return [*words[:place], name, *words[place + 1:at], *words[at + 1:]]
 
@@ -97,7 +98,7 @@ def _call_words(text: str) -> list[str]:
     while isinstance(node, ast.Call):
         groups.append(node.args)
         if node.keywords:
-            raise ValueError("arguments have no names in this form")
+            raise ValueError("keyword arguments are not supported in a call")
         node = node.func
     if not isinstance(node, ast.Name) or not groups:
         raise ValueError(_FORM)
@@ -105,7 +106,7 @@ def _call_words(text: str) -> list[str]:
     for argument in (argument for group in reversed(groups) for argument in group):
         value = getattr(argument, "value", None)
         if type(value) not in (str, int):
-            raise ValueError("arguments are texts in quotes, or whole numbers")
+            raise ValueError("the arguments of a call must be quoted strings or integers")
         values.append(str(value))
     name = _CALL_NAMES.get(node.id, node.id)
     if name == "dequeue" and values:
@@ -119,7 +120,8 @@ def _parse(text: str) -> ast.expr:
         try:
             return ast.parse(written, mode="eval").body
         except UnicodeEncodeError as error:
-            raise ValueError("texts in this form are UTF-8; enqueue takes any bytes") from error
+            raise ValueError("strings in a call must be UTF-8; use the enqueue command to send "
+                             "other bytes") from error
         except (SyntaxError, MemoryError, RecursionError):
             continue            # it may have typographic quotes from a document
     raise ValueError(_FORM)

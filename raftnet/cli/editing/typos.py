@@ -21,7 +21,7 @@ from raftnet.input.words import meant_words, names_of
 
 TAKE_TEXT = {name.split()[-1] for name, command in COMMANDS.items() if command.takes_text}
 _QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})      # cmd.exe has only double quotes
-_PLAIN_QUOTES = 'the shell knows only plain quotes, "like these"'
+_PLAIN_QUOTES = 'the shell recognises only plain quotes, "like these"'
 _NAMES = {"queue": "queue", "key": "key", "dead_letter": "queue", "to": "queue"}
 _TOKEN = r"[0-9a-f]{32}:\d+:[0-9a-f]{16}"
 _TOKEN_PIECES_MAX = 4
@@ -57,8 +57,8 @@ def _refuse_lone_unit(words: list[str]) -> None:
             return
         if (option in ("--delay", "--ttl") and value.isdigit() and unit in TIME_UNITS
                 and not following.startswith("-")):
-            raise MalformedError(f"{option} {value} {unit}: a time is one word, {value}{unit} (a "
-                                 f"message {unit} stands behind --)")
+            raise MalformedError(f"{option} {value} {unit}: write the duration without a space, as "
+                                 f"{value}{unit} (to send {unit} as a message, put it after --)")
 
 
 # --- a parsed command
@@ -70,17 +70,17 @@ def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
         name = getattr(arguments, attribute, None)
         strange = describe_name(name) if isinstance(name, str) else ""
         if strange and arguments.command.creates_names:
-            raise MalformedError(f"the {noun} {name!r} has {strange} in its name: write it without")
+            raise MalformedError(f"the {noun} name {name!r} has {strange}; retype the name")
         if strange or isinstance(name, str) and is_padded(name):
-            say(f"the {noun} {name!r} has {strange or 'blanks around it'} in its name")
+            say(f"the {noun} name {name!r} has {strange or 'leading or trailing spaces'}")
     texts = [text for text in [*getattr(arguments, "message", []), getattr(arguments, "value", "")]
              if isinstance(text, str) and text and not isinstance(text, Literal)]
     if texts:
         _check_texts(texts, say)
     path = getattr(arguments, "path", "")
     if re.fullmatch(r"(\d+\.\d+\.\d+\.\d+|localhost):\d+", path):
-        raise MalformedError(f"{path} is an address, where a file is needed: backup FILE --local "
-                             f"{path}")
+        raise MalformedError(f"expected a file name, got the address {path}; to back up that node, "
+                             f"run: backup FILE --local {path}")
 
 
 def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
@@ -89,16 +89,17 @@ def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
         if ends is None:
             continue
         if text[-1] in ends and len(text) > 1:
-            say(f"the quotes of {text} are part of the text: {_PLAIN_QUOTES}")
+            say(f"the quotes in {text} are kept as part of the text: {_PLAIN_QUOTES}")
         elif not any(end in text[1:] for end in ends):
             for last, other in enumerate(texts[place + 1:], place + 1):
                 if other[-1] in ends:
                     raise MalformedError(
-                        f"{' '.join(texts[place:last + 1])} came as {last - place + 1} texts: "
-                        f"{_PLAIN_QUOTES} (behind -- these are taken as they are)")
+                        f"{' '.join(texts[place:last + 1])} was split into {last - place + 1} "
+                        f"arguments: {_PLAIN_QUOTES} (to send the arguments unchanged, put them "
+                        "after --)")
     if texts[-1][-1] == "\r":
-        say("the last text ends with a carriage return, and keeps it: is there a file with Windows "
-            "line ends?")
+        say("the last argument ends with a carriage return, which is kept; check your script for "
+            "Windows line endings")
 
 
 # --- errors of argparse
@@ -117,21 +118,21 @@ def hint(message: str, words: list[str]) -> str:
         if any(word[:1] in _QUOTES for word in words):
             text = _PLAIN_QUOTES
         elif first.lower() in TIME_UNITS:
-            text = "a time is one word, as 10s"
+            text = "write a duration without a space, as in 10s"
         elif stray == "message":
-            text = "messages stand together, options before or behind all of them"
+            text = "put options before or after the messages, not between them"
         elif stray == "port" and first.isdigit():
-            text = "host:port is one word"
+            text = "write the address as host:port, without a space"
         elif stray == "count" and first.isdigit():
-            text = f"{first} messages are -n {first}"
+            text = f"for {first} messages, use -n {first}"
         elif stray in ("count", "queue"):
-            text = f"the queue {first} is -q {first}"
+            text = f"to select the queue {first}, use -q {first}"
     elif named == "VALUE" and "=" in words[-1]:
-        text = "key and value are two words"
+        text = "separate the key and the value with a space, not ="
     elif named == "MESSAGE":
-        text = "- reads a message from each line of stdin"
+        text = "use - to read one message per line from stdin"
     elif command == "watch" and words[-1] in _WATCHED and "key, prefix, queue" in message:
-        text = f"the other way round: watch {words[-1]} {words[-2]}"
+        text = f"swap the arguments: watch {words[-1]} {words[-2]}"
     elif "' is not a command" in message and is_address(message.split("'")[1]):
-        text = "addresses have commas between them, and no blanks"
+        text = "separate addresses with commas, without spaces"
     return f" ({text})" if text else ""

@@ -61,14 +61,15 @@ class Following:
 
     def run(self) -> int:
         """Run until Ctrl-C, the count of -n, or an empty --wait. Return the exit status."""
-        self._output.count("messages taken", lambda: self._taken)
+        self._output.count("messages dequeued", lambda: self._taken)
         with self._interrupts:
             while self._left != 0 and not self._interrupts.count:
                 messages = self._take(_PIECE if self._left is None else min(self._left, _PIECE))
                 if messages is None:
                     self._output.interrupted()
                     self._say_how_to_go_on(True)
-                    self._output.say(f"interrupted: {self._told}; whether more were is not known")
+                    self._output.say(f"interrupted: {self._told}; the last request may have "
+                                     "dequeued more")
                     return INTERRUPTED
                 if not messages and self._arguments.wait and not self._interrupts.count:
                     return DONE if self._taken else NOTHING_THERE
@@ -82,7 +83,7 @@ class Following:
 
     @property
     def _told(self) -> str:
-        return f"{self._taken or 'no'} message{' was' if self._taken < 2 else 's were'} taken"
+        return f"{self._taken or 'no'} message{' was' if self._taken < 2 else 's were'} dequeued"
 
     def _take(self, count: int) -> list[Message] | None:
         """Return the next messages, or None if the outcome is unknown after Ctrl-C."""
@@ -108,7 +109,7 @@ class Following:
             return None
         except NoAnswerError as error:
             self._say_how_to_go_on(error.resume is not None)
-            raise NoAnswerError(f"{self._told}; of more: {error}", error.known
+            raise NoAnswerError(f"{self._told}, then the next request failed: {error}", error.known
                                 ) from error.__cause__ or error
         except RefusedError:
             self._say_how_to_go_on(False)
@@ -133,5 +134,5 @@ class Following:
         if self._has_asked or self._client.resume_token is not None:
             # An earlier token is now obsolete.
             options["--resume"] = self._client.resume_token if is_open else None
-        self._output.last = (f"to go on{' within 5 minutes' if is_open else ''}: "
+        self._output.last = (f"to continue, run{' within 5 minutes' if is_open else ''}: "
                              f"{command_again(self._arguments, options)}")

@@ -97,7 +97,7 @@ class _Lines:
             self._output.say(f"interrupted: {told}")
             return INTERRUPTED
         if self._output.failed is not None:
-            self._output.say(f"{told}, no more was read, and not all ids could be written: "
+            self._output.say(f"{told}; stopped reading because the ids could not all be written: "
                              f"{self._output.failed.strerror}")
             raise self._output.failed
         if self._unread is not None:
@@ -160,8 +160,8 @@ class _Lines:
         if number < self._begin:
             return
         self._too_long.append(number)       # told at once: its place among the answers may be far
-        self._output.say(f"line {number} is not enqueued: it is longer than the "
-                         f"{WireConfig().message_bytes_max} bytes that a message may have")
+        self._output.say(f"line {number} was not enqueued: it exceeds the maximum message size of "
+                         f"{WireConfig().message_bytes_max} bytes")
 
     # --- what an earlier command did
 
@@ -173,11 +173,11 @@ class _Lines:
         if self._interrupts.count or self._unread is not None:
             return
         if self._read < last:
-            raise MalformedError(f"--resume: this input has {self._read} lines, and the earlier "
-                                 f"command dealt with {last}: give the same input")
+            raise MalformedError(f"--resume: this input has {self._read} lines, but the earlier "
+                                 f"command processed {last}; pass the same input")
         if self._earlier.check not in (None, self._check):
-            raise MalformedError("--resume: that is another input than that of the earlier "
-                                 "command, or the options are others: nothing was sent")
+            raise MalformedError("--resume: the input or the options differ from those of the "
+                                 "earlier command; nothing was sent")
         self._known_check = self._check
 
     def _ask_for_earlier(self, given: Iterator[bytes | None]) -> None:
@@ -217,8 +217,8 @@ class _Lines:
 
     def _check_more_came(self) -> None:
         if not self._interrupts.count and self._unread is None:
-            raise MalformedError(f"--resume: this input ends with line {self._read}, and the "
-                                 "earlier command enqueued more: give the same input")
+            raise MalformedError(f"--resume: this input ends at line {self._read}, but the earlier "
+                                 "command enqueued more lines; pass the same input")
 
     def _outcomes(self, place: LinePlace, commands: list[bytes]) -> list[Outcome]:
         try:
@@ -229,9 +229,9 @@ class _Lines:
             self._nobody_knows = True
             last = place.line + place.count - 1
             raise RefusedError(
-                error.code, f"{error}: nobody can tell any more whether lines {place.line} to "
-                f"{last} are enqueued. Look into the queue: --resume {last + 1} takes them for "
-                f"enqueued, --resume {place.line} for not", error.leader) from error
+                error.code, f"{error}: it is no longer known whether lines {place.line} to {last} "
+                f"were enqueued. Check the queue, then use --resume {last + 1} to skip these "
+                f"lines, or --resume {place.line} to send them again", error.leader) from error
 
     # --- outcomes
 
@@ -278,7 +278,7 @@ class _Lines:
         """In the last line, unless that cannot be, or is to begin anew, or somebody types."""
         if (place.line > 1 or place.session) and not self._nobody_knows and not sys.stdin.isatty():
             limit = " within 5 minutes" if place.session else ""
-            self._output.last = (f"to go on{limit}, give the same input to: "
+            self._output.last = (f"to continue, pass the same input{limit} to: "
                                  f"{command_again(self._arguments, {'--resume': str(place)})}")
 
     def _told_so_far(self, place: LinePlace) -> str:
@@ -286,16 +286,17 @@ class _Lines:
         known, refused = self._known, self._refused
         last = max(known, self._read, place.line + place.count - 1)
         if refused and self._begin == 1:
-            text = f"of the first {known} lines {known - refused} are enqueued, {refused} refused"
+            text = (f"of the first {known} lines, {known - refused} were enqueued and {refused} "
+                    "refused")
         elif refused:
-            text = (f"of lines {self._begin} to {known} {known + 1 - self._begin - refused} are "
-                    f"enqueued, {refused} refused")
+            text = (f"of lines {self._begin} to {known}, {known + 1 - self._begin - refused} were "
+                    f"enqueued and {refused} refused")
         elif known >= self._begin:
             text = f"{_lines(self._begin, known)} enqueued"
         else:
             text = ""
         if last == known or self._nobody_knows:
-            return text or f"no {'' if self._begin == 1 else 'further '}line is enqueued"
+            return text or f"no {'' if self._begin == 1 else 'further '}lines were enqueued"
         rest = f"{_lines(known + 1, last)} {'possibly' if place.session else 'not'} enqueued"
         return f"{text}, {rest}" if text else rest
 
@@ -316,4 +317,4 @@ class _Lines:
 
 
 def _lines(first: int, last: int) -> str:
-    return f"line {first} is" if first == last else f"lines {first} to {last} are"
+    return f"line {first} was" if first == last else f"lines {first} to {last} were"

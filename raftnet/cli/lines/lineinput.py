@@ -27,7 +27,7 @@ _CTRL_C_S = 0.1             # on Windows nothing interrupts a longer wait for a 
 def stdin_descriptor() -> int:
     """Raises MalformedError where there is no stdin."""
     if sys.stdin is None:
-        raise MalformedError("- reads stdin, which is closed")
+        raise MalformedError("cannot read stdin (-): it is closed")
     return sys.stdin.fileno()
 
 
@@ -88,8 +88,8 @@ def read_lines(descriptor: int,
 
 def _pass_over(number: int, line_bytes_max: int, too_long: Callable[[int], None] | None) -> None:
     if too_long is None:
-        raise RefusedError(ErrorCode.TOO_LARGE, f"line {number} is longer than {line_bytes_max} "
-                           "bytes, the most that a message may have")
+        raise RefusedError(ErrorCode.TOO_LARGE, f"line {number} exceeds the maximum message size "
+                           f"of {line_bytes_max} bytes")
     too_long(number)
 
 
@@ -146,7 +146,7 @@ def _read(descriptor: int, count: int) -> bytes:
             except BlockingIOError:
                 continue            # somebody else who reads it was faster
     except OSError as error:
-        raise MalformedError(f"stdin cannot be read: {error.strerror}") from error
+        raise MalformedError(f"cannot read stdin: {error.strerror}") from error
 
 
 def _has_come(descriptor: int, limit_s: float | None) -> bool | None:

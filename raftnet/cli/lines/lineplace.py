@@ -80,8 +80,8 @@ def parse_line_place(text: str) -> LinePlace:
         return LinePlace(line, check, session, *map(_number, parts[3:]))
     except ValueError:
         raise argparse.ArgumentTypeError(
-            f"{text!r}: the number of the first line to enqueue is needed, or what the earlier "
-            "command said") from None
+            "expected the token that the interrupted command printed, or the number of the first "
+            f"line to enqueue, got {text!r}") from None
 
 
 def _number(text: str) -> int:

@@ -20,7 +20,7 @@ class Pipe:
 
     def __init__(self, endpoint: Endpoint, deadline: float) -> None:
         if sys.stdin is None:
-            raise MalformedError("pipe reads stdin, which is closed")
+            raise MalformedError("cannot read stdin: it is closed")
         self._address = endpoint.address
         self._stdin = sys.stdin.fileno()
         self._problem = ""

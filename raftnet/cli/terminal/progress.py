@@ -93,7 +93,7 @@ class WaitingLine:
         before, earlier = self._numbers[0]
         text = f"{CLIENT_NAME}: {number:,} {self._of}"
         if now - self._shown_at < FIRST_S:
-            text += f", {(number - earlier) / max(now - before, _LOOK_S):,.0f} a second"
+            text += f", {(number - earlier) / max(now - before, _LOOK_S):,.0f} per second"
         elif awaited := self._awaited():
             text += f"; waiting for {awaited}"
         if text != self._text:
