@@ -325,9 +325,9 @@ class Machine:
             return                  # the core lets none in; and no entry may stop the machine
         if version > self._state_version_max:
             raise RaftnetError(
-                f"entry {entry.index} begins version {version} of the replicated state, and this "
-                f"program knows {self._state_version_max} at most: start a newer raftnet here, "
-                "with the same data directory")
+                f"entry {entry.index} upgrades the cluster to state version {version}, but this "
+                f"raftnet only supports up to version {self._state_version_max}: upgrade raftnet "
+                "and restart with the same data directory")
         self.state_version = max(self.state_version, version)
 
     def _expire(self, applied: Applied) -> None:

@@ -27,21 +27,22 @@ def propose(raft, membership: Membership) -> EntryId:
     Raises NotLeaderError, ChangeRefusedError.
     """
     if raft.role is not Role.LEADER:
-        raise NotLeaderError("this node does not lead")
+        raise NotLeaderError("this node is not the leader")
     if raft.log.commit_index < raft.term_start_index:
-        raise ChangeRefusedError("no entry of this leader's term is committed yet")
+        raise ChangeRefusedError("the leader was just elected and has not committed an entry yet")
     if raft.log.membership_index > raft.log.commit_index:
-        raise ChangeRefusedError("another membership change is under way")
+        raise ChangeRefusedError("another membership change is in progress")
     if raft.transfer_to:
-        raise ChangeRefusedError("leadership is being handed over")
+        raise ChangeRefusedError("a leadership transfer is in progress")
     changed = voters_changed(raft.membership, membership)
     if changed > 1:
-        raise ChangeRefusedError("one voter at a time")
+        raise ChangeRefusedError("only one voter can be added or removed at a time")
     if changed:
         _check_quorum_lives(raft, membership)
     payload = encode_membership(membership)
     if len(payload) > _MEMBERSHIP_BYTES_MAX:
-        raise ChangeRefusedError("the membership would be too large: name fewer, shorter addresses",
+        raise ChangeRefusedError("the membership would be too large: use fewer or shorter "
+                                 "addresses",
                                  ErrorCode.TOO_LARGE)
     entry_id = leader.append(raft, EntryKind.MEMBERSHIP, payload)
     leader.follow_membership(raft)
@@ -59,7 +60,7 @@ def is_alive(raft, node_id: int) -> bool:
 def _check_quorum_lives(raft, membership: Membership) -> None:
     """Refuse what would leave a cluster that cannot decide anything, this change included."""
     if not membership.voters:
-        raise ChangeRefusedError("the last voter is never removed: add another node first",
+        raise ChangeRefusedError("cannot remove the last voter: add another node first",
                                  ErrorCode.QUORUM_AT_RISK)
     silent = [n for n in membership.voters if not is_alive(raft, n)]
     alive = len(membership.voters) - len(silent)
@@ -68,9 +69,9 @@ def _check_quorum_lives(raft, membership: Membership) -> None:
     names = [membership.member(node_id).address for node_id in silent[:_NAMED_MAX]]
     more = f" and {len(silent) - _NAMED_MAX} more" if len(silent) > _NAMED_MAX else ""
     raise ChangeRefusedError(
-        f"{membership.quorum} of the {len(membership.voters)} voters must agree afterwards, and "
-        f"only {alive} would be there: {', '.join(names)}{more} not reachable; start what is "
-        "missing or remove that first", ErrorCode.QUORUM_AT_RISK)
+        f"after this change the quorum would be {membership.quorum} of {len(membership.voters)} "
+        f"voters, with only {alive} reachable: first start or remove {', '.join(names)}{more} "
+        "(unreachable)", ErrorCode.QUORUM_AT_RISK)
 
 
 # --- what the leader does by itself

@@ -233,7 +233,7 @@ class Raft:
         """Ask for a linearizable read (ReadIndex, thesis 6.4); answered in `reads_done`.
         Raises NotLeaderError."""
         if self.role is not Role.LEADER:
-            raise NotLeaderError("this node does not lead")
+            raise NotLeaderError("this node is not the leader")
         self.reads_new.append(token)
 
     def leader_gone(self, node_id: int) -> None:

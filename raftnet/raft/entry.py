@@ -59,18 +59,18 @@ def decode_entry(buffer, offset: int = 0) -> Entry:
     """
     available = len(buffer) - offset
     if available < HEADER_BYTES:
-        raise MalformedError(f"{available} bytes are too few for an entry")
+        raise MalformedError(f"the entry is truncated: only {available} bytes are left")
     length, checksum, term, index, kind = HEADER.unpack_from(buffer, offset)
     size = LEAD_BYTES + length
     if not HEADER_BYTES <= size <= available or size > HEADER_BYTES + PAYLOAD_BYTES_MAX:
         if HEADER_BYTES <= size <= HEADER_BYTES + PAYLOAD_BYTES_MAX:
-            raise MalformedError(f"the entry is {size} bytes long, {available} are there")
-        raise MalformedError(f"an entry cannot be {size} bytes long")
+            raise MalformedError(f"the entry is truncated: expected {size} bytes, got {available}")
+        raise MalformedError(f"invalid entry length: {size} bytes")
     data = bytes(buffer[offset:offset + size])
     if crc32(memoryview(data)[LEAD_BYTES:]) != checksum:
-        raise MalformedError("the entry's checksum does not match its bytes")
+        raise MalformedError("the entry's checksum does not match")
     if kind not in _KINDS or not index or not term:
-        raise MalformedError(f"an entry of kind {kind}, index {index}, term {term} cannot be")
+        raise MalformedError(f"invalid entry: kind {kind}, index {index}, term {term}")
     return Entry(index, term, kind, data)
 
 
@@ -82,7 +82,7 @@ def decode_entries(buffer, offset: int, count: int) -> list[Entry]:
         offset += len(entry.data)
         entries.append(entry)
     if offset != len(buffer):
-        raise MalformedError(f"{len(buffer) - offset} bytes follow the last entry")
+        raise MalformedError(f"{len(buffer) - offset} unexpected bytes after the last entry")
     return entries
 
 

@@ -100,11 +100,11 @@ def append(raft, kind: int, payload: bytes) -> EntryId:
 def propose(raft, kind: int, payload: bytes) -> EntryId:
     """Append an entry of this term; it goes out with the next `act`."""
     if raft.role is not Role.LEADER:
-        raise NotLeaderError("this node does not lead")
+        raise NotLeaderError("this node is not the leader")
     if raft.uncommitted_bytes > raft.config.uncommitted_bytes_max:
-        raise BusyError("too much is proposed and not yet committed")
+        raise BusyError("too many entries are waiting to be committed")
     if raft.transfer_to:
-        raise BusyError("leadership is being handed over")
+        raise BusyError("a leadership transfer is in progress")
     return append(raft, kind, payload)
 
 

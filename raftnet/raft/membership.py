@@ -163,9 +163,9 @@ def decode_membership(payload: bytes) -> Membership:
     try:
         membership, offset = _decode(payload)
     except (struct.error, UnicodeDecodeError, ValueError) as error:
-        raise MalformedError(f"not a membership: {error}") from error
+        raise MalformedError(f"invalid membership: {error}") from error
     if offset != len(payload):
-        raise MalformedError("bytes missing or left over after a membership")
+        raise MalformedError("invalid membership: wrong length")
     return membership
 
 

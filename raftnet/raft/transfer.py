@@ -17,12 +17,12 @@ def begin(raft, node_id: int) -> None:
     Asked for again while it runs, it goes on as it is, up to the deadline that it has.
     """
     if raft.role is not Role.LEADER:
-        raise NotLeaderError("this node does not lead")
+        raise NotLeaderError("this node is not the leader")
     member = raft.membership.member(node_id)
     if member is None:
         raise ChangeRefusedError("no member has that node id", ErrorCode.NOT_A_MEMBER)
     if not member.voter:
-        raise ChangeRefusedError(f"{member.address} is a learner: only a voter can lead",
+        raise ChangeRefusedError(f"{member.address} is a learner: only a voter can become leader",
                                  ErrorCode.TRANSFER_FAILED)
     if node_id == raft.node_id:
         raise ChangeRefusedError(f"{member.address} is already the "
@@ -30,10 +30,11 @@ def begin(raft, node_id: int) -> None:
     if raft.transfer_to == node_id:
         return
     if raft.transfer_to:
-        raise ChangeRefusedError("leadership is being handed to another node")
+        raise ChangeRefusedError("a leadership transfer to another node is in progress")
     timeout_ms = raft.timeout_of(node_id)
     if not raft.progress[node_id].heard_within(timeout_ms, raft.now_ms):
-        raise ChangeRefusedError(f"{member.address} is not reachable: start it, or choose another",
+        raise ChangeRefusedError(f"{member.address} is unreachable: start it, or choose another "
+                                 "node",
                                  ErrorCode.TRANSFER_FAILED)
     raft.transfer_to = node_id
     raft.transfer_deadline_ms = raft.now_ms + timeout_ms

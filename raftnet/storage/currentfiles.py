@@ -117,13 +117,13 @@ class NewLog:
 
     def _changed(self, data: bytes, position: int, start: int) -> CorruptFileError:
         """Of the record at `position` of what was read from `start` on."""
-        reason = "another entry stands there"
+        reason = "found a different entry"
         try:
             decode_entry(data, position + PREFIX_BYTES)
         except MalformedError as error:
             reason = str(error)
         return CorruptFileError(self._old.path, start + position,
-                                f"changed since it was written: {reason}")
+                                f"the data changed after it was written: {reason}")
 
     def finish(self, bytes_max: int = STEP_BYTES, records_max: int = STEP_RECORDS) -> LogFile:
         """Copy the rest, so much at a time, and write the header: the log to come, whole and
@@ -213,7 +213,7 @@ class CurrentFiles:
     def install(self, meta: SnapshotMeta) -> None:
         """The received snapshot is the current one from now on, and the log begins at it; durable
         on return. Raises DiskFullError: call again."""
-        self.abandon("a snapshot came from the leader")
+        self.abandon("the leader sent a snapshot")
         if self._next_log is None:
             self._prepare_install(meta)
         assert self._next_snapshot.meta == meta
@@ -260,20 +260,20 @@ class CurrentFiles:
 
         Never raises for a full disk or a made file that is not usable: `failed` tells.
         """
-        self.abandon("another compaction was begun")
+        self.abandon("another compaction started")
         self.failed = ""
         meta = compaction.meta
         assert compaction.base_index <= meta.index
         if self.log.term_at(meta.index) != meta.term or (
                 self.snapshot is not None and self.snapshot.meta.index > meta.index):
-            self._drop_made(compaction.name, "a newer snapshot came from the leader")
+            self._drop_made(compaction.name, "the leader sent a newer snapshot")
             return
         made = None
         try:
             made = SnapshotFile.open(self._disk, compaction.name)
             if made.meta != meta:
-                raise DamagedError(f"{self._disk.path(compaction.name)}: another snapshot than "
-                                   "the one that was made")
+                raise DamagedError(f"{self._disk.path(compaction.name)}: this is not the snapshot "
+                                   "that was just taken")
             self._disk.rename(compaction.name, SNAPSHOT_NAME)
         except (DamagedError, DiskFullError) as error:
             if made is not None:
@@ -358,7 +358,7 @@ class CurrentFiles:
                    snapshot: SnapshotFile | None = None) -> None:
         """An empty log of that node behind that snapshot, whatever was there; durable on return.
         For a directory without history. Raises DiskFullError (call again), StorageError."""
-        self.abandon("the cluster was left")
+        self.abandon("this node left the cluster")
         self._meta.log_end = (0, 0)
         self._meta.write_floor()
         if (self.log.last_index or self.log.node_id != node_id

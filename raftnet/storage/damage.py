@@ -68,8 +68,8 @@ def decode_healing(data: bytes, path: str) -> Healing:
         raise CorruptFileError(path, len(data), "the file is too short")
     magic, file_format, done, number, cluster_id, count = _HEAD.unpack_from(data)
     if magic != _MAGIC or crc32(data[:-_CRC.size]) != _CRC.unpack(data[-_CRC.size:])[0]:
-        raise CorruptFileError(path, 0, "the checksum does not match: move the directory away, and "
-                               "start the node with an empty one and --join")
+        raise CorruptFileError(path, 0, "the checksum does not match: start the node with a new "
+                               "data directory and --join")
     check_format(file_format, path)
     contacts, offset = [], _HEAD.size
     for _ in range(count):

@@ -45,8 +45,8 @@ def installed_parent(addresses: Iterable[str], warn: Callable[[str], None] | Non
 def relative_path_warning(data: str) -> str:
     """Return the warning for a default that depends on the current folder; `data`: the value of
     --data that names the same place."""
-    return ("warning: XDG_DATA_HOME or HOME is not an absolute path, so a start in another folder "
-            f"would not find this data: add --data {shlex.quote(data)}")
+    return ("warning: XDG_DATA_HOME or HOME is not an absolute path, so this data will not be "
+            f"found if you start from another directory: add --data {shlex.quote(data)}")
 
 
 def _has_file(parent: str, directories: list[str], *files: str) -> bool:

@@ -60,7 +60,7 @@ class Disk:
             if not missing and not self._in_use() and os.access(parent, os.R_OK):
                 syncing.sync_directory(parent)
         except OSError as error:
-            raise self._error("make the directory", path, error) from error
+            raise self._error("create the directory", path, error) from error
 
     def _in_use(self) -> bool:
         return any(name != LOCK_NAME for name in os.listdir(self.directory))
@@ -78,8 +78,8 @@ class Disk:
             if error.errno not in _HELD_ELSEWHERE:
                 raise self._error("lock", self.path(LOCK_NAME), error) from error
             raise DirectoryLockedError(
-                f"{self.directory}: another process uses this data directory: "
-                "stop it, or start with another --data") from error
+                f"{self.directory}: another process is using this data directory: stop it, or "
+                "choose another directory with --data") from error
         self.lock_handle = handle
 
     def exists(self, name: str) -> bool:
@@ -121,14 +121,14 @@ class Disk:
         except FileNotFoundError:
             return False
         except OSError as error:
-            raise self._error("look at", self.path(name), error) from error
+            raise self._error("stat", self.path(name), error) from error
 
     def size(self, handle: int) -> int:
         """Bytes in the file."""
         try:
             return os.fstat(handle).st_size
         except OSError as error:
-            raise self._handle_error("look at", handle, error) from error
+            raise self._handle_error("stat", handle, error) from error
 
     def read_at(self, handle: int, offset: int, count: int) -> bytes:
         """`count` bytes from `offset` on; fewer only where the file ends."""
@@ -167,7 +167,7 @@ class Disk:
         try:
             os.ftruncate(handle, size)
         except OSError as error:
-            raise self._handle_error("cut", handle, error) from error
+            raise self._handle_error("truncate", handle, error) from error
 
     def sync(self, handle: int) -> None:
         """Make the file's bytes and size durable (not its name: `sync_directory`)."""
@@ -212,8 +212,8 @@ class Disk:
 
     def _error(self, action: str, path: str, error: OSError) -> StorageError:
         if error.errno in _NO_SPACE:
-            return DiskFullError(f"{path}: cannot {action}: no space left on the disk: free some "
-                                 "there")
+            return DiskFullError(f"{path}: cannot {action}: no space left on the disk; free up "
+                                 "disk space")
         return StorageError(f"{path}: cannot {action}: {error.strerror or error}")
 
     def _sync_error(self, path: str, error: OSError) -> StorageError:

@@ -38,12 +38,13 @@ _TRUSTED_S = 10.0
 _RECHECK_S = 0.1            # long enough for a directory that is being deleted to disappear
 _NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)       # say nothing about the file
 _DIRECTORY_ADVICE = (
-    "nothing more can be kept, so this node ends. Put the directory back, or mount it again, and "
-    "start the node; if it is lost, start a member of a cluster with an empty one, and a node that "
-    "was alone with --restore and a backup")
+    "this node cannot store data and is stopping. Put the directory back or mount it again, then "
+    "restart the node. If the data is lost, start a cluster member with a new data directory, or a "
+    "single node with --restore BACKUP")
 _FILE_ADVICE = (
-    "nothing more can be kept, so this node ends. Put back what is missing if you have it, and "
-    "start the node; else it comes back with what the others hold, or says what to do")
+    "this node cannot store data and is stopping. Put the original files back if you have them, "
+    "then restart the node. Without them, the node recovers its data from the other members or "
+    "prints what to do")
 
 
 class FileCheck:
@@ -111,7 +112,7 @@ class FileCheck:
         except OSError as error:
             if error.errno in _NO_RESOURCES:
                 return self._stamp
-            raise FilesLostError(f"{self._directory}: the data directory is gone "
+            raise FilesLostError(f"{self._directory}: the data directory is no longer accessible "
                                  f"({error.strerror}): {_DIRECTORY_ADVICE}") from error
         return found.st_dev, found.st_ino, found.st_mtime_ns
 
@@ -148,10 +149,10 @@ class FileCheck:
     def _raise_lost(self, names: list[str]) -> None:
         """Raise FilesLostError for these missing or changed files, if there are any."""
         if LOCK_NAME in names and META_NAME in names:
-            raise FilesLostError(f"{self._directory}: the data directory was emptied, or another "
-                                 f"one is in its place: {_DIRECTORY_ADVICE}")
+            raise FilesLostError(f"{self._directory}: the data directory was emptied or replaced: "
+                                 f"{_DIRECTORY_ADVICE}")
         if names:
             disk = self._store.disk
             paths = ", ".join(disk.path(name) for name in names)
-            how = "exchanged or overwritten" if any(map(disk.exists, names)) else "deleted"
-            raise FilesLostError(f"{paths}: {how} while this node ran: {_FILE_ADVICE}")
+            how = "replaced or overwritten" if any(map(disk.exists, names)) else "deleted"
+            raise FilesLostError(f"{paths}: {how} while this node was running: {_FILE_ADVICE}")

@@ -40,16 +40,17 @@ def _set_aside(disk, error: DamagedError, contacts: list[str], own_address: str,
         contacts = _others(disk, membership, own_address, error)
     contacts = list(dict.fromkeys(a for a in contacts if a and a != own_address))
     if refuse:
-        raise StorageError(f"{error}; to come back with what {', '.join(contacts) or 'others'} "
-                           "hold, start without --no-healing") from error
+        raise StorageError(f"{error}; to recover the data from "
+                           f"{', '.join(contacts) or 'the other members'}, start without "
+                           "--no-healing") from error
     if not contacts:
-        raise StorageError(f"{error}; which cluster it belongs to cannot be read any more: start "
-                           "with --join and the address of a member to join again, or "
-                           "restore a backup with --restore into an empty directory") from error
+        raise StorageError(f"{error}; the list of members is unreadable: start with --join and a "
+                           "member's address to rejoin, or restore a backup into a new data "
+                           "directory with --restore") from error
     report(f"{error}")
     Store.set_aside(disk, contacts, Store.readable_cluster_id(disk) or bytes(16))
-    report("the damaged files are kept aside under the name damaged-...; this node comes back as a "
-           f"new one, with what {', '.join(contacts)} hold")
+    report("renamed the damaged files to damaged-*; this node rejoins as a new node and recovers "
+           f"the data from {', '.join(contacts)}")
 
 
 def _others(disk, membership: Membership, own_address: str, error: DamagedError) -> list[str]:
@@ -66,14 +67,15 @@ def _others(disk, membership: Membership, own_address: str, error: DamagedError)
     if voters >= membership.quorum:
         return [m.address for m in others]
     if not others or own is None and voters <= 0:
-        raise StorageError(f"{error}; nobody else holds this data: restore a backup with "
-                           "--restore into an empty directory, or repair the file") from error
+        raise StorageError(f"{error}; no other node has this data: restore a backup into a new "
+                           "data directory with --restore, or repair the file") from error
     raise StorageError(
-        f"{error}; {membership.quorum} of {len(membership.voters)} voters must agree to take this "
-        f"node in anew, and the others are {voters}, so nothing is set aside: repair the file, or "
-        "begin a new cluster with --restore and an empty directory, out of a backup or out of the "
-        f"data directory of another member ({', '.join(m.address for m in others)}), once that is "
-        "stopped; then this node can --join it, with an empty directory") from error
+        f"{error}; this node cannot rejoin, because that needs a quorum of {membership.quorum} of "
+        f"{len(membership.voters)} voters and the other nodes have only {voters}. No files were "
+        "moved. Repair the file, or create a new cluster in a new data directory with --restore, "
+        "from a backup or from the data directory of another member after stopping it "
+        f"({', '.join(m.address for m in others)}). Then start this node with a new data directory "
+        "and --join") from error
 
 
 def _readable_node_id(disk) -> int:

@@ -86,8 +86,8 @@ class LogFile:
         try:
             header = decode_header(disk.read_at(handle, 0, HEADER_BYTES), path)
             if header.node_id != node_id:
-                raise CorruptFileError(path, 0, f"it is the log of node {header.node_id:016x}, "
-                                       f"and this is node {node_id:016x}")
+                raise CorruptFileError(path, 0, f"the log belongs to node {header.node_id:016x}, "
+                                       f"but this is node {node_id:016x}")
             log = cls(disk, handle, header, name)
             return log, log._replay(report, memory_bytes, stop_at)
         except BaseException:
@@ -107,8 +107,8 @@ class LogFile:
         torn = self.torn_bytes
         self._room_end = self._end if torn else self._disk.size(self._handle)
         if torn:
-            report(f"{self._disk.path(self._name)}: torn tail of an unfinished write: cut "
-                   f"{torn} bytes at byte {self._end}")
+            report(f"{self._disk.path(self._name)}: discarded an incomplete write at the end of "
+                   f"the log ({torn} bytes at byte {self._end})")
             self._disk.truncate(self._handle, self._end)
         offset = self._known_synced
         while offset < self._end:
@@ -235,8 +235,8 @@ class LogFile:
         voucher = find_voucher(self._read, size, offset)
         if voucher is not None:
             raise CorruptFileError(self._disk.path(self._name), offset,
-                                   f"{reason}, and the record at byte {voucher} shows that these "
-                                   "bytes were once durable")
+                                   f"{reason}, but the record at byte {voucher} shows that these "
+                                   "bytes had been synced to disk")
 
     def _read(self, offset: int, count: int) -> bytes:
         return self._disk.read_at(self._handle, offset, count)
@@ -361,13 +361,13 @@ class LogFile:
 
     def _changed(self, data: bytes, position: int, offset: int) -> CorruptFileError:
         """What is wrong with the entry there, of what was read from `offset` on."""
-        reason = "another entry stands there"
+        reason = "found a different entry"
         try:
             decode_entry(data, position)
         except MalformedError as error:
             reason = str(error)
         return CorruptFileError(self._disk.path(self._name), offset + position - PREFIX_BYTES,
-                                f"changed since it was written: {reason}")
+                                f"the data changed after it was written: {reason}")
 
     def runs(self, first: int, last_max: int, bytes_max: int,
              records_max: int = READ_ENTRIES_MAX) -> list[tuple]:

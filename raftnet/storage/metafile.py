@@ -170,13 +170,15 @@ def _choose(slots: list[MetaState | None], path: str) -> int:
     """Which slot to believe (see the table above); raises CorruptFileError."""
     first, second = slots
     if first is None and second is None:
-        raise CorruptFileError(path, SLOT_OFFSETS[0], "neither copy of term and vote is valid")
+        raise CorruptFileError(path, SLOT_OFFSETS[0], "both copies of the term and vote are "
+                               "invalid")
     if first is None:
         return 1
     if second is None or first == second or first.sequence == second.sequence + 1:
         return 0
-    raise CorruptFileError(path, SLOT_OFFSETS[1], "the two copies of term and vote do not follow "
-                           f"each other (changes {first.sequence} and {second.sequence})")
+    raise CorruptFileError(path, SLOT_OFFSETS[1], "the two copies of the term and vote are "
+                           f"inconsistent (sequence numbers {first.sequence} and "
+                           f"{second.sequence})")
 
 
 def encode_slot(state: MetaState) -> bytes:
@@ -235,8 +237,8 @@ def decode_identity(data: bytes, path: str) -> Identity:
 def check_format(file_format: int, path: str) -> None:
     """Refuse the undamaged file of another program version: no damage, so no DamagedError."""
     if file_format != FORMAT:
-        raise StorageError(f"{path}: has format {file_format}, this program reads {FORMAT}: "
-                           "start the program version that wrote it")
+        raise StorageError(f"{path}: the file has format {file_format}, but this raftnet reads "
+                           f"format {FORMAT}: use the raftnet version that wrote the file")
 
 
 def refuse_older(data: bytes, magic: bytes, path: str) -> None:

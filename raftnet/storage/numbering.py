@@ -20,7 +20,7 @@ _EPOCH_S = datetime(_FIRST_YEAR, 1, 1, tzinfo=UTC).timestamp()
 _END_S = datetime(_LAST_YEAR + 1, 1, 1, tzinfo=UTC).timestamp()
 _DAY_S = 86_400
 _PLAUSIBLE_AGE_S = (-_DAY_S, 365 * _DAY_S)  # a copied file's date may be off by a time zone
-_RESTORE_AGAIN = "stop this node, set the clock, and restore again into an empty directory"
+_RESTORE_AGAIN = "stop this node, set the clock, and restore again into a new data directory"
 
 
 class Numbering(NamedTuple):
@@ -41,7 +41,7 @@ def choose_numbering(path: str, highest_number: int, last_index: int) -> Numberi
     if not _EPOCH_S <= now_s < _END_S:
         raise StorageError(
             f"{clock}, but --restore needs a date from {_FIRST_YEAR} to {_LAST_YEAR} to choose "
-            "ids and fencing numbers that were never used: set the clock and restore again")
+            "unused ids and fencing tokens: set the clock and restore again")
     number = int((now_s - _EPOCH_S) * _NUMBERS_PER_SECOND)
     used = max(highest_number, (last_index + 1) * _NUMBERS_PER_INDEX)
     written_s = os.path.getmtime(path)
@@ -52,11 +52,11 @@ def choose_numbering(path: str, highest_number: int, last_index: int) -> Numberi
         if number >= _NUMBER_LIMIT:
             raise StorageError(f"{path}: its counters have reached {used}, too close to the limit "
                                "of 2^48: restore an older backup")
-        warning = (f"ids and fencing numbers may repeat: {clock}, but the counters in {path} are "
+        warning = (f"ids and fencing tokens may repeat: {clock}, but the counters in {path} are "
                    f"ahead of that date; if the clock is wrong, {_RESTORE_AGAIN}")
     elif not _PLAUSIBLE_AGE_S[0] <= now_s - written_s <= _PLAUSIBLE_AGE_S[1]:
-        warning = (f"{clock}, but {path} was written {_date(written_s)}; a wrong clock can make "
-                   f"ids and fencing numbers repeat: if it is wrong, {_RESTORE_AGAIN}")
+        warning = (f"{clock}, but {path} was written {_date(written_s)}. A wrong clock can make "
+                   f"ids and fencing tokens repeat; if the clock is wrong, {_RESTORE_AGAIN}")
     return Numbering(number, number // _NUMBERS_PER_INDEX, warning)
 
 

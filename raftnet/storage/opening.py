@@ -42,8 +42,8 @@ def open_directory(disk, make_node_id: Callable[[], int], report: Report,
             disk.remove(name)           # never renamed, so never relied upon
     healing = read_healing(disk)
     if healing is not None and not healing.done:
-        report(f"{disk.directory}: damaged files are set aside as damaged-{healing.number}.*: "
-               "this was interrupted, and is finished now")
+        report(f"{disk.directory}: finishing the interrupted renaming of damaged files to "
+               f"damaged-{healing.number}.*")
         healing = finish_setting_aside(disk, healing)
     identity = read_identity(disk)
     if identity is None:
@@ -76,12 +76,12 @@ def end_unfinished(disk) -> None:
 def _open_with_history(disk, identity: Identity, report: Report, memory_bytes: int) -> Opened:
     for name in (META_NAME, LOG_NAME):
         if not disk.exists(name):
-            raise DamagedError(f"{disk.path(name)}: missing, although the directory belongs to a "
-                               "cluster")
+            raise DamagedError(f"{disk.path(name)}: the file is missing, but the directory belongs "
+                               "to a cluster")
     meta = MetaFile.open(disk)
     if meta.state.node_id != identity.node_id:
-        raise CorruptFileError(disk.path(IDENTITY_NAME), 0, "names another node than meta: the "
-                               "files come from two directories")
+        raise CorruptFileError(disk.path(IDENTITY_NAME), 0, "its node id differs from the id in "
+                               "meta: the files come from different data directories")
     snapshot = _open_snapshot(disk, identity, report)
     log, replayed = LogFile.open(disk, identity.node_id, report, memory_bytes)
     old_log = None
@@ -93,7 +93,7 @@ def _open_with_history(disk, identity: Identity, report: Report, memory_bytes: i
         log.take_name()
         disk.sync_directory()
         old_log.close()
-        report(f"{disk.path(SNAPSHOT_NAME)}: its installing was interrupted: finished")
+        report(f"{disk.path(SNAPSHOT_NAME)}: finished an interrupted snapshot installation")
     elif disk.exists(NEW_LOG_NAME):
         disk.remove(NEW_LOG_NAME)       # of a compaction, or of an install that was not yet
     log.settle(report)
@@ -109,9 +109,9 @@ def _open_snapshot(disk, identity: Identity, report: Report) -> SnapshotFile | N
     snapshot = SnapshotFile.open(disk, SNAPSHOT_NAME)
     path = disk.path(SNAPSHOT_NAME)
     if snapshot.cluster_id != identity.cluster_id:
-        raise CorruptFileError(path, 0, "it is a snapshot of another cluster")
+        raise CorruptFileError(path, 0, "the snapshot belongs to a different cluster")
     snapshot.verify()
-    report(f"{path}: up to entry {snapshot.meta.index} of term {snapshot.meta.term}, "
+    report(f"{path}: verified up to entry {snapshot.meta.index} of term {snapshot.meta.term}, "
            f"{snapshot.meta.size} bytes")
     return snapshot
 
@@ -122,12 +122,13 @@ def _fits(disk, snapshot: SnapshotFile | None, log: LogFile) -> bool:
     path = disk.path(SNAPSHOT_NAME)
     if snapshot is None:
         if log.base_index:
-            raise DamagedError(f"{path}: missing, although the log begins after entry "
+            raise DamagedError(f"{path}: the file is missing, but the log starts after entry "
                                f"{log.base_index}")
         return True
     if snapshot.meta.index < log.base_index:
-        raise CorruptFileError(path, 0, f"it ends with entry {snapshot.meta.index}, although the "
-                               f"log begins after entry {log.base_index}: an old copy")
+        raise CorruptFileError(path, 0, f"the snapshot ends at entry {snapshot.meta.index}, but "
+                               f"the log starts after entry {log.base_index}: the snapshot is an "
+                               "outdated copy")
     return log.term_at(snapshot.meta.index) == snapshot.meta.term
 
 
@@ -136,9 +137,9 @@ def _finished_install(disk, identity: Identity, snapshot: SnapshotFile, report: 
     """The `log.new` that an install leaves between its two renames: without records, since the
     log holds nothing that could stay."""
     index, term = snapshot.meta.index, snapshot.meta.term
-    damaged = CorruptFileError(disk.path(LOG_NAME), 0, f"entry {index} of term {term}, with which "
-                               "the snapshot ends, is not in it: one of the two was exchanged, or "
-                               "the log was cut")
+    damaged = CorruptFileError(disk.path(LOG_NAME), 0, "the log does not contain the snapshot's "
+                               f"last entry ({index}, term {term}): one of the two files was "
+                               "replaced, or the log was truncated")
     if not disk.exists(NEW_LOG_NAME):
         raise damaged
     try:
@@ -162,9 +163,9 @@ def _check_meta(disk, meta: MetaFile, snapshot: SnapshotFile | None, log: LogFil
                                f"term {snapshot.meta.term}")
     if log.last < meta.floor:
         raise CorruptFileError(
-            log.path, log.size, f"it ends with entry {log.last_index} of term {log.last_term}, "
-            f"although entry {meta.state.floor_index} of term {meta.state.floor_term} was durable: "
-            "cut, or an old copy")
+            log.path, log.size, f"the log ends at entry {log.last_index} of term {log.last_term}, "
+            f"but entry {meta.state.floor_index} of term {meta.state.floor_term} had been synced "
+            "to disk: the log was truncated or is an outdated copy")
 
 
 # --- without history
@@ -172,7 +173,8 @@ def _check_meta(disk, meta: MetaFile, snapshot: SnapshotFile | None, log: LogFil
 
 def _open_without_history(disk, make_node_id, report: Report) -> Opened:
     if disk.exists(UNFINISHED_NAME):
-        report(f"{disk.directory}: restoring or forgetting was interrupted: starting again")
+        report(f"{disk.directory}: a restore or a reset of this directory was interrupted: "
+               "starting again")
         if disk.exists(SNAPSHOT_NAME):
             disk.remove(SNAPSHOT_NAME)
     else:
@@ -199,8 +201,8 @@ def _refuse_other_data(disk) -> None:
     size, head = disk.size(handle), disk.read_at(handle, 0, len(_SIGNATURE))
     disk.close(handle)
     if size != META_BYTES and not _SIGNATURE.startswith(head):
-        raise StorageError(f"{disk.path(name)} is not a raftnet file: move it away, or start with "
-                           "another --data")
+        raise StorageError(f"{disk.path(name)} is not a raftnet file: move it, or choose another "
+                           "directory with --data")
 
 
 def _meta_without_history(disk, make_node_id, report: Report) -> MetaFile:
@@ -211,8 +213,7 @@ def _meta_without_history(disk, make_node_id, report: Report) -> MetaFile:
         try:
             return MetaFile.open(disk)
         except CorruptFileError as error:
-            report(f"{error}; this directory holds nothing else yet: starting again as another "
-                   "node")
+            report(f"{error}; this directory has no other data yet: starting as a new node")
     return MetaFile.create(disk, make_node_id())
 
 
@@ -220,24 +221,24 @@ def _refuse_lost_history(disk, report: Report) -> None:
     """A founding that was interrupted leaves entry 1 at most, and leaving a cluster of this node
     alone no client's entry: more than that is the log of a cluster whose identity or meta was
     lost, and nothing is deleted by itself."""
-    lost = f"{disk.path(IDENTITY_NAME)}: missing, although"
+    lost = f"{disk.path(IDENTITY_NAME)}: the file is missing, but"
     if disk.exists(SNAPSHOT_NAME):
         raise DamagedError(f"{lost} there is a snapshot")
     log_bytes, base_index = _log_size(disk)
     if base_index:
-        raise DamagedError(f"{lost} the log begins after entry {base_index}")
+        raise DamagedError(f"{lost} the log starts after entry {base_index}")
     if log_bytes <= HEADER_BYTES:
         return
     if not disk.exists(META_NAME):
-        raise DamagedError(f"{disk.path(META_NAME)}: missing, although the log holds entries")
+        raise DamagedError(f"{disk.path(META_NAME)}: the file is missing, but the log has entries")
     log, _ = LogFile.open(disk, MetaFile.open(disk).state.node_id, report, 0)
     count = log.last_index
     void = count <= 1 or all(promises_nothing(entry) for first in range(1, count + 1, 1_000)
                              for entry in log.read(first, first + 999, 1 << 30))
     log.close()
     if not void:
-        raise DamagedError(f"{lost} the log holds {count} entries")
-    report(f"{disk.path(LOG_NAME)}: founding or joining was interrupted: starting again")
+        raise DamagedError(f"{lost} the log has {count} entries")
+    report(f"{disk.path(LOG_NAME)}: creating or joining a cluster was interrupted: starting again")
 
 
 def _log_size(disk) -> tuple[int, int]:

@@ -112,13 +112,13 @@ def scan_records(read: Read, size: int, offset: int = HEADER_BYTES,
             if (marker != MARKER or synced_offset > offset
                     or crc32(view[position + CHECKED_FROM:end], offset & LOW_32) != check):
                 if end_of_rest(read, size, offset) > offset:
-                    yield offset, "no record begins here", None
+                    yield offset, "no valid record starts here", None
                 return
             end = position + PREFIX_BYTES + ENTRY_LEAD_BYTES + length
         if end > len(buffer):
             if end - position > min(size - offset, RECORD_BYTES_MAX):
                 if end_of_rest(read, size, offset) > offset:
-                    yield offset, f"the record is cut short after {size - offset} bytes", None
+                    yield offset, f"the record is truncated after {size - offset} bytes", None
                 return
             buffer = refill(read, buffer[position:], offset, end - position, size)
             view = memoryview(buffer)
@@ -244,12 +244,12 @@ class Replay:
                     buffer, position)
                 if (marker != MARKER or synced_offset > offset
                         or crc32(view[position + CHECKED_FROM:end], offset & LOW_32) != check):
-                    self.bad = "no record begins here"
+                    self.bad = "no valid record starts here"
                     break
                 end = position + PREFIX_BYTES + ENTRY_LEAD_BYTES + length
             if end > len(buffer):
                 if end - position > min(size - offset, RECORD_BYTES_MAX):
-                    self.bad = f"the record is cut short after {size - offset} bytes"
+                    self.bad = f"the record is truncated after {size - offset} bytes"
                     break
                 buffer = refill(self._read, buffer[position:], offset, end - position, size)
                 view, position = memoryview(buffer), 0
@@ -294,8 +294,8 @@ class Replay:
 
     def _begin_run(self, index: int, term: int, last_term: int, offset: int) -> None:
         if term < last_term:
-            raise CorruptFileError(self._path, offset, f"entry {index} of term {term} follows one "
-                                   f"of term {last_term}")
+            raise CorruptFileError(self._path, offset, f"entry {index} of term {term} follows an "
+                                   f"entry of the later term {last_term}")
         self.term_runs.append((index, term))
 
     def _annul(self, index: int, term: int, data: bytes, offset: int) -> int:

@@ -77,7 +77,7 @@ def decode_header(data: bytes, path: str) -> SnapshotHeader:
      membership_bytes) = HEAD.unpack_from(data)
     end = HEAD_BYTES + membership_bytes + _CRC.size
     if magic != MAGIC or membership_bytes > MEMBERSHIP_BYTES_MAX or len(data) < end:
-        raise CorruptFileError(path, 0, "no header of a snapshot begins here")
+        raise CorruptFileError(path, 0, "the file does not start with a snapshot header")
     (checksum,) = _CRC.unpack_from(data, end - _CRC.size)
     if crc32(memoryview(data)[:end - _CRC.size]) != checksum:
         raise CorruptFileError(path, 0, "the header's checksum does not match")
@@ -185,7 +185,7 @@ class SnapshotFile:
         """
         path = disk.path(name)
         if not disk.exists(name):
-            raise DamagedError(f"{path}: missing")
+            raise DamagedError(f"{path}: the file is missing")
         handle = disk.open(name, make=False)
         try:
             size = disk.size(handle)
@@ -194,8 +194,8 @@ class SnapshotFile:
                 disk.read_at(handle, max(0, size - END_BYTES), END_BYTES).ljust(END_BYTES, b"\xff"))
             if lead != 0 or end_size != size or size < header.end + END_BYTES:
                 raise CorruptFileError(path, max(0, size - END_BYTES),
-                                       f"the end mark is not there: cut after {size} bytes, or "
-                                       "never complete")
+                                       "the end marker is missing: the file was truncated to "
+                                       f"{size} bytes or never completed")
         except BaseException:
             disk.close(handle)
             raise
@@ -235,7 +235,7 @@ class SnapshotFile:
                     break
                 wanted += length
                 if length > BLOCK_BYTES_MAX or offset + wanted > size - END_BYTES:
-                    raise self._damaged(offset, f"a block cannot be {length} bytes long here")
+                    raise self._damaged(offset, f"invalid block length: {length} bytes")
             if len(buffer) - position < wanted:
                 buffer, start = self._more(buffer[position:], offset, wanted), offset
                 continue
@@ -253,14 +253,14 @@ class SnapshotFile:
         count = min(max(READ_BYTES, wanted), self.meta.size - offset) - len(rest)
         data = rest + self.read(offset + len(rest), count)
         if len(data) < wanted:
-            raise self._damaged(offset, "the file ends within a block")
+            raise self._damaged(offset, "the file ends in the middle of a block")
         return data
 
     def _check_end(self, offset: int, checksum: int) -> None:
         size = self.meta.size
         if (offset != size - END_BYTES
                 or self.read(offset, END_BYTES + 1) != encode_end(offset, checksum)):
-            raise self._damaged(offset, "the end mark does not match what stands before it")
+            raise self._damaged(offset, "the end marker does not match the file's contents")
 
     def verify(self) -> None:
         """Read all of it. Raises CorruptFileError with path and offset."""

@@ -103,8 +103,8 @@ class Store:
         store = cls.open(disk, make_node_id, report)
         try:
             if store.cluster_id is not None:
-                raise StorageError(f"{disk.directory}: belongs to a cluster: restore into an empty "
-                                   "directory")
+                raise StorageError(f"{disk.directory}: this directory already belongs to a "
+                                   "cluster: restore into a new data directory")
             store._restore(make_node_id(), make_cluster_id, image, address)
             return store.snapshot.meta.size
         finally:

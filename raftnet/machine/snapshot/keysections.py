@@ -37,7 +37,8 @@ class CounterLoader:
         executor = self._executor
         executor.leases.next_delivery, executor.kv.version = take(_COUNTERS, piece, offset)
         if self._seen or not executor.leases.next_delivery:
-            raise MalformedError("state: the counters come twice, or deliveries from 0 on")
+            raise MalformedError("state: the counters appear twice, or the next delivery number is "
+                                 "0")
         self._seen = True
         return offset + _COUNTERS.size
 
@@ -75,9 +76,9 @@ class KeyLoader:
         version, expires_ms = take(_KEY, piece, offset)
         value, offset = take_counted(piece, offset + _KEY.size)
         if name <= self._name or not 1 <= version <= kv.version:
-            raise MalformedError("state: keys are not in order, or of a version to come")
+            raise MalformedError("state: keys are out of order, or a key has an invalid version")
         if len(kv.by_key) >= self._keys_max:
-            raise MalformedError("state: more keys than there may be")
+            raise MalformedError("state: too many keys")
         self._name = name
         kv.restore(name, Item(value, version, expires_ms))
         return offset
