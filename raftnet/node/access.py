@@ -55,7 +55,8 @@ class Access:
             return ErrorCode.UNAUTHENTICATED, _REVOKED.format(name)
         if self._state.why_not_serving() is None:
             return ErrorCode.UNAUTHENTICATED, _UNKNOWN.format(name)
-        return ErrorCode.NOT_LEADER, f"this node does not know the token {name} yet: try the leader"
+        return ErrorCode.NOT_LEADER, (f"this node does not know the token {name} yet: retry on the "
+                                      "leader")
 
     def admit(self, client: object, grant: Grant = ROOT_GRANT, name: str = "",
               token_id: int = 0) -> None:
@@ -91,28 +92,31 @@ class Access:
         """Answer a HELLO or a Raft message with FORBIDDEN if the client may not send it."""
         if not self.is_required or client in self.roots:
             return False
-        rights = self.rights_to_send(client, request_id, kind)
+        rights = self.rights_to_send(client, request_id, kind, body)
         if rights is None:
             return True
         try:
             if kind != Kind.HELLO or decode_hello(body).role == ROLE_CLIENT:
                 return False
-            text = f"the token {rights.name} may not greet as a node: use the secret (--secret)"
+            text = (f"the token {rights.name} may not connect as a node: use the secret file "
+                    "(--secret)")
         except MalformedError as error:
             text = str(error)
         self._state.refuse(client, request_id, ErrorCode.FORBIDDEN, text)
         return True
 
-    def rights_to_send(self, client: object, request_id: int, kind: int) -> Rights | None:
+    def rights_to_send(self, client: object, request_id: int, kind: int,
+                       body: bytes) -> Rights | None:
         """Return the rights of a client that is not root, or refuse its frame and return None."""
         rights = self.rights.get(client)
         if rights is None:
             self._state.refuse(client, request_id, ErrorCode.UNAUTHENTICATED, self.ending.get(
-                client, "this connection has no valid token: connect again"))
+                client, "this connection has no valid token: reconnect"))
         elif kind in rights.kinds:
             return rights
         else:
-            self._state.refuse(client, request_id, ErrorCode.FORBIDDEN, rights.why_not_kind(kind))
+            self._state.refuse(client, request_id, ErrorCode.FORBIDDEN,
+                               rights.why_not_kind(kind, body))
         return None
 
     def checked_request(self, client: object, request_id: int, body: bytes) -> bytes | None:
@@ -125,13 +129,13 @@ class Access:
         try:
             body, forbidden = rights.checked_request(body, leases.by_delivery.get)
         except TooManyPartsError:
-            state.refuse(client, request_id, ErrorCode.TOO_LARGE, "a token's request may have "
-                         f"{PARTS_MAX} commands and conditions in all: send fewer at once")
+            state.refuse(client, request_id, ErrorCode.TOO_LARGE, "a request sent with a token may "
+                         f"have at most {PARTS_MAX} commands and conditions: send fewer at once")
             return None
         if forbidden:
             state.refusals[ErrorCode.FORBIDDEN] += forbidden
-            state.actions.say("refusal", "commands of the token %s are refused: FORBIDDEN: %d",
-                              rights.name, forbidden)
+            state.actions.say("refusal", "refused %d command%s sent with the token %s: FORBIDDEN",
+                              forbidden, "s" if forbidden > 1 else "", rights.name)
         return body
 
     # --- tokens end

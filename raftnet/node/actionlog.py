@@ -142,9 +142,11 @@ class ActionLog:
 
     def _end_window(self, now: float) -> None:
         for kind, count in self._skipped.items():
-            self._write(self._levels[kind], f"{kind}: {count} more in the last second")
+            self._write(self._levels[kind], f"{kind}: suppressed {count} more "
+                        f"line{'s' if count > 1 else ''} in the last second")
         if self._handler.dropped:
-            self._write(WARNING, f"{self._handler.dropped} lines dropped: nobody read them")
+            self._write(WARNING, f"dropped {self._handler.dropped} log lines: the output is not "
+                        "being read")
             self._handler.dropped = 0
         self._skipped.clear()
         self._counts.clear()

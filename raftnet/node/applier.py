@@ -142,7 +142,7 @@ class Applier:
         # Of a million of them a line each, though only counted, would cost more than half as much
         # as applying them.
         self._narrated = entries[-1].index
-        state.actions.say("apply", "apply entries %d to %d out of the log file", first,
+        state.actions.say("apply", "applying entries %d to %d from the log file", first,
                           self._narrated)
         self._waiting += entries
         self._from_file = (self._narrated + 1, last) if self._narrated < last else None
@@ -176,8 +176,7 @@ class Applier:
         state = self._state
         self.reset(self._snapshots.installed(meta))
         state.founded = state.founded or meta.membership.founded
-        state.actions.say("install", "the state now comes from the snapshot up to entry %d",
-                          meta.index)
+        state.actions.say("install", "installed the leader's snapshot up to entry %d", meta.index)
         self.membership_appended()
         self._requests.membership_committed(meta.membership_index)
 

@@ -125,7 +125,7 @@ class Leadership:
                 cancelled = self._gateway.cancel_orphans()
                 if cancelled:
                     state.actions.say("wait", "cancelled %d waiting dequeues whose clients did not "
-                                      "return", cancelled)
+                                      "reconnect", cancelled)
 
     # --- once a turn
 
@@ -147,7 +147,7 @@ class Leadership:
             index, term = raft.propose(encode_batch(stamp_ms, bodies))
             time.stamped(index, stamp_ms, state.now_ms)
             gateway.proposed(index, term, waiters, state.now_ms)
-            state.actions.say("request", "%d requests of clients become entry %d", len(bodies),
+            state.actions.say("request", "batched %d client request(s) into entry %d", len(bodies),
                               index)
         costly_ms = gateway.costly_ms(state.now_ms) if gateway.costly.waiting else None
         if costly_ms is not None:
@@ -183,7 +183,7 @@ class Leadership:
         successor = state.raft.best_successor()
         if not successor:
             return 0
-        state.actions.say("transfer", "%s: handing the leadership over to %s", why,
+        state.actions.say("transfer", "%s: transferring leadership to %s", why,
                           state.address_of(successor))
         try:
             state.raft.transfer(successor)

@@ -29,7 +29,7 @@ from raftnet.wire.memory import (
 )
 
 _MB = 1_000_000
-_ADVICE = "take or delete messages or keys, or start the nodes with more --memory"
+_ADVICE = "consume or delete messages or keys, or restart the nodes with a higher --memory"
 
 # Gives the bytes that this process has in use. Where these are at least so many as it is given, it
 # looks closely, and returns to the system what is free.
@@ -57,8 +57,7 @@ class _Use(NamedTuple):
 
     @property
     def text(self) -> str:
-        return (f"{self.used // _MB} MB of memory are in use, and {self.address} may use "
-                f"{self.limit // _MB}")
+        return f"{self.used // _MB} MB in use, limit {self.limit // _MB} MB on {self.address}"
 
 
 class Memory:
@@ -162,16 +161,18 @@ class Memory:
         worst = max(uses, key=lambda use: use.percent)
         before, self._level = self._level, self._level_at(worst.percent)
         again_percent = config.full_percent - config.margin_percent
-        self._refusal = (f"memory is full until less than {again_percent} % of it are in use: "
-                         f"{worst.text}: {_ADVICE}")
+        self._refusal = (f"memory is full ({worst.text}), and usage must fall below "
+                         f"{again_percent} %: {_ADVICE}")
         state.memory_note = {
             _Level.ROOM: "",
-            _Level.SHORT: f"enqueues and puts will soon be refused: {worst.text}: {_ADVICE}",
-            _Level.FULL: f"enqueues and puts are refused: {worst.text}: {_ADVICE}"}[self._level]
+            _Level.SHORT: f"memory is nearly full ({worst.text}), so enqueues and puts will soon "
+                          f"be refused: {_ADVICE}",
+            _Level.FULL: f"memory is full ({worst.text}), so enqueues and puts are refused: "
+                         f"{_ADVICE}"}[self._level]
         if self._level != before:
             self._gateway.refuse_growth(self._why_refused if self._level == _Level.FULL else None)
-            state.actions.say("memory", "%s", state.memory_note or f"there is room again: "
-                              f"{worst.text}", level=WARNING if self._level > before else INFO)
+            state.actions.say("memory", "%s", state.memory_note or "memory usage is back to normal "
+                              f"({worst.text})", level=WARNING if self._level > before else INFO)
         return worst
 
     def _level_at(self, percent: int) -> _Level:

@@ -31,8 +31,8 @@ def check(state: NodeState, message: Message) -> None:
         # A node with an empty log catches up with whatever has been.
         if term > NUMBER_MAX or (raft.log.last_index
                                  and term > raft.current_term + TERMS_AT_ONCE_MAX):
-            raise MalformedError(f"no election can have led from term {raft.current_term} to "
-                                 f"{term}")
+            raise MalformedError(f"the jump from term {raft.current_term} to term {term} is too "
+                                 "large")
         if term < raft.current_term:
             return          # it means nothing
     rule = _RULES.get(type(message))
@@ -44,13 +44,14 @@ def _check_leader(state: NodeState, message) -> None:
     """A term has one leader (Raft 5.2)."""
     raft = state.raft
     if raft.role is Role.LEADER and message.term == raft.current_term:
-        raise MalformedError(f"this node leads in term {message.term}, and nobody else does")
+        raise MalformedError(f"this node is the leader of term {message.term}, but another node "
+                             "claims to be")
 
 
 def _check_snapshot(state: NodeState, message: Snapshot) -> None:
     _check_leader(state, message)
     if message.index > NUMBER_MAX:
-        raise MalformedError(f"no log will ever reach index {message.index}")
+        raise MalformedError(f"snapshot index {message.index} is too large")
 
 
 def _check_append(state: NodeState, message: Append) -> None:
@@ -74,7 +75,8 @@ def _check_append(state: NodeState, message: Append) -> None:
 
 def _check_uncommitted(log, index: int) -> None:
     if index <= log.commit_index:
-        raise MalformedError(f"entry {index} is committed here, with another term")
+        raise MalformedError(f"entry {index} is already committed on this node with a different "
+                             "term")
 
 
 def _check_new(state: NodeState, entries: list[Entry]) -> None:
@@ -85,11 +87,12 @@ def _check_new(state: NodeState, entries: list[Entry]) -> None:
             before = stamp if stamp >= 0 else _stamp_before(state, entries[0].index)
             stamp = stamp_of(entry)
             if not before <= stamp <= before + STAMP_STEP_MAX or stamp > NUMBER_MAX:
-                raise MalformedError(f"entry {entry.index} has stamp {stamp}, after {before}")
+                raise MalformedError(f"entry {entry.index} has the invalid timestamp {stamp} (the "
+                                     f"previous one is {before})")
         elif entry.kind == EntryKind.MEMBERSHIP:
             _check_membership(state, entry)
         if entry.index == 1 and entry.kind != EntryKind.MEMBERSHIP:
-            raise MalformedError("a log begins with the founders' membership")
+            raise MalformedError("the first log entry must be the initial membership")
 
 
 def _stamp_before(state: NodeState, index: int) -> int:
@@ -107,9 +110,9 @@ def _stamp_before(state: NodeState, index: int) -> int:
 def _check_membership(state: NodeState, entry: Entry) -> None:
     membership = decode_membership(entry.payload)
     if membership.cluster_id != state.cluster_id or not membership.voters:
-        raise MalformedError(f"entry {entry.index} is no membership of this cluster")
+        raise MalformedError(f"entry {entry.index} is not a valid membership of this cluster")
     if not membership.members[0].node_id:       # they are in order
-        raise MalformedError(f"entry {entry.index} names a node without an id")
+        raise MalformedError(f"entry {entry.index} lists a node without an id")
     for address in (*[member.address for member in membership.members], *membership.target):
         check_address(address)
 
@@ -118,15 +121,15 @@ def _check_append_reply(state: NodeState, message: AppendReply) -> None:
     raft = state.raft
     if (raft.role is Role.LEADER and message.term == raft.current_term and message.success
             and message.match_index > raft.log.last_index):
-        raise MalformedError(f"entry {message.match_index} is acknowledged, and the leader's log "
-                             f"ends at {raft.log.last_index}")
+        raise MalformedError(f"entry {message.match_index} was acknowledged, but the leader's log "
+                             f"ends at entry {raft.log.last_index}")
 
 
 def _check_heartbeat_reply(state: NodeState, message: HeartbeatReply) -> None:
     raft = state.raft
     if (raft.role is Role.LEADER and message.term == raft.current_term
             and message.round > raft.read_round):
-        raise MalformedError(f"read round {message.round} is confirmed, and the newest is "
+        raise MalformedError(f"read round {message.round} was confirmed, but the latest round is "
                              f"{raft.read_round}")
 
 

@@ -19,7 +19,7 @@ _SILENT_MS = 2_000              # a member that is silent this long is logged
 _ELECTIONS = 4                  # without a leader, nodes send only when they start an election
 _NO_COMMANDS = frozenset((Operation.CLOSE.name.lower(),))
 # The count of a single dequeue is omitted, because readers would mistake it for the message.
-_DEQUEUE_ONE = re.compile(r"^(dequeue .+) 1(?=$| wait \d+ ms$)")
+_DEQUEUE_ONE = re.compile(r"^(dequeue .+) 1(?=$| wait \w+$)")
 
 
 def _raft(state: NodeState) -> Raft:
@@ -32,25 +32,26 @@ def executed_text(state: NodeState, entry: Entry) -> str:
     summary = _summary(entry)
     if not summary:
         return ""
-    text = f"entry {entry.index}: {summary}"
+    text = f"executed entry {entry.index}: {summary}"
     if not state.leads:
-        return f"{text}: executed" if entry.kind == EntryKind.BATCH else ""
+        return text if entry.kind == EntryKind.BATCH else ""
     raft = _raft(state)
     voters = raft.membership.voters
     holders = [state.address_of(node_id) if node_id != state.node_id else state.address
                for node_id in voters if (
                    raft.log.stable_index if node_id == state.node_id
                    else raft.progress[node_id].match_index) >= entry.index]
-    return (f"{text}: acknowledged by {len(holders)} of {len(voters)} "
-            f"({', '.join(_short(holders))}), {raft.membership.quorum} needed: executed")
+    return (f"{text}; acknowledged by {len(holders)} of {len(voters)} "
+            f"({', '.join(_short(holders))}), {raft.membership.quorum} needed")
 
 
 def _summary(entry: Entry) -> str:
     if entry.kind != EntryKind.BATCH:
-        return "the members" if entry.kind == EntryKind.MEMBERSHIP else "a new term"
+        return "membership change" if entry.kind == EntryKind.MEMBERSHIP else "start of a new term"
     if len(entry.payload) > _DESCRIBED_BYTES_MAX:
         return f"{len(entry.payload)} bytes of commands"
-    commands = [text for text in describe_batch(entry.payload) if text not in _NO_COMMANDS]
+    commands = [text for text in describe_batch(entry.payload, readable=True)
+                if text not in _NO_COMMANDS]
     if not commands:
         return ""
     text = commands[0] if len(commands[0]) <= _TEXT_MAX else commands[0][:_TEXT_MAX] + "..."
@@ -76,6 +77,18 @@ def count_answering(state: NodeState, timeouts: int = 1) -> int:
                for node_id in raft.membership.voters)
 
 
+def reachable_text(state: NodeState, timeouts: int = _ELECTIONS) -> str:
+    """Return `count_answering` in words, such as "1 of 3 nodes is reachable"."""
+    membership, count = _raft(state).membership, count_answering(state, timeouts)
+    noun = "nodes" if len(membership.voters) == len(membership.members) else "voters"
+    return f"{count} of {len(membership.voters)} {noun} {'is' if count == 1 else 'are'} reachable"
+
+
+def count_nodes(count: int) -> str:
+    """Return "1 node", "2 nodes" and so on."""
+    return "1 node" if count == 1 else f"{count} nodes"
+
+
 def _silent_ms(state: NodeState, node_id: int) -> int:
     silent_ms = state.known.silent_ms(node_id, state.now_ms)
     if silent_ms is None or state.address_of(node_id) in state.gone:
@@ -96,25 +109,26 @@ def heartbeat_text(state: NodeState) -> str:
         why = state.why_not_serving()
         return why[1] if why is not None else ""
     if state.is_removed:
-        return "removed from the cluster: Ctrl-C ends this node"
+        return "removed from the cluster: press Ctrl-C to stop"
     if raft.role is Role.LEADER:
         others = [m.node_id for m in raft.membership.members if m.node_id != state.node_id]
         if not others:
-            return "leads alone: nobody needs a heartbeat"
+            return "single-node cluster: no heartbeats needed"
         answering = sum(raft.progress[n].heard_within(raft.timeout_of(n), raft.now_ms)
                         for n in others)
-        return f"heartbeats: {_rate(raft.heartbeat_ms)} to {len(others)} nodes, {answering} answer"
+        return (f"heartbeats: {_rate(raft.heartbeat_ms)} to {count_nodes(len(others))}, "
+                f"{answering} responding")
     silent_s = state.leaderless_ms / 1_000
     if raft.leader_id:
         return f"heartbeat from {state.leader_address} {silent_s:.1f} s ago"
     return (f"no leader for {silent_s:.0f} s: {count_answering(state, _ELECTIONS)} of "
-            f"{len(raft.membership.voters)} answer, {raft.membership.quorum} needed")
+            f"{len(raft.membership.voters)} reachable, {raft.membership.quorum} needed")
 
 
 def _rate(interval_ms: int) -> str:
     if interval_ms <= 1_000:
         return f"{1_000 / interval_ms:.0f} per second"
-    return f"one in {interval_ms / 1_000:g} s"
+    return f"every {interval_ms / 1_000:g} s"
 
 
 def log_silence(state: NodeState, told: frozenset[int]) -> frozenset[int]:
@@ -129,8 +143,8 @@ def log_silence(state: NodeState, told: frozenset[int]) -> frozenset[int]:
     for node_id in sorted(silent ^ told):
         member = raft.membership.member(node_id)
         if member is not None and node_id in silent:
-            state.actions.say("silence", "%s has not answered for %d s", member.address,
+            state.actions.say("reachability", "%s has not responded for %d s", member.address,
                               _unanswered_ms(state, node_id) // 1_000)
         elif member is not None:
-            state.actions.say("silence", "%s answers again", member.address)
+            state.actions.say("reachability", "%s is reachable again", member.address)
     return silent

@@ -5,11 +5,14 @@ is executed, and how the heartbeats go, is in progresslog.py.
 """
 
 from raftnet.node.actionlog import DEBUG, WARNING
-from raftnet.node.progresslog import count_answering
+from raftnet.node.progresslog import count_answering, count_nodes, reachable_text
 from raftnet.node.state import NodeState
 from raftnet.raft.types import (
     Append, AppendReply, Heartbeat, HeartbeatReply, Message, Outgoing, PreVote, PreVoteReply, Role,
     TimeoutNow, Vote, VoteReply)
+
+_LOGGED_TIMINGS = {"as the leader announced": "set by the leader", "the floor": "the minimum",
+                   "the network was slower a moment ago": "the network was slow recently"}
 
 
 def _name(state: NodeState, node_id: int) -> str:
@@ -18,7 +21,8 @@ def _name(state: NodeState, node_id: int) -> str:
 
 
 def timing_text(state: NodeState) -> str:
-    """Why heartbeat interval and election timeout are as they are."""
+    """Why heartbeat interval and election timeout are as they are. These words are in STATUS_REPLY
+    and `status --json`, where programs may compare them."""
     raft = state.raft
     timing, floor = raft.timing, state.config.raft.election_timeout_ms
     if timing.announced_ms:
@@ -34,6 +38,18 @@ def timing_text(state: NodeState) -> str:
             f"ms{loss}")
 
 
+def _logged_timing(state: NodeState) -> str:
+    """Return `timing_text` in the words of the log."""
+    text = timing_text(state)
+    if text in _LOGGED_TIMINGS:
+        return _LOGGED_TIMINGS[text]
+    timing = state.raft.timing
+    link = timing.links[timing.bottleneck]
+    loss = f", {link.loss_permille / 10:g} % loss" if link.loss_permille else ""
+    return (f"RTT to {state.address_of(timing.bottleneck)} is {link.usual_ms} ms, 90th percentile "
+            f"{link.slow_ms} ms{loss}")
+
+
 def log_times(state: NodeState, told: tuple[int, int]) -> tuple[int, int]:
     """Heartbeat interval and election timeout, where they are others than those told last; gives
     those told now."""
@@ -41,8 +57,8 @@ def log_times(state: NodeState, told: tuple[int, int]) -> tuple[int, int]:
     times = raft.heartbeat_ms, raft.election_timeout_ms
     if times != told:
         kind = "announced times" if raft.timing.announced_ms else "times"
-        state.actions.say(kind, "a heartbeat every %d ms, an election timeout of %d to %d ms: %s",
-                          times[0], times[1], 2 * times[1], timing_text(state))
+        state.actions.say(kind, "heartbeat interval %d ms, election timeout %d-%d ms (%s)",
+                          times[0], times[1], 2 * times[1], _logged_timing(state))
     return times
 
 
@@ -50,17 +66,17 @@ def log_role(state: NodeState, was_leader: bool) -> None:
     """The role that this node has now."""
     raft = state.raft
     if was_leader and raft.role is not Role.LEADER:
-        answering, needed = count_answering(state), raft.membership.quorum
-        if answering < needed:
-            state.actions.say("role lost", "only %d of %d answer, %d are needed: no longer leader",
-                              answering, len(raft.membership.voters), needed, level=WARNING)
+        needed = raft.membership.quorum
+        if count_answering(state) < needed:
+            state.actions.say("role lost", "stepping down as leader: only %s, and the quorum is %d",
+                              reachable_text(state, 1), needed, level=WARNING)
     if raft.role is Role.LEADER:
         text = "elected leader"
     elif raft.role is Role.CANDIDATE:
-        text = ("asking whether an election would be won (pre-vote)" if raft.pre_voting
-                else "standing for election")
+        text = ("checking whether this node could win an election (pre-vote)" if raft.pre_voting
+                else "starting an election")
     else:
-        text = f"following {state.leader_address or 'nobody yet'}"
+        text = f"following {state.leader_address}" if state.leader_address else "no leader yet"
     # Each role is a kind of its own: an election's many steps must not hide its outcome.
     state.actions.say(f"role {raft.role.value}", "%s", text)
 
@@ -71,7 +87,7 @@ def log_membership(state: NodeState) -> None:
     words = [f"{m.address}{'' if m.voter else ' (learner)'}" for m in membership.members]
     state.actions.say("membership", "members at index %d: %s; quorum %d%s",
                       state.raft.log.membership_index, ", ".join(words), membership.quorum,
-                      "" if membership.founded else "; not founded yet")
+                      "" if membership.founded else "; waiting for all initial members to confirm")
 
 
 def log_received(state: NodeState, sender: int, message: Message) -> None:
@@ -79,7 +95,7 @@ def log_received(state: NodeState, sender: int, message: Message) -> None:
     say = state.actions.say
     kind = type(message)
     if kind is Append:
-        say("append received", "append received: %d entries after %d, leader commit %d",
+        say("append received", "append received: %d entries after entry %d, commit index %d",
             len(message.entries), message.prev_log_index, message.leader_commit)
     elif kind is AppendReply:
         if message.success and state.actions.level > DEBUG:
@@ -88,25 +104,24 @@ def log_received(state: NodeState, sender: int, message: Message) -> None:
             say("acknowledgement received", "acknowledgement received up to entry %d",
                 message.match_index, level=DEBUG)
         else:
-            say("repair", "%s does not hold our entry %d: going back", _name(state, sender),
-                message.match_index)
+            say("repair", "%s does not have entry %d: retrying from an earlier entry",
+                _name(state, sender), message.match_index)
     elif kind is Heartbeat:
         say("heartbeat received", "heartbeat received from leader %s", _name(state, sender))
     elif kind is HeartbeatReply:
-        say("heartbeat answer", "heartbeat answered by %s", _name(state, sender), level=DEBUG)
+        say("heartbeat answer", "heartbeat acknowledged by %s", _name(state, sender), level=DEBUG)
     elif kind is PreVote:
-        say("pre-vote", "%s asks whether it would be elected in term %d",
-            _name(state, sender), message.term)
+        say("pre-vote", "%s requests a pre-vote for term %d", _name(state, sender), message.term)
     elif kind is Vote:
-        say("vote request received", "%s asks for a vote in term %d", _name(state, sender),
+        say("vote request received", "%s requests a vote for term %d", _name(state, sender),
             message.term)
     elif kind in (PreVoteReply, VoteReply):
         say("vote received" if kind is VoteReply else "pre-vote", "%s %s its %s (term %d)",
             _name(state, sender),
-            "grants" if message.granted else "refuses",
+            "granted" if message.granted else "refused",
             "vote" if kind is VoteReply else "pre-vote", message.term)
     elif kind is TimeoutNow:
-        say("take over", "%s asks this node to take over from it (term %d)",
+        say("take over", "%s is transferring leadership to this node (term %d)",
             _name(state, sender), message.term)
 
 
@@ -121,14 +136,16 @@ def log_sent(state: NodeState, outgoing: list[Outgoing]) -> None:
     for kind, items in counts.items():
         first = items[0].message
         if kind is Heartbeat:
-            say("heartbeat sent", "heartbeat sent to %d nodes", len(items))
+            say("heartbeat sent", "heartbeat sent to %s", count_nodes(len(items)))
         elif kind is Append:
-            say("append sent", "append sent to %d nodes: after %d, commit %d", len(items),
-                first.prev_log_index, first.leader_commit)
+            say("append sent", "append sent to %s: after entry %d, commit index %d",
+                count_nodes(len(items)), first.prev_log_index, first.leader_commit)
         elif kind is PreVote:
-            say("pre-vote", "pre-vote for term %d asked of %d nodes", first.term, len(items))
+            say("pre-vote", "requested pre-votes for term %d from %s", first.term,
+                count_nodes(len(items)))
         elif kind is Vote:
-            say("vote request sent", "vote for term %d asked of %d nodes", first.term, len(items))
+            say("vote request sent", "requested votes for term %d from %s", first.term,
+                count_nodes(len(items)))
         elif kind in (PreVoteReply, VoteReply):
             word = "vote" if kind is VoteReply else "pre-vote"
             say("vote sent" if kind is VoteReply else word, "%s %s to %s (term %d)", word,
@@ -137,5 +154,5 @@ def log_sent(state: NodeState, outgoing: list[Outgoing]) -> None:
             say("acknowledgement sent", "acknowledged up to entry %d", first.match_index,
                 level=DEBUG)
         elif kind is TimeoutNow:
-            say("hand over", "%s asked to take over (term %d)", _name(state, items[0].to),
+            say("hand over", "asked %s to take over as leader (term %d)", _name(state, items[0].to),
                 first.term)

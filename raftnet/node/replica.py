@@ -90,7 +90,7 @@ class Replica:
         raft = self.state.raft
         self.state.due_ms = 0
         self.state.gone.discard(address)
-        self.state.actions.say("connect", "connected to %s, round trip %d ms", address, rtt_ms)
+        self.state.actions.say("connect", "connected to %s, RTT %d ms", address, rtt_ms)
         self.lifecycle.connected(address)
         self.memory.connected(address)
         if raft is not None:
@@ -118,8 +118,8 @@ class Replica:
         if state.raft is None:
             return
         if state.raft.leader_id and address == state.leader_address:
-            state.actions.say("leader", "the leader %s is gone: its connection ended and a new one "
-                              "is refused", address)
+            state.actions.say("leader", "the leader %s is down: its connection closed and "
+                              "reconnecting was refused", address)
             state.raft.leader_gone(state.raft.leader_id)
 
     def peer_frame(self, node_id: int, kind: int, body: bytes) -> None:
@@ -165,7 +165,7 @@ class Replica:
         """A frame of a client; a REQUEST is held while nobody may look into the machine."""
         state, rights = self.state, None
         if self.access.is_required and client not in self.access.roots:
-            rights = self.access.rights_to_send(client, request_id, kind)
+            rights = self.access.rights_to_send(client, request_id, kind, body)
             if rights is None:
                 return
         if kind == Kind.REQUEST:
@@ -177,7 +177,7 @@ class Replica:
                 state.refuse(client, request_id, *refusal)
             elif state.disk_full:
                 state.refuse(client, request_id, ErrorCode.DISK_FULL,
-                             "the leader's disk is full: free space there")
+                             "the leader's disk is full: free up disk space on the leader")
             else:
                 if rights is not None:
                     body = self.access.checked_request(client, request_id, body)
@@ -342,8 +342,8 @@ class Replica:
                 self.applier.installed(job.install)
             entries = job.entries
             if entries:
-                state.actions.say("append", "append entries %d to %d (term %d)", entries[0].index,
-                                  entries[-1].index, entries[-1].term)
+                state.actions.say("append", "appending entries %d to %d (term %d)",
+                                  entries[0].index, entries[-1].index, entries[-1].term)
                 if state.raft.log.membership_index >= entries[0].index:
                     self.applier.membership_appended()
         due_ms, state.due_ms = state.due_ms, 0      # who takes the loop over goes on at once

@@ -4,6 +4,7 @@ KINDS has the rule for each kind of frame, and wire/operations.py the rule for e
 Anything without a rule is forbidden. Root is never checked.
 """
 
+import contextlib
 from functools import cache
 
 from raftnet.errors import MalformedError
@@ -11,7 +12,7 @@ from raftnet.node.prefixes import FindLease, confine, confine_condition, narrowe
 from raftnet.wire import commands, requests, transactions
 from raftnet.wire.auth import Grant, Role
 from raftnet.wire.describevalues import describe_name
-from raftnet.wire.fields import encode_counted
+from raftnet.wire.fields import encode_counted, take_text
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import LISTS, ROWS, Field, Operation, Rule, select
 from raftnet.wire.requests import (
@@ -43,6 +44,16 @@ KINDS: dict[int, Rule] = {
 }
 _OPERATIONS = {row.number: row.rule for row in ROWS}
 _READS = select(lambda row: row.reads)
+_WRITES = select(lambda row: row.rule.role <= Role.WRITE and not (row.reads or row.hidden))
+# How a refusal describes the kinds of frames that users send.
+_ACTIONS: dict[int, str] = {
+    Kind.LOG: "read the log", Kind.STATISTICS: "read statistics",
+    Kind.MEMORY: "read the memory usage", Kind.REQUEST: "change queues or keys",
+    Kind.CHANGE: "change the members or the leader", Kind.TAKE_SNAPSHOT: "take a snapshot",
+    Kind.READ_SNAPSHOT: "download a snapshot", Kind.JOIN: "join the cluster as a node",
+    Kind.INVITE: "add a node"}
+# In a REQUEST, after the first command's length: its operation, and a name with its length.
+_FIRST_COMMAND = slice(REQUEST_HEAD_BYTES + 4, REQUEST_HEAD_BYTES + 4 + 2 + 255)
 _FORBIDDEN = encode_forbidden()
 # The commands and conditions in one request, including those in lists. The check runs in the loop,
 # and 2 MiB of tiny commands would otherwise hold it for nearly an election timeout.
@@ -68,6 +79,16 @@ def _allowed(role: Role, has_prefix: bool) -> tuple[frozenset[int], dict[int, tu
              for number, rule in _OPERATIONS.items() if allows(rule)})
 
 
+def _action_of(command: bytes) -> str:
+    """Describe a command for a refusal, with its queue or key if it starts with one."""
+    row = Operation(command[0]).row
+    action = f"run `{row.display_name.removesuffix('_with')}`"
+    if row.rule.fields and row.rule.fields[0] in (Field.NAME, Field.PREFIX):
+        with contextlib.suppress(MalformedError):
+            action += f" on {describe_name(take_text(command, 1)[0])}"
+    return action
+
+
 class Rights:
     """The rights of one token other than root."""
 
@@ -85,29 +106,35 @@ class Rights:
         self._session_hash = hashlib.blake2s(key=token_id.to_bytes(8, "big"),
                                              digest_size=SESSION_BYTES)
 
-    def why_not_kind(self, kind: int) -> str:
+    def why_not_kind(self, kind: int, body: bytes) -> str:
         """Return the text that refuses a kind of frame that is not in `kinds`."""
-        return self._why_not(Kind(kind).name if kind in KINDS else f"kind {kind}", KINDS.get(kind))
+        if kind not in KINDS:
+            return (f"this node does not know frame kind {kind}, so no token may send it: upgrade "
+                    "the cluster")
+        action = _ACTIONS.get(kind, f"send the frame {Kind(kind).name}")
+        if kind == Kind.REQUEST:
+            first = body[_FIRST_COMMAND]
+            if first and first[0] in _WRITES:
+                action = _action_of(first)
+        return self._why_not(action, KINDS[kind])
 
-    def _why_not(self, what: str, rule: Rule | None) -> str:
-        if rule is None:
-            return f"{what} is unknown to this node, so no token may send it: upgrade the cluster"
+    def _why_not(self, action: str, rule: Rule) -> str:
         if rule.role == Role.ROOT:
-            return f"the token {self.name} may not send {what}: use the secret file (--secret)"
+            return f"the token {self.name} may not {action}: use the secret file (--secret)"
         if rule.role > self.role:
-            return (f"the token {self.name} has the role {self.role.name.lower()} and may not send "
-                    f"{what}: use a token with the role {rule.role.name.lower()}")
-        return f"the token {self.name} may not send {what}: use a token without a prefix"
+            return (f"the token {self.name} has the role {self.role.name.lower()} and may not "
+                    f"{action}: use a token with the role {rule.role.name.lower()}")
+        return f"the token {self.name} may not {action}: use a token without a prefix"
 
-    def _outside(self) -> ForbiddenError:
-        return ForbiddenError(f"the token {self.name} allows only names that start with "
-                              f"{describe_name(self.prefix)}: use such a name, or another token")
+    def _outside(self, action: str) -> ForbiddenError:
+        return ForbiddenError(f"the token {self.name} may not {action}: use another token, or a "
+                              f"name that starts with {describe_name(self.prefix)}")
 
     def checked_watch(self, asked: Watch) -> Watch:
         """Return the watch to begin instead. Raises ForbiddenError."""
         name = narrowed(asked.name, self.prefix)
         if name is None or (name != asked.name and asked.what != WatchWhat.PREFIX):
-            raise self._outside()
+            raise self._outside(f"watch {describe_name(asked.name)}")
         return asked._replace(name=name)
 
     def checked_read(self, framed: bytes) -> bytes:
@@ -115,7 +142,7 @@ class Rights:
         use the machine, which may be lent. Raises ForbiddenError and MalformedError."""
         pieces = commands.split_commands(framed, 0)
         if len(pieces) != 1 or not pieces[0]:
-            raise MalformedError("a READ has exactly one command")
+            raise MalformedError("a READ must have exactly one command")
         command = pieces[0]
         operation = command[0]
         if operation not in _READS:
@@ -124,10 +151,10 @@ class Rights:
             commands.decode_queues(command)     # `read_within` relies on its layout
             return framed
         if operation not in self._fields:
-            raise ForbiddenError(self._why_not(Operation(operation).name, _OPERATIONS[operation]))
+            raise ForbiddenError(self._why_not(_action_of(command), _OPERATIONS[operation]))
         checked = confine(command, self._fields[operation], self.prefix, lambda _: None)
         if checked is None:
-            raise self._outside()
+            raise self._outside(_action_of(command))
         return encode_counted(checked)
 
     def checked_request(self, body: bytes, find_lease: FindLease) -> tuple[bytes, int]:

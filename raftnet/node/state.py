@@ -228,10 +228,10 @@ class NodeState:
         self.answers.append((client, request_id, kind, body))
 
     def refuse(self, client: object, request_id: int, code: ErrorCode, text: str,
-               what: str = "a client's request") -> None:
+               what: str = "a client request") -> None:
         """Answer with an ERROR that names the leader. `what` was asked, for the log."""
         self.actions.say("redirect" if code == ErrorCode.NOT_LEADER else "refusal",
-                         "%s is refused: %s: %s", what, code.name, text)
+                         "refused %s: %s: %s", what, code.name, text)
         self.refusals[code] += 1
         leader = "" if self.leads else self.leader_address or self._who_may_know()
         self.answers.append(refusal(client, request_id, code, text, leader))
@@ -251,8 +251,10 @@ class NodeState:
         if raft is None:
             # Not NOT_READY: another node may be serving, and this one may wait for ever.
             if self.phase is Phase.FOUNDING:
-                return ErrorCode.NOT_LEADER, "founding waits for " + (
-                    ", ".join(self.founders.missing) or "a cluster that may know this address")
+                missing = ", ".join(self.founders.missing)
+                return ErrorCode.NOT_LEADER, (
+                    f"waiting for {missing} to form the cluster" if missing
+                    else "waiting in case an existing cluster contacts this address")
             return ErrorCode.NOT_LEADER, f"this node is joining through {self.asking.target}"
         if raft.role is not Role.LEADER:
             leader = self.leader_address
@@ -261,15 +263,17 @@ class NodeState:
             return (ErrorCode.NOT_LEADER,
                     f"the leader is {leader}" if leader else "no leader is known at the moment")
         if not raft.leads_ready or self.machine.applied_index < raft.term_start_index:
-            return ErrorCode.NOT_READY, "the leader is new: an entry of its term is not committed"
+            return ErrorCode.NOT_READY, ("the leader was just elected and has not committed an "
+                                         "entry yet")
         if not self.founded:
-            return ErrorCode.NOT_READY, "not all founders have acknowledged the founding"
+            return ErrorCode.NOT_READY, ("the cluster has not formed yet: waiting for all initial "
+                                         "members to confirm")
         return None
 
     def check_state_version(self, membership: Membership) -> None:
         """This process must end where it does not know the replicated state's version."""
         version = membership.state_version
         if version > self.state_version_max:
-            self.stop_reason = (f"the cluster's state has version {version}, and this program "
-                                f"knows {self.state_version_max}: start a newer raftnet on this "
-                                "directory")
+            self.stop_reason = (f"the cluster uses state version {version}, but this raftnet only "
+                                f"supports up to version {self.state_version_max}: upgrade raftnet "
+                                "and restart with the same data directory")

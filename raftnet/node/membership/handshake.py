@@ -13,8 +13,8 @@ from raftnet.node.state import NodeState
 from raftnet.wire import requests
 from raftnet.wire.requests import NO_CLUSTER, Hello
 
-_OLD_COPY_ADVICE = ("it must not run; to bring the node back, empty the directory and start it "
-                    "with --join")
+_OLD_COPY_ADVICE = ("do not run this copy; to rejoin, start the node with a new data directory and "
+                    "--join")
 
 Refusal = tuple[ErrorCode, str]
 
@@ -47,22 +47,22 @@ class Handshake:
         if not dialled:
             self._lifecycle.hear_cluster_of_address(hello)
         elif self._lifecycle.heals_elsewhere(hello, dialled):
-            return (ErrorCode.WRONG_CLUSTER, f"the damaged files of {state.address} belong to "
-                    "another cluster")
+            return (ErrorCode.WRONG_CLUSTER, f"the damaged files of {state.address} belong to a "
+                    "different cluster")
         ours, theirs = state.cluster_id, hello.cluster_id     # ours may be new by now
         if state.asking is not None:
             state.asking.hear(dialled or hello.address, theirs)
         if NO_CLUSTER in (ours, theirs):
             return self._why_too_old(hello) if state.raft is not None else None
         if ours != theirs:
-            state.actions.say("stranger", "%s belongs to cluster %s, this node to %s: its frames "
-                              "are refused", hello.address, theirs.hex()[:8], ours.hex()[:8],
-                              level=WARNING)
+            state.actions.say("other cluster", "refused %s: it belongs to cluster %s, but this "
+                              "node belongs to cluster %s",
+                              hello.address, theirs.hex()[:8], ours.hex()[:8], level=WARNING)
             return (ErrorCode.WRONG_CLUSTER, f"{state.address} belongs to cluster "
                     f"{ours.hex()[:8]}, not {theirs.hex()[:8]}")
         refusal = self.why_unwelcome(hello)
         if refusal is not None:
-            state.actions.say("unwelcome", "%s is refused: %s", hello.address, refusal[1],
+            state.actions.say("refused node", "refused %s: %s", hello.address, refusal[1],
                               level=WARNING)
             return refusal
         self._meet(hello, dialled)
@@ -75,8 +75,8 @@ class Handshake:
         membership = state.raft.membership
         if dialled and membership.member_at(dialled) is not None and not any(
                 m.node_id == hello.node_id for m in membership.members_at(dialled)):
-            state.actions.say("connect", "node %016x answers at %s, where a member with another "
-                              "data directory was", hello.node_id, dialled, level=WARNING)
+            state.actions.say("connect", "node %016x is now at %s, which belonged to a member with "
+                              "a different data directory", hello.node_id, dialled, level=WARNING)
         is_member = membership.member(hello.node_id) is not None
         if state.known.address_of(hello.node_id) != address or not is_member:
             state.peers_changed = True
@@ -99,16 +99,19 @@ class Handshake:
         alike = hello.cluster_id == state.cluster_id
         if alike and begins_earlier(state.held_at_start, start) or (
                 hello.boot > boot and not (alike and begins_earlier(start, state.held_at_start))):
-            state.stop_reason = (f"{hello.address} runs with a newer copy of this data directory "
-                                 f"(start {hello.boot}, here {boot}): {_OLD_COPY_ADVICE}")
+            state.stop_reason = (f"{hello.address} is running with a newer copy of this data "
+                                 f"directory (start number {hello.boot}; this copy has {boot}): "
+                                 f"{_OLD_COPY_ADVICE}")
             # One of the two ends, not both: OLD_COPY would end the other as well.
-            return ErrorCode.WRONG_CLUSTER, f"{state.address} was an older copy, and ends"
-        return (ErrorCode.OLD_COPY, f"{state.address} runs with another copy of that data "
-                f"directory (start {boot}, yours {hello.boot}): {_OLD_COPY_ADVICE}")
+            return ErrorCode.WRONG_CLUSTER, (f"{state.address} has an outdated copy of the data "
+                                             "directory and is stopping")
+        return (ErrorCode.OLD_COPY, f"{state.address} is running with another copy of the same "
+                f"data directory (start number {boot}; your copy has {hello.boot}): "
+                f"{_OLD_COPY_ADVICE}")
 
     def _one_node(self, address: str) -> Refusal:
         """How this node refuses itself, greeted under another name."""
-        return ErrorCode.WRONG_CLUSTER, f"{self._state.address} and {address} are one node"
+        return ErrorCode.WRONG_CLUSTER, f"{self._state.address} and {address} are the same node"
 
     def why_unwelcome(self, hello: Hello) -> Refusal | None:
         """Why a node of our cluster that greets so is refused; None: it is not."""
@@ -119,23 +122,24 @@ class Handshake:
         membership = raft.membership
         if hello.node_id in state.removed_for_good():
             return (ErrorCode.REMOVED, f"node {hello.node_id:016x} was removed from cluster "
-                    f"{membership.cluster_id.hex()[:8]}: stop it; to bring it back, empty its "
-                    f"data directory and start it with --join")
+                    f"{membership.cluster_id.hex()[:8]}: stop it; to add it again, start it with a "
+                    "new data directory and --join")
         too_old = self._why_too_old(hello)
         if too_old is not None:
             return too_old
         why = state.known.why_old_copy(hello, raft)
         if why:
-            return (ErrorCode.OLD_COPY, f"the data directory of {hello.address} is an old copy: "
-                    f"{why}; {_OLD_COPY_ADVICE}")
+            return (ErrorCode.OLD_COPY, f"the data directory of {hello.address} is an outdated "
+                    f"copy ({why}): {_OLD_COPY_ADVICE}")
         return None
 
     def _why_too_old(self, hello: Hello) -> Refusal | None:
         version = self._state.raft.membership.state_version
         if hello.state_version >= version:
             return None
-        return (ErrorCode.WRONG_VERSION, f"the cluster's state has version {version}, and that "
-                f"program knows {hello.state_version}: update it")
+        return (ErrorCode.WRONG_VERSION, f"the cluster uses state version {version}, but the "
+                f"connecting node only supports up to version {hello.state_version}: upgrade "
+                "raftnet on that node")
 
     # --- who refuses this node
 
@@ -151,15 +155,15 @@ class Handshake:
         """What an ERROR of a node that this one dialled says about who this one is."""
         state = self._state
         if code == ErrorCode.OLD_COPY:
-            state.stop_reason = f"{address} says: {text}"
+            state.stop_reason = f"refused by {address}: {text}"
         elif code == ErrorCode.REMOVED and state.raft is not None:
             if not state.removed:
-                state.actions.say("removed", "%s says: %s", address, text, level=WARNING)
+                state.actions.say("removed", "refused by %s: %s", address, text, level=WARNING)
             state.removed = state.raft.removed = state.peers_changed = True
         elif code == ErrorCode.REMOVED and state.asking is not None:
             # Taken in and removed again before it heard of either: nothing was promised by then.
             state.store.take_node_id(state.randint(1, 2**64 - 1))
             state.node_id = state.store.node_id
             state.peers_changed = True
-            state.actions.say("join", "%s says: %s; going on as node %016x", address, text,
-                              state.node_id, level=WARNING)
+            state.actions.say("join", "refused by %s: %s; continuing as the new node %016x",
+                              address, text, state.node_id, level=WARNING)

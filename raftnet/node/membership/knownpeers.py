@@ -126,15 +126,14 @@ class KnownPeers:
         # directory that holds more.
         if known is not None and hello.boot <= known.boot and (
                 known.spoke or start_of(hello) <= known.start):
-            return (f"a process with start {known.boot} of that directory was seen here, and this "
-                    f"one comes with start {hello.boot}")
+            return f"its start number is {hello.boot}, but number {known.boot} was already seen"
         # Boots tell nothing where the copy was started more often than what it replaces.
         if known is not None and hello.start_term < known.promised_term:
-            return (f"this node answered in term {known.promised_term}, and its directory knows of "
-                    f"term {hello.start_term} at most")
+            return (f"the node has responded in term {known.promised_term}, but this copy ends in "
+                    f"term {hello.start_term}")
         if known is not None and begins_earlier(start_of(hello), known.start):
-            return (f"a process of that directory began with term {known.start[0]} and was seen "
-                    f"here, and this one began with term {hello.start_term} and no more entries")
+            return (f"the node has already started with newer data in term {known.start[0]}, and "
+                    f"this copy is from term {hello.start_term}")
         progress = raft.progress.get(hello.node_id)
         counted = progress.match_index if progress is not None else 0
         term = raft.current_term
@@ -143,6 +142,6 @@ class KnownPeers:
         counted_term = raft.log.term_at(counted)
         start = (0 if counted_term is None else hello.start_log_term, hello.start_index)
         if counted and hello.start_term == term and start < (counted_term or 0, counted):
-            return (f"this node acknowledged entry {counted} in term {term}, and its directory "
-                    f"ends at entry {hello.start_index} of term {hello.start_log_term}")
+            return (f"the node acknowledged entry {counted} in term {term}, but this copy ends at "
+                    f"entry {hello.start_index} of term {hello.start_log_term}")
         return ""

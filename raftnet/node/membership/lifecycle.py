@@ -20,6 +20,7 @@ from raftnet.node.membership.bootstrap import FOUNDING_TERM, Founders, founders_
 from raftnet.node.membership.joining import PATIENCE_MS_MIN, Asking
 from raftnet.node.membership.phases import TRANSITIONS, Event, Phase
 from raftnet.node.replicatedtime import ReplicatedTime
+from raftnet.node.progresslog import count_nodes, reachable_text
 from raftnet.node.serving.reads import Reads
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState
@@ -137,7 +138,8 @@ class Lifecycle:
         self._enter(event)
         self._new_founders()
         state = self._state
-        state.actions.say("found", "founding a cluster of %s", ", ".join(state.founders.addresses))
+        state.actions.say("bootstrap", "creating a new cluster; initial members: %s",
+                          ", ".join(state.founders.addresses))
         self._found_if_complete()
 
     def _new_founders(self) -> None:
@@ -166,19 +168,20 @@ class Lifecycle:
             if (founding and hello.cluster_id != NO_CLUSTER
                 and address in state.founders.addresses):
                 # That cluster is complete: with the node that was here before, if any.
-                state.actions.say("found", "%s belongs to a cluster already: this node can only "
-                                  "come back to it", address, level=WARNING)
+                state.actions.say("bootstrap", "%s already belongs to a cluster: trying to rejoin "
+                                  "that cluster instead of creating one", address, level=WARNING)
                 self._come_back(address)
             return
         if hello.founders_checksum != self.founders_checksum():
             if founding and hello.address in state.founders.addresses:
-                state.actions.say("refusal", "%s was started with another list of founders or "
-                                  "another quorum rule than this node: stop one and start it "
-                                  "like the others", hello.address, level=WARNING)
+                state.actions.say("refusal", "%s was started with a different --cluster or "
+                                  "--quorum than this node: use the same values on all nodes",
+                                  hello.address, level=WARNING)
         elif founding:
             if state.founders.learn(address, hello.node_id, hello.cluster_id):
-                state.actions.say("found", "founder %s is node %016x; waiting for %s", address,
-                                  hello.node_id, ", ".join(state.founders.missing) or "nobody")
+                missing = ", ".join(state.founders.missing)
+                state.actions.say("bootstrap", "initial member %s is up (node %016x)%s", address,
+                                  hello.node_id, missing and f"; waiting for {missing}")
             self._found_if_complete()
         elif state.raft is None:
             if hello.cluster_id == NO_CLUSTER and address == state.asking.contact:
@@ -195,8 +198,8 @@ class Lifecycle:
     def _found_after_all(self, hello: Hello, address: str) -> None:
         """The cluster that this node wanted to come back to was dropped, or was a mistake."""
         state = self._state
-        state.actions.say("found", "%s has no cluster any more: founding with it", address,
-                          level=WARNING)
+        state.actions.say("bootstrap", "%s no longer belongs to a cluster: creating a new cluster "
+                          "with it", address, level=WARNING)
         self._enter(Event.CLUSTER_DROPPED)
         state.peers_changed = True
         self._new_founders()
@@ -209,8 +212,8 @@ class Lifecycle:
         if (member is None or member.node_id == hello.node_id or not self.is_quiet
             or not holds_only_founding(state.raft)):
             return
-        state.actions.say("found anew", "the founder at %s was emptied before the cluster was "
-                          "complete: founding again", address, level=WARNING)
+        state.actions.say("recreate", "the initial member %s lost its data before the cluster "
+                          "had formed: creating the cluster again", address, level=WARNING)
         self._drop_cluster()
         self._enter(Event.FOUNDER_EMPTIED)
         self._new_founders()
@@ -223,8 +226,8 @@ class Lifecycle:
             return
         twice = founders.one_node_twice()
         if twice:
-            state.actions.say("refusal", "%s are one node: start all founders with one address "
-                              "of each", " and ".join(twice), level=WARNING)
+            state.actions.say("refusal", "%s are the same node: list each node only once in "
+                              "--cluster", " and ".join(twice), level=WARNING)
             return
         conflicting = founders.conflicting()
         if conflicting:
@@ -232,15 +235,16 @@ class Lifecycle:
                 founders.conflict_ms = state.now_ms
             elif state.now_ms - founders.conflict_ms >= _CONFLICT_PATIENCE_MS:
                 # An election was held in their cluster, so they cannot drop it.
-                state.actions.say("found", "%s founded with the node that was here before, whose "
-                                  "directory was emptied: coming back to that cluster",
+                state.actions.say("bootstrap", "%s formed a cluster with the previous node at this "
+                                  "address, whose data is lost: rejoining that cluster",
                                   conflicting[0], level=WARNING)
                 self._come_back(conflicting[0])
             return
         cluster_id, entry = founders.entry_1()
         state.store.found(cluster_id, entry)
-        state.actions.say("founded", "cluster %s of %d is founded here as node %016x",
-                          cluster_id.hex()[:8], len(founders.addresses), state.node_id)
+        state.actions.say("created", "created cluster %s with %s; this is node %016x",
+                          cluster_id.hex()[:8], count_nodes(len(founders.addresses)),
+                          state.node_id)
         self._enter(Event.ALL_FOUNDERS_KNOWN)
         state.founders = None
         self._reached.clear()
@@ -280,8 +284,9 @@ class Lifecycle:
             or hello.cluster_id in (NO_CLUSTER, state.cluster_id)
             or hello.founders_checksum and hello.founders_checksum == self.founders_checksum()):
             return
-        state.actions.say("found", "%s, of cluster %s, dials this address: did this node belong "
-                          "there?", hello.address, hello.cluster_id.hex()[:8], level=WARNING)
+        state.actions.say("bootstrap", "%s of cluster %s is connecting to this address: this node "
+                          "may have been a member of that cluster",
+                          hello.address, hello.cluster_id.hex()[:8], level=WARNING)
         if founds_alone:
             self._ask(Event.DIALLED_BY_OTHERS, hello.address, JOIN_RETURNING)
         else:
@@ -293,8 +298,8 @@ class Lifecycle:
         state = self._state
         if not self._has_acknowledged_nothing() or not self.is_quiet:
             return False
-        state.actions.say("join", "leaving this node's own cluster, in which nothing was "
-                          "acknowledged", level=WARNING)
+        state.actions.say("join", "leaving this node's own cluster, which has acknowledged no "
+                          "writes", level=WARNING)
         self._drop_cluster(alone=True)
         self._ask(Event.DIALLED_BY_OTHERS if flags & JOIN_RETURNING else Event.JOIN, contact, flags)
         return True
@@ -313,7 +318,7 @@ class Lifecycle:
                               flags, state.asking)
         self._ask_deadline_ms = state.now_ms
         state.peers_changed = True
-        state.actions.say("join", "asking %s to let this node join", contact)
+        state.actions.say("join", "requesting to join the cluster through %s", contact)
 
     def invited(self, client: object, request_id: int, body: bytes) -> None:
         """An INVITE."""
@@ -330,14 +335,14 @@ class Lifecycle:
         state = self._state
         belongs = state.raft is not None and state.cluster_id == cluster_id
         if belongs and state.is_removed:
-            raise ChangeRefusedError(f"{state.address} was removed from this cluster: empty its "
-                                     "data directory and start it again", ErrorCode.NOT_EMPTY)
+            raise ChangeRefusedError(f"{state.address} was removed from this cluster: start it "
+                                     "again with a new data directory", ErrorCode.NOT_EMPTY)
         if not belongs and state.raft is not None and not self.is_quiet:
-            raise ChangeRefusedError("disk work is under way here: ask again", ErrorCode.BUSY)
+            raise ChangeRefusedError("this node is busy writing to its disk: retry", ErrorCode.BUSY)
         if not belongs and not self._go_to(cluster_id, contact, flags):
             raise ChangeRefusedError(
-                f"{state.address} belongs to cluster {state.cluster_id.hex()[:8]} and has data "
-                "of its own", ErrorCode.NOT_EMPTY)
+                f"{state.address} belongs to a different cluster ({state.cluster_id.hex()[:8]}) "
+                "and holds data", ErrorCode.NOT_EMPTY)
         state.answer(client, request_id, Kind.INVITE_REPLY, encode_invite_reply(state.node_id))
 
     def _go_to(self, cluster_id: bytes, contact: str, flags: int) -> bool:
@@ -366,7 +371,7 @@ class Lifecycle:
             return
         if asking.asked or asking.in_vain:
             self._refresh_contacts(asking)
-            text = "asking %s" if asking.in_vain else "no answer: asking %s"
+            text = "trying %s" if asking.in_vain else "no response: trying %s"
             if asking.go_on() if asking.in_vain else asking.unanswered():
                 state.peers_changed = True
                 state.actions.say("join", text, asking.target)
@@ -409,7 +414,8 @@ class Lifecycle:
         asking.of_our_cluster = ""
         foreign = hello.cluster_id != NO_CLUSTER        # else it asks to join itself
         if foreign:
-            state.actions.say("join", "%s belongs to cluster %s, and the damaged files to %s",
+            state.actions.say("join", "%s belongs to cluster %s, but this node's damaged files "
+                              "belong to cluster %s",
                               address, hello.cluster_id.hex()[:8], healing.cluster_id.hex()[:8],
                               level=WARNING)
         self._go_on_soon(asking)
@@ -439,7 +445,8 @@ class Lifecycle:
         if (member is None or member.address == state.address) and self._is_lost(member):
             if state.moving is None:
                 self._ask_members(JOIN_RETURNING if member is None else 0,
-                                  f"no leader speaks to {state.address}",
+                                  "no leader has contacted this node" if member is None
+                                  else f"no leader: {reachable_text(state)}",
                                   INFO if member is None else WARNING)
         elif member is None or member.address == state.address:
             state.moving = None
@@ -449,8 +456,8 @@ class Lifecycle:
                     raft.propose_membership(raft.membership.with_member(
                         Member(member.node_id, state.address, member.voter, member.stays)))
                 except ChangeRefusedError as error:
-                    state.actions.say("membership", "moving to %s waits: %s", state.address,
-                                      error, level=DEBUG)
+                    state.actions.say("membership", "the address change to %s is postponed: %s",
+                                      state.address, error, level=DEBUG)
         elif state.moving is None:
             self._ask_members(0, f"this node moved from {member.address} to {state.address}")
 
@@ -468,8 +475,8 @@ class Lifecycle:
     def _ask_members(self, flags: int, why: str, level: int = WARNING) -> None:
         others = self._other_members()
         if others:
-            self._state.actions.say("moved", "%s: asking %s to be known there", why, others[0],
-                                    level=level)
+            self._state.actions.say("moved", "%s; announcing this node's address to %s",
+                                    why, others[0], level=level)
             self._state.moving = Asking(others, flags)
 
     def _other_members(self) -> list[str]:
@@ -497,7 +504,7 @@ class Lifecycle:
         if asking is None or address != asking.target:
             if kind == Kind.ERROR:
                 code, _, text = requests.decode_error(body)
-                state.actions.say("connect", "%s says: %s: %s", address,
+                state.actions.say("connect", "refused by %s: %s: %s", address,
                                   requests.describe_error(code), text, level=WARNING)
         elif kind == Kind.JOIN_REPLY:
             self._taken_in(asking, address, decode_join_reply(body))
@@ -511,8 +518,8 @@ class Lifecycle:
             return
         if not self._comes_back_to(cluster_id):
             asking.of_our_cluster = ""
-            state.actions.say("join", "%s takes this node into cluster %s, and the damaged "
-                              "files belong to another: not going there", address,
+            state.actions.say("join", "%s accepted this node into cluster %s, but the damaged "
+                              "files belong to a different cluster: not joining", address,
                               cluster_id.hex()[:8], level=WARNING)
             self._go_on_soon(asking)
             return
@@ -535,10 +542,10 @@ class Lifecycle:
             self._found(Event.NO_MEMBER_HERE)
             return
         elif code == ErrorCode.NOT_LEADER and leader not in ("", address):
-            state.actions.say("join", "%s names the leader: asking %s", address, leader)
+            state.actions.say("join", "%s is not the leader: trying %s", address, leader)
         else:
-            waits = ("has not joined yet" if asking is state.asking
-                     else "the members do not know this address yet")
+            waits = ("cannot join yet" if asking is state.asking
+                     else "cannot announce this node's address yet")
             state.actions.say("join", "%s: %s: %s", waits, requests.describe_error(code), text,
                               level=INFO if code == ErrorCode.NOT_LEADER else WARNING)
         if code == ErrorCode.NOT_LEADER and not leader or (
@@ -556,13 +563,11 @@ class Lifecycle:
         removed meanwhile. Only an operator knows which, and who was removed stays so by itself."""
         state = self._state
         if not state.start.join:
-            state.actions.say("join", "%s says that no member is at %s: start this node at the "
-                              "address that it had, or with --join and the address of a member, "
-                              "to join as a new node", address, state.address,
-                              level=WARNING)
+            state.actions.say("join", "%s reports that %s is not a member: start this node at its "
+                              "previous address, or add --join ADDRESS to join as a new node",
+                              address, state.address, level=WARNING)
             return
         asking.flags = state.start.join_flags
-        state.actions.say("join", "%s says that no member is at %s: asking to join as a "
-                          "new one, as --join says; what this node was before stays a member "
-                          "until it is removed (%s remove)", address, state.address, CLIENT_COMMAND,
-                          level=WARNING)
+        state.actions.say("join", "%s reports that %s is not a member: joining as a new node "
+                          "because of --join; the old node stays a member until you remove it (%s "
+                          "remove)", address, state.address, CLIENT_COMMAND, level=WARNING)

@@ -63,7 +63,7 @@ class MembershipRequests:
     def frame(self, client, request_id: int, kind: int, body: bytes) -> None:
         """A JOIN or CHANGE."""
         state = self._state
-        what = "a node's wish to join" if kind == Kind.JOIN else "a change of the members"
+        what = "a join request" if kind == Kind.JOIN else "a membership change"
         try:
             refusal = state.why_not_serving()
             if (refusal is not None and kind == Kind.JOIN and state.leads
@@ -74,8 +74,8 @@ class MembershipRequests:
                 return
             waiting = len(self._transfers) + sum(map(len, self._waiting.values()))
             if refusal is None and waiting >= _WAITING_MAX:
-                refusal = (ErrorCode.BUSY, f"{_WAITING_MAX} changes of the members wait already: "
-                           "try again once they are done")
+                refusal = (ErrorCode.BUSY, f"{_WAITING_MAX} membership changes are already "
+                           "waiting: retry when they have finished")
             if refusal is not None:
                 state.refuse(client, request_id, *refusal, what)
             elif kind == Kind.JOIN:
@@ -96,7 +96,7 @@ class MembershipRequests:
     def _propose(self, membership: Membership, asker: _Asker, text: str) -> None:
         """Raises ChangeRefusedError."""
         index, _ = self._state.raft.propose_membership(membership)
-        self._state.actions.say("admission", "%s at index %d", text, index)
+        self._state.actions.say("admission", "%s (entry %d)", text, index)
         self._waiting.setdefault(index, []).append(asker)
 
     # --- JOIN
@@ -109,9 +109,9 @@ class MembershipRequests:
         known = membership.member(node_id)
         if node_id in membership.removed:
             if raft.log.membership_index > raft.log.commit_index:   # whoever is told REMOVED obeys
-                raise ChangeRefusedError(f"the removal of node {node_id:016x} is under way")
-            raise ChangeRefusedError(f"node {node_id:016x} was removed: empty its data directory "
-                                     "and start it with --join", ErrorCode.REMOVED)
+                raise ChangeRefusedError(f"the removal of node {node_id:016x} is in progress")
+            raise ChangeRefusedError(f"node {node_id:016x} was removed: start it with a new data "
+                                     "directory and --join", ErrorCode.REMOVED)
         if known is not None and known.address == address:
             self._waiting.setdefault(raft.log.membership_index, []).append(asker)
             self.membership_committed(raft.log.commit_index)
@@ -123,7 +123,7 @@ class MembershipRequests:
                 raise _address_taken(known.address, known)
             self._propose(membership.with_member(
                 Member(node_id, address, known.voter, known.stays)), asker,
-                f"{known.address} (node {node_id:016x}) has moved to {address}: known there")
+                f"{known.address} (node {node_id:016x}) has moved to {address}")
         else:
             self._take_in(asker, node_id, address, flags)
 
@@ -144,7 +144,7 @@ class MembershipRequests:
         """A node that is new to the cluster."""
         membership = self._state.raft.membership
         if len(membership.members) >= MEMBERS_MAX:
-            raise ChangeRefusedError(f"a cluster has at most {MEMBERS_MAX} members",
+            raise ChangeRefusedError(f"a cluster can have at most {MEMBERS_MAX} members",
                                      ErrorCode.TOO_LARGE)
         there = membership.members_at(address)
         if any(self._is_heard(member) for member in there):
@@ -153,15 +153,15 @@ class MembershipRequests:
             # Emptied again before the first newcomer was through: that one goes, this one asks on.
             newcomer = there[-1] if membership.member_at(address) is there[0] else there[0]
             self._state.raft.propose_membership(membership.without_member(newcomer.node_id))
-            raise ChangeRefusedError("another new node at that address must leave first")
+            raise ChangeRefusedError("another new node at that address must be removed first")
         if not there and (not membership.founded
                           or flags & JOIN_RETURNING and address not in membership.target):
-            raise ChangeRefusedError(f"no member of this cluster is at {address}: to take a new "
-                                     "node in, start it with --join", ErrorCode.NOT_A_MEMBER)
+            raise ChangeRefusedError(f"{address} is not a member of this cluster: to add it as a "
+                                     "new node, start it with --join", ErrorCode.NOT_A_MEMBER)
         stays = bool(flags & JOIN_STAYS) or any(m.stays for m in there)
-        text = f"{address} (node {node_id:016x}) asks to join: a learner"
+        text = f"adding {address} (node {node_id:016x}) as a learner"
         if there:
-            text += f", in the place of node {there[0].node_id:016x} once it has caught up"
+            text += f", to replace node {there[0].node_id:016x} once it has caught up"
         self._propose(membership.with_member(Member(node_id, address, False, stays)), asker, text)
 
     def _is_heard(self, member: Member) -> bool:
@@ -216,11 +216,11 @@ class MembershipRequests:
         membership = self._state.raft.membership
         target = membership.target if self._look is None else self._look.addresses
         if target:
-            raise ChangeRefusedError(f"the members are being set to {', '.join(target)}: wait, or "
-                                     "set them anew")
-        asker.text = f"{member.address} (node {member.node_id:016x}) is removed"
+            raise ChangeRefusedError(f"a membership change to {', '.join(target)} is in progress: "
+                                     "wait for it, or set the members again")
+        asker.text = f"removed {member.address} (node {member.node_id:016x})"
         self._propose(membership.without_member(member.node_id), asker,
-                      f"an operator removes {member.address} (node {member.node_id:016x})")
+                      f"removing {member.address} (node {member.node_id:016x}) on request")
 
     def _transfer(self, asker: _Asker, member: Member) -> None:
         state = self._state
@@ -229,22 +229,20 @@ class MembershipRequests:
             self._answer(asker, 0)
             return
         state.raft.transfer(member.node_id)
-        state.actions.say("transfer", "an operator hands the leadership over to %s",
-                          member.address)
+        state.actions.say("transfer", "transferring leadership to %s on request", member.address)
         self._transfers.append(asker)
 
     def _set(self, asker: _Asker, addresses: list[str]) -> None:
         for address in addresses:
             check_address(address)
         if len(set(addresses)) != len(addresses):
-            raise MalformedError("an address is given twice")
+            raise MalformedError("an address is listed twice")
         state = self._state
         membership = state.raft.membership
         look = self._look
         if look is not None:
             if look.addresses != addresses:     # who asks later is to have the last word
-                raise ChangeRefusedError("another change of the members is being checked; try "
-                                         "again")
+                raise ChangeRefusedError("another membership change is being checked: retry")
             look.asker = asker                  # again, over another connection
             return
         strangers = tuple([a for a in addresses if membership.member_at(a) is None])
@@ -261,7 +259,8 @@ class MembershipRequests:
         """Propose what was asked for, or refuse it, once that is clear."""
         state = self._state
         names = state.known.names
-        aliases = [f"{a} is the node {names[a]}" for a in look.strangers if names.get(a, a) != a]
+        aliases = [f"{a} is another address of {names[a]}"
+                   for a in look.strangers if names.get(a, a) != a]
         if not aliases and state.now_ms < look.deadline_ms and not all(
                 address in names for address in look.strangers):
             return
@@ -269,17 +268,18 @@ class MembershipRequests:
         state.peers_changed = True
         try:
             if aliases:
-                raise ChangeRefusedError(f"{', '.join(aliases)}: use the address by which it calls "
-                                         "itself; nothing was changed", ErrorCode.ADDRESS_TAKEN)
+                raise ChangeRefusedError(f"{', '.join(aliases)}: use the address that the node was "
+                                         "started with; nothing was changed",
+                                         ErrorCode.ADDRESS_TAKEN)
             self._propose_target(look.asker, look.addresses)
         except ChangeRefusedError as error:
             state.refuse(look.asker.client, look.asker.request_id, error.code, str(error))
 
     def _propose_target(self, asker: _Asker, addresses: list[str]) -> None:
         """Raises ChangeRefusedError."""
-        asker.text = f"the members are being set to {', '.join(addresses)}"
+        asker.text = f"changing the members to {', '.join(addresses)}"
         self._propose(self._state.raft.membership.with_target(tuple(addresses)), asker,
-                      f"an operator sets the members to {', '.join(addresses)}")
+                      f"changing the members to {', '.join(addresses)} on request")
         self._state.peers_changed = True
 
     # --- what comes of it
@@ -299,20 +299,21 @@ class MembershipRequests:
             transfers, self._transfers = self._transfers, []
             for asker in transfers:
                 state.refuse(asker.client, asker.request_id, ErrorCode.TRANSFER_FAILED,
-                             "no hand-over within an election timeout; ask again")
+                             "the leadership transfer did not finish within an election timeout: "
+                             "retry")
         elif self._transfers and not state.leads and state.now_ms >= self._transfers_end_ms:
             transfers, self._transfers = self._transfers, []
             for asker in transfers:
                 state.refuse(asker.client, asker.request_id, ErrorCode.LEADERSHIP_LOST,
-                             "this node is no longer the leader, and does not know who is: look at "
-                             "the status of the others")
+                             "this node is no longer the leader and does not know the new leader: "
+                             "check the status of the other nodes")
 
     def leader_changed(self) -> None:
         """Another leader is known: transfers are done."""
         state = self._state
         if self._transfers and state.leader_address and not state.leads:
             for asker in self._transfers:
-                asker.text = f"{state.leader_address} leads"
+                asker.text = f"{state.leader_address} is now the leader"
                 self._answer(asker, 0)
             self._transfers.clear()
 
@@ -327,12 +328,12 @@ class MembershipRequests:
         for waiting in self._waiting.values():
             for asker in waiting:
                 self._state.refuse(asker.client, asker.request_id, ErrorCode.LEADERSHIP_LOST,
-                                   "this node is no longer the leader: whether the change was "
-                                   "done, the members tell")
+                                   "this node is no longer the leader: list the members to see "
+                                   "whether the change was made")
         self._waiting.clear()
 
 
 def _address_taken(address: str, member: Member) -> ChangeRefusedError:
     return ChangeRefusedError(f"{address} belongs to node {member.node_id:016x}, which is running: "
-                              "start it with its own data directory, or join under another address",
+                              "use that node's data directory, or join with a different address",
                               ErrorCode.ADDRESS_TAKEN)

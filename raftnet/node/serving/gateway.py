@@ -193,8 +193,8 @@ class Gateway:
 
     def _refuse_busy(self, client, request_id: int) -> None:
         self.refuse(client, request_id, ErrorCode.BUSY,
-                    f"{self._config.waiting_bytes_max / MIB:g} MiB of requests wait already "
-                    "(waiting_bytes_max): send this again a little later")
+                    f"{self._config.waiting_bytes_max / MIB:g} MiB of requests are already waiting "
+                    "(waiting_bytes_max): retry later")
 
     def request(self, client, request_id: int, body: bytes, confirmed: bool = False) -> bool:
         """A REQUEST at a leader that may serve. False where nothing was done with it: ask again,
@@ -202,19 +202,20 @@ class Gateway:
         size = len(body)
         if size > self._wire.request_bytes_max:
             self.refuse(client, request_id, ErrorCode.TOO_LARGE,
-                        f"a request of {size} bytes: {self._wire.request_bytes_max} are "
-                        "allowed (request_bytes_max); send fewer messages at once")
+                        f"the request has {size} bytes, but the maximum is "
+                        f"{self._wire.request_bytes_max} (request_bytes_max): send fewer messages "
+                        "at once")
             return True
         try:
             session, first, acknowledged, count = _unpack_head(body)
         except struct.error:
             self.refuse(client, request_id, ErrorCode.BAD_REQUEST,
-                        f"REQUEST: {size} bytes, at least {REQUEST_HEAD_BYTES} are needed")
+                        f"REQUEST: expected at least {REQUEST_HEAD_BYTES} bytes, got {size}")
             return True
         if first < 1 or count < 1 or session == INTERNAL_SESSION:
             self.refuse(client, request_id, ErrorCode.BAD_REQUEST,
-                        "a session of the client's own, a first sequence and a count from 1 on "
-                        "are needed")
+                        "REQUEST: the first sequence number and the count must be at least 1, and "
+                        "the session id must not be the reserved internal one")
             return True
         if self.waiting_bytes > self._room_bytes and self._has_no_room(client, request_id, body):
             return True
@@ -229,7 +230,7 @@ class Gateway:
                 # have opened it.
                 if confirmed:
                     self.refuse(client, request_id, ErrorCode.SESSION_EXPIRED,
-                                "this session is unknown here: it was unused for too long")
+                                "the session has expired because it was idle for too long")
                 return confirmed
             next_sequence = 1 if last is None else last + 1
         else:
@@ -299,7 +300,7 @@ class Gateway:
         session, first = waiter.session, waiter.first_sequence
         if first > next_sequence:
             self.refuse(waiter.client, waiter.request_id, ErrorCode.OUT_OF_ORDER,
-                        f"sequence {next_sequence} is next in this session")
+                        f"expected sequence number {next_sequence} in this session")
             return True
         earlier = newest
         while earlier is not None and earlier.first_sequence != first:
@@ -314,7 +315,7 @@ class Gateway:
             kept = self._machine.kept_reply(session, first)
             if kept is None:
                 self.refuse(waiter.client, waiter.request_id, ErrorCode.ALREADY_ACKNOWLEDGED,
-                            "this request was executed, and its reply is no longer kept")
+                            "this request was already executed, and its reply is no longer stored")
             else:
                 self.answers.append((waiter.client, waiter.request_id, Kind.REPLY, kept))
         return True
@@ -453,7 +454,7 @@ class Gateway:
                 for waiter in proposed[1]:
                     self._landed(waiter)
                 self._fail(proposed[1], ErrorCode.LEADERSHIP_LOST,
-                           "another leader's entry took the place of this request", "")
+                           "another leader's entry replaced this request in the log", "")
         if applied.completions:
             self._do(self._complete(applied.completions))
 
@@ -500,7 +501,8 @@ class Gateway:
             self._fail(proposed, ErrorCode.LEADERSHIP_LOST, "this node is no longer the "
                        "leader", leader)
         self._fail(list(self._waits.values()), ErrorCode.LEADERSHIP_LOST,
-                   "this node is no longer the leader; the wait goes on at the leader", leader)
+                   "this node is no longer the leader; the wait continues on the new leader",
+                   leader)
         self._bodies.clear()
         self.waiting_bytes = self._waiting_cost = self._costly_bytes = 0
         self._proposed.clear()

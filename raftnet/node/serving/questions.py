@@ -51,14 +51,15 @@ class Questions:
         try:
             page = decode_statistics(body)
             if page.order and page.order not in QUEUE_COLUMNS:
-                raise MalformedError(f"queues are not sorted by {page.order[:50]!r} here, but by "
-                                     f"name or {', '.join(QUEUE_COLUMNS)}")
+                raise MalformedError(f"cannot sort queues by {page.order[:50]!r}: use one of name, "
+                                     f"{', '.join(QUEUE_COLUMNS)}")
         except MalformedError as error:
             state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error))
             return
         if len(self._short) + len(self._pages) >= config.statistics_waiting_max:
-            state.refuse(client, request_id, ErrorCode.BUSY, "too many questions for statistics "
-                         "are waiting; ask again later, and each time after the answer")
+            state.refuse(client, request_id, ErrorCode.BUSY, "too many statistics requests are "
+                         "waiting: retry later, and wait for each reply before sending the next "
+                         "request")
         elif page.limit:
             limit = min(page.limit, config.statistics_queues_max)
             self._pages.append((client, request_id, QueuePage(page, limit, state.replicated_ms)))

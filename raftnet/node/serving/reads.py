@@ -74,7 +74,7 @@ class Reads:
         handler = self._handlers.get(kind)
         if handler is None:
             self._state.refuse(client, request_id, ErrorCode.UNKNOWN_KIND,
-                               f"no request of a client has kind {kind}")
+                               f"unknown request kind {kind}")
             return
         try:
             handler(client, request_id, body)
@@ -86,7 +86,7 @@ class Reads:
     def _read(self, client, request_id: int, body: bytes) -> None:
         local, command = requests.decode_read(body)
         if len(command) > _READ_BYTES_MAX:
-            raise MalformedError(f"a READ of {len(command)} bytes cannot be")
+            raise MalformedError(f"a READ of {len(command)} bytes is too large")
         prefix = b""
         if client in self._access.rights:
             rights = self._access.rights[client]
@@ -110,7 +110,7 @@ class Reads:
         if client in self._access.rights:
             asked = self._access.rights[client].checked_watch(asked)
         if (client, request_id) in self._beginning:
-            raise MalformedError("a watch with this request id is about to begin")
+            raise MalformedError("a watch with this request id is already starting")
         question = (client, request_id, Kind.WATCH, asked)
         if self._ask(asked.local, question):
             self._beginning[client, request_id] = question
@@ -134,8 +134,8 @@ class Reads:
         state = self._state
         refusal = state.why_not_serving() if not local or state.raft is None else None
         if refusal is None and self.waiting >= state.config.gateway.reads_waiting_max:
-            refusal = (ErrorCode.BUSY, f"{state.config.gateway.reads_waiting_max} questions wait "
-                       "already (reads_waiting_max): ask again a little later")
+            refusal = (ErrorCode.BUSY, f"{state.config.gateway.reads_waiting_max} reads are "
+                       "already waiting (reads_waiting_max): retry later")
         if refusal is not None:
             state.refuse(*question[:2], *refusal)
             return False
@@ -264,14 +264,14 @@ class Reads:
             return self._begin_watch(question)
         body = self._log_reply(*what)
         state.answers.append((client, request_id, Kind.LOG_REPLY, body))
-        state.actions.say("request_log", "a client is given the log from index %d", what[0])
+        state.actions.say("request_log", "sent the log from index %d to a client", what[0])
         return len(body)
 
     def _answer_read(self, question: tuple, machine: Machine, status: int, payload: bytes) -> int:
         index, state = machine.applied_index, self._state
         body = requests.encode_read_reply(index, status, payload)
         state.answers.append((*question[:2], Kind.READ_REPLY, body))
-        state.actions.say("read", "a client's read is answered at index %d", index)
+        state.actions.say("read", "served a read at index %d", index)
         return len(body)
 
     def _begin_watch(self, question: tuple) -> int:
@@ -284,7 +284,7 @@ class Reads:
             state.refuse(client, request_id, ErrorCode.NOT_LEADER, "this node is no longer the "
                          "leader")
             return 0
-        state.actions.say("watch", "a client watches, from index %d", asked.from_index)
+        state.actions.say("watch", "a client started a watch from index %d", asked.from_index)
         return self._watches.begin(client, request_id, asked)
 
     def _log_reply(self, from_index: int, limit: int) -> bytes:
@@ -309,7 +309,7 @@ class Reads:
 
     def _status(self, client, request_id: int, body: bytes) -> None:
         if body:
-            raise MalformedError("STATUS has no body")
+            raise MalformedError("STATUS must have an empty body")
         now_ms = self._state.now_ms
         made_ms, count, reply = self._statuses
         if made_ms != now_ms:
@@ -366,13 +366,13 @@ class Reads:
         raft, healing = state.raft, state.store.healing
         if raft is None and healing is not None:
             more = len(healing.contacts) - _CONTACTS_SHOWN_MAX
-            return ("its damaged files are set aside; it comes back with what "
-                    f"{', '.join(self._healing_contacts())}{f' and {more} more' * (more > 0)} hold")
+            return ("set aside its damaged files; recovering the data from "
+                    f"{', '.join(self._healing_contacts())}{f' and {more} more' * (more > 0)}")
         if raft is None:
             return state.why_not_serving()[1]
         notes = []
         if self._snapshots.making:
-            notes.append(f"making a snapshot up to entry {self._snapshots.making}")
+            notes.append(f"taking a snapshot up to entry {self._snapshots.making}")
         incoming = self._incoming()
         if incoming is not None:
             doing = "verifying" if incoming.written else "receiving"

@@ -279,7 +279,7 @@ class Watches:
                     return
                 watcher = next(iter(behind))
                 if watcher.topic.what != _QUEUE and watcher.number < self._ring.first:
-                    self._end_with(watcher, ErrorCode.WATCH_GONE, "it was told too slowly")
+                    self._end_with(watcher, ErrorCode.WATCH_GONE, "the watch fell too far behind")
                     continue
                 body = self._go_on(watcher)
                 if body:
@@ -360,23 +360,24 @@ class Watches:
         config, applied = self._config, self._machine.applied_index
         mine = self._by_client.get(client, ())
         if request_id in mine:
-            return ErrorCode.BAD_REQUEST, "a watch with this request id is under way"
+            return ErrorCode.BAD_REQUEST, "a watch with this request id is already active"
         if len(mine) >= config.watches_per_client_max:
-            return (ErrorCode.TOO_LARGE, f"{config.watches_per_client_max} watches on one "
-                    "connection are allowed (watches_per_client_max): end some, or watch a prefix")
+            return (ErrorCode.TOO_LARGE, "a connection can have at most "
+                    f"{config.watches_per_client_max} watches (watches_per_client_max): close some "
+                    "watches, or watch a prefix")
         if self.count >= config.watches_max:
-            return (ErrorCode.BUSY, f"{self.count} watches are under way at this node "
-                    "(watches_max): ask another one, or wait until some end")
+            return (ErrorCode.BUSY, f"this node already has {self.count} watches (watches_max): "
+                    "use another node, or retry later")
         if asked.what == _QUEUE or not asked.from_index:
             return None
         if asked.from_index > applied:
             # Not local, all that any node ever told is applied here.
-            return ((ErrorCode.NOT_READY, f"only entries up to {applied} are applied here so far")
+            return ((ErrorCode.NOT_READY, f"this node has only applied entries up to {applied}")
                     if asked.local else
-                    (ErrorCode.WATCH_GONE, f"entry {asked.from_index} was never told: the last one "
-                     f"is {applied}"))
+                    (ErrorCode.WATCH_GONE, f"entry {asked.from_index} does not exist: the last "
+                     f"entry is {applied}"))
         if asked.from_index < self._ring.base_index:
-            return (ErrorCode.WATCH_GONE, "this node holds the changes after entry "
+            return (ErrorCode.WATCH_GONE, "this node only has the changes after entry "
                     f"{self._ring.base_index}")
         return None
 
@@ -450,7 +451,7 @@ class Watches:
             watcher, leader = self._ending.popleft()
             if self._by_client.get(watcher.client, {}).get(watcher.request_id) is watcher:
                 self._end_with(watcher, ErrorCode.NOT_LEADER,
-                               "this node is no longer the leader; the watch goes on at the "
+                               "this node is no longer the leader; resume the watch on the new "
                                "leader", leader)
         if self._ending:
             self.cut_short = True
@@ -462,7 +463,7 @@ class Watches:
             for watcher in list(mine.values()):
                 if watcher.topic.what != _QUEUE:
                     self._end_with(watcher, ErrorCode.WATCH_GONE,
-                                   "the state is that of a snapshot now")
+                                   "this node's state was replaced by a snapshot")
         self._machine = machine
         self._ring = self._new_ring()
         self._dirty.clear()

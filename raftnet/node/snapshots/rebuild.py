@@ -71,9 +71,9 @@ def check_machine(machine: Machine, snapshot: SnapshotFile) -> None:
     """Whether the state is the one that the file's header promises. Raises CorruptFileError."""
     meta = snapshot.meta
     if (machine.applied_index, machine.digest) != (meta.index, meta.digest):
-        raise CorruptFileError(snapshot.path, 0, f"holds the state at entry "
-                               f"{machine.applied_index}, its header says {meta.index}, or another "
-                               "digest")
+        raise CorruptFileError(snapshot.path, 0, f"the state (at entry {machine.applied_index}) "
+                               f"does not match the index ({meta.index}) or the digest in the "
+                               "header")
 
 
 def rebuild(disk, config: Config, index: int | None = None, report: Report = lambda text: None,
@@ -93,8 +93,8 @@ def rebuild(disk, config: Config, index: int | None = None, report: Report = lam
         if not rebuilt.index <= last <= max(rebuilt.index, log.last_index):
             first = rebuilt.index if log.base_index else 1
             held = "the log is empty" if not log.last_index else (
-                f"the files tell the state at entries {first} to {log.last_index}")
-            raise StorageError(f"{disk.directory}: entry {last} is not held: {held}")
+                f"the files cover entries {first} to {log.last_index}")
+            raise StorageError(f"{disk.directory}: entry {last} is not available: {held}")
         if watch is not None:
             watch(rebuilt, None, None)
         for entry in _entries(log, rebuilt.index + 1, last):
@@ -137,15 +137,15 @@ def _rebuild_what_stays(disk, config: Config, order: SnapshotOrder, report: Repo
         try:
             rebuilt = rebuild(disk, config, order.index, report, term=order.term)
             if (rebuilt.term, rebuilt.machine.digest) != (order.term, order.digest):
-                raise CorruptFileError(disk.path(LOG_NAME), 0, f"gives another state at entry "
-                                       f"{order.index} than the running node has")
+                raise CorruptFileError(disk.path(LOG_NAME), 0, "replaying the log up to entry "
+                                       f"{order.index} does not produce the running node's state")
             return rebuilt
         except CorruptFileError as error:
             for name in names:
                 if disk.exists(name) != (name in held) or (
                         name in held and not disk.is_named(held[name], name)):
-                    raise StorageError(f"{disk.path(name)}: another file took its place while it "
-                                       "was read") from error
+                    raise StorageError(f"{disk.path(name)}: the file was replaced while it was "
+                                       "being read") from error
             raise
     finally:
         for handle in held.values():
@@ -158,8 +158,8 @@ def _begin(disk, config: Config, log: LogFile, index: int | None, whole: bool) -
     nothing = Rebuilt(Machine(config.machine, config.wire), 0, 0, 0, NO_MEMBERSHIP, *known)
     if not disk.exists(SNAPSHOT_NAME):
         if log.base_index:
-            raise StorageError(f"{disk.path(SNAPSHOT_NAME)}: missing, although the log begins "
-                               f"after entry {log.base_index}")
+            raise StorageError(f"{disk.path(SNAPSHOT_NAME)}: the file is missing, but the log "
+                               f"starts after entry {log.base_index}")
         return nothing
     snapshot = SnapshotFile.open(disk, SNAPSHOT_NAME)
     try:
@@ -168,9 +168,10 @@ def _begin(disk, config: Config, log: LogFile, index: int | None, whole: bool) -
         fits = log.term_at(meta.index) == meta.term
         if not fits and index != meta.index:
             raise StorageError(
-                f"{log.path}: entry {meta.index} of term {meta.term}, with which the snapshot "
-                "ends, is not in it: installing is under way or was interrupted (the node's next "
-                f"start ends it), or one of the two was exchanged; only entry {meta.index} is told")
+                f"{log.path}: the log does not contain the snapshot's last entry ({meta.index}, "
+                f"term {meta.term}), so only the state at entry {meta.index} is available. Either "
+                "a snapshot installation is unfinished (the node finishes it at its next start), "
+                "or one of the two files was replaced")
         below = index is not None and index < meta.index
         if fits and not log.base_index and (whole or below):
             nothing.snapshot_index = meta.index
@@ -183,7 +184,7 @@ def _begin(disk, config: Config, log: LogFile, index: int | None, whole: bool) -
 
 def _open_log(disk, report: Report, stop_at: tuple[int, int] | None) -> LogFile:
     if not disk.exists(LOG_NAME):       # opening would make it
-        raise StorageError(f"{disk.path(LOG_NAME)}: missing")
+        raise StorageError(f"{disk.path(LOG_NAME)}: the file is missing")
     handle = disk.open(LOG_NAME, make=False)
     try:
         header = decode_header(disk.read_at(handle, 0, HEADER_BYTES), disk.path(LOG_NAME))

@@ -36,7 +36,7 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
     source = Disk(path if os.path.isdir(path) else os.path.dirname(path))
     if os.path.isdir(path):
         if not source.exists(LOG_NAME):     # and nothing is made in it
-            raise StorageError(f"{path}: no data directory of a node: it has no log")
+            raise StorageError(f"{path}: not a node's data directory: it has no log file")
         source.lock()       # a node that runs there must be stopped first
         try:
             rebuilt = rebuild(source, config, report=report)
@@ -44,7 +44,7 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
             source.close_all()
         machine, term, membership = rebuilt.machine, rebuilt.term, rebuilt.membership
         if not rebuilt.index:
-            raise StorageError(f"{path}: holds no state to restore")
+            raise StorageError(f"{path}: there is no data to restore")
         path = source.path(LOG_NAME)
     else:
         if not os.path.isfile(path):
@@ -63,7 +63,7 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
     if numbering.warning:
         (warn or report)(numbering.warning)
     report(f"{disk.path(SNAPSHOT_NAME)}: restored up to entry {source_index}, {size} bytes; the "
-           f"log continues after entry {numbering.log_index}, ids and versions from "
+           f"log continues after entry {numbering.log_index}, and ids and versions start at "
            f"{numbering.number}")
 
 

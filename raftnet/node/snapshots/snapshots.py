@@ -27,7 +27,7 @@ from raftnet.wire.snapshots import (
     PART_BYTES_MAX, Part, Taken, encode_snapshot_part, encode_snapshot_taken)
 
 _BEHIND_ENTRIES_MAX = 1_000     # of what is committed: as many as a turn applies out of the file
-_FULL = "this node's disk is full: free space there"
+_FULL = "this node's disk is full: free up disk space"
 
 
 class Snapshots:
@@ -142,8 +142,8 @@ class Snapshots:
             f"{MADE_PREFIX}{state.store.start_count}-{self._number}", index,
             state.raft.log.term_at(index), state.machine.digest, state.cluster_id)
         self._ordered = False
-        state.actions.say("snapshot", "making a snapshot of all up to entry %d; the log has %d "
-                          "bytes", self._order.index, state.store.log_bytes)
+        state.actions.say("snapshot", "taking a snapshot up to entry %d; the log has %d bytes",
+                          self._order.index, state.store.log_bytes)
 
     def _hand_out(self) -> None:
         state, order = self._state, self._order
@@ -171,7 +171,7 @@ class Snapshots:
         made = SnapshotFile.open(self._state.store.disk, order.name)
         self._made = made.meta
         made.close()
-        self._state.actions.say("snapshot", "a snapshot up to entry %d is made: %d bytes",
+        self._state.actions.say("snapshot", "finished the snapshot up to entry %d: %d bytes",
                                 self._made.index, self._made.size)
 
     def failed(self, order: SnapshotOrder, reason: str) -> None:
@@ -187,7 +187,7 @@ class Snapshots:
     def _fail(self, reason: str) -> None:
         state = self._state
         self._retry_ms = state.now_ms + self._config.retry_ms
-        state.actions.say("snapshot", "no snapshot was made: %s; the log stays as it is", reason,
+        state.actions.say("snapshot", "snapshot failed: %s; the log was not compacted", reason,
                           level=ERROR)
         self._refuse_askers(ErrorCode.NO_SNAPSHOT, reason)
 
@@ -238,8 +238,8 @@ class Snapshots:
         if failure:
             self._fail(failure)
         elif order is not None:
-            state.actions.say("snapshot", "the log begins after entry %d now: %d bytes",
-                              store.log_base_index, store.log_bytes)
+            state.actions.say("snapshot", "compacted the log: it now starts after entry %d and has "
+                              "%d bytes", store.log_base_index, store.log_bytes)
 
     def _void(self) -> None:
         self._state.store.disk.remove(self._order.name)
@@ -294,7 +294,8 @@ class Snapshots:
             self._answer(client, request_id)
             return
         if not applied:     # and a node that was removed never hears what is committed
-            state.refuse(client, request_id, ErrorCode.NOT_READY, "nothing is applied here yet")
+            state.refuse(client, request_id, ErrorCode.NOT_READY, "this node has not applied any "
+                         "entries yet")
             return
         if state.disk_full:
             state.refuse(client, request_id, ErrorCode.DISK_FULL, _FULL)
@@ -303,7 +304,8 @@ class Snapshots:
             self._askers = [each for each in self._askers if self._gateway.is_live(each[0])]
         if len(self._askers) >= self._config.askers_max:
             state.refuse(client, request_id, ErrorCode.BUSY, f"{self._config.askers_max} clients "
-                         "wait for a snapshot (askers_max): ask again once it is made")
+                         "are already waiting for a snapshot (askers_max): retry when it is "
+                         "finished")
         else:
             self._retry_ms = 0
             self._askers.append((client, request_id, applied))
@@ -320,10 +322,11 @@ class Snapshots:
         file = next((f for f in self._files() if f.meta.index == index), None)
         if file is None:
             state.refuse(client, request_id, ErrorCode.NO_SNAPSHOT,
-                         f"no snapshot up to entry {index} is held here: take a new one")
+                         f"this node has no snapshot up to entry {index}: take a new snapshot")
         elif offset > file.meta.size:
             state.refuse(client, request_id, ErrorCode.BAD_REQUEST,
-                         f"the snapshot has {file.meta.size} bytes")
+                         f"offset {offset} is past the end of the snapshot, which has "
+                         f"{file.meta.size} bytes")
         else:
             data = self._read(file, offset, min(count, PART_BYTES_MAX, file.meta.size - offset))
             state.answers.append((client, request_id, Kind.SNAPSHOT_PART, (
@@ -343,8 +346,8 @@ class Snapshots:
         """A follower says that what it received is not that snapshot: is this node's file whole?"""
         if (self._verifying is None and self._current is not None
                 and self._current.meta.identity == identity):
-            self._state.actions.say("install", "a follower refuses the snapshot up to entry %d: "
-                                    "verifying it", identity.index, level=WARNING)
+            self._state.actions.say("install", "a follower rejected the snapshot up to entry %d: "
+                                    "verifying this node's copy", identity.index, level=WARNING)
             self._verifying = self._verify(self._current)
 
     def _verify(self, file: SnapshotFile) -> Iterator[int]:
@@ -354,7 +357,7 @@ class Snapshots:
             yield len(piece)
             if file.closed:
                 return
-        self._state.actions.say("install", "the snapshot up to entry %d is whole here",
+        self._state.actions.say("install", "this node's snapshot up to entry %d is intact",
                                 file.meta.index)
 
     def received(self, identity: SnapshotId) -> None:
@@ -387,7 +390,7 @@ class Snapshots:
             file = SnapshotFile.open(state.store.disk, RECEIVED_NAME)
             meta = file.meta
             if meta.identity != identity or file.cluster_id != state.cluster_id:
-                raise MalformedError("it is not the one that the leader announced")
+                raise MalformedError("it is not the snapshot that the leader announced")
             state.check_state_version(meta.membership)
             if state.stop_reason:
                 return
@@ -399,8 +402,7 @@ class Snapshots:
             machine = loader.finish()
             check_machine(machine, file)
         except (CorruptFileError, MalformedError) as error:
-            state.actions.say("install", "the snapshot that came is refused: %s", error,
-                              level=WARNING)
+            state.actions.say("install", "rejected the received snapshot: %s", error, level=WARNING)
             state.raft.snapshot_refused(identity)
             return
         finally:
