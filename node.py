@@ -17,6 +17,6 @@ if __name__ == "__main__":
     except ImportError as error:
         if getattr(error, "name", None) not in ("fcntl", "resource", "termios"):
             raise
-        sys.exit("node.py: a node needs Linux, macOS or WSL; mqclient.py and the library run here "
-                 "too")
+        sys.exit("node.py: a node requires Linux, macOS or WSL; only mqclient.py and the client "
+                 "library run on this system")
     main()

@@ -44,13 +44,25 @@ READY_HINT_S = 10.0         # without a leader for so long, say where to look
 RESTART_S = 1.0             # before --restart starts a dead node again
 ELSEWHERE_S = 0.5           # between two looks whether somebody else started a dead node
 DEFAULT_PORTS = [5001, 5002, 5003]      # those that mqclient asks by itself
+_DESCRIPTION = """\
+Run a raftnet cluster on this machine, with the HTTP API and the dashboard.
+Press Ctrl-C to stop it. The nodes keep their data between runs."""
+_EPILOG = """\
+examples:
+  Run three nodes on ports 5001 to 5003:
+    PROGRAM
+  Run a separate cluster of five nodes:
+    PROGRAM --nodes 5 --port 6001 --data second-cluster
+  Restart the nodes of a running cluster one at a time:
+    PROGRAM restart
+"""
 
 # [address] [time] role term N: text
 _LINE = re.compile(r"\[[^ ]+\] \[[\d:. -]+\] ([a-z]+)(?: term \d+)?: (.*)")
 # What is shown without --verbose, beside everything from WARNING on: roles, members, starts, ends.
-_SHOWN = re.compile(r"^(WARNING|ERROR|raftnet |elected leader|standing for|following [^n]"
-                    r"|joined|cluster \w+ of|the leader \S+ is gone|SIG\w+: stopping|stopped"
-                    r"|\S+ has not answered|\S+ answers again)")
+_SHOWN = re.compile(r"^(WARNING|ERROR|raftnet |elected leader|starting an election|following "
+                    r"|joined|created cluster|the leader \S+ is down|SIG\w+: stopping|stopped"
+                    r"|\S+ has not responded|\S+ is reachable again)")
 _WEB_IS_OPEN = "raftnet web: open "     # what it says first, and this program itself
 
 
@@ -113,8 +125,8 @@ class Runner:
         """Raises RaftnetError where somebody listens at a node's address."""
         for node in self._cluster.nodes:
             if port_is_taken(node.address):
-                raise RaftnetError(f"something listens at {node.address} already: stop it, or "
-                                   "choose other ports with --port")
+                raise RaftnetError(f"{node.address} is already in use: stop the process that uses "
+                                   "it, or choose other ports with --port")
 
     def start(self) -> None:
         """Start all, and say how to go on; raises RaftnetError where that cannot be."""
@@ -126,8 +138,8 @@ class Runner:
 
     def _tell_nodes(self) -> None:
         say, cluster = self._terminal.say, self._cluster
-        say(f"raftnet: {len(cluster.nodes)} nodes on this machine. Files and full logs: "
-            f"{cluster.directory}")
+        say(f"raftnet: starting {len(cluster.nodes)} node{'s' * (len(cluster.nodes) > 1)} on this "
+            f"machine. Data and full logs: {cluster.directory}")
         for node in cluster.nodes:
             say(f"  {node.address}  pid {node.pid}  log {os.path.basename(node.log_path)}")
             say(f"    {node.command_line}")
@@ -145,10 +157,11 @@ class Runner:
                 self._tell_use(leader)
                 return
             if not self._restart and not any(node.running for node in self._cluster.nodes):
-                raise RaftnetError("no node runs; see their lines above")
+                raise RaftnetError("all nodes have exited; see their messages above")
             if time.monotonic() >= hint:
                 hint = time.monotonic() + READY_HINT_S
-                self._terminal.say("raftnet: there is no leader yet; the logs say why")
+                self._terminal.say("raftnet: there is no leader yet; see the node logs for the "
+                                   "reason")
             time.sleep(LOOK_S)
 
     def _tell_use(self, leader: NodeProcess) -> None:
@@ -160,22 +173,21 @@ class Runner:
         if secrets := secret_options(cluster):
             client += f" {shlex.join(secrets)}"
         say()
-        say(f"raftnet: ready, {leader.address} leads. In a second terminal:")
+        say(f"raftnet: ready, {leader.address} is the leader. Try this in a second terminal:")
         say(f"  {client} enqueue hello world")
         say(f"  {client} dequeue -n 2")
         say(f"  {client} status")
-        say(f"  kill -9 {leader.pid}        the leader; then the same commands again, and start it "
-            "with its line above")
         if self._web and secrets:
             say(f"  {client} token create me")
-            say("That prints raftnet://TOKEN@..., a URL for RAFTNET_URL. The web process needs its "
-                "TOKEN:")
+            say("That prints a URL for RAFTNET_URL (raftnet://TOKEN@...). Use its TOKEN for HTTP:")
             say(f"  curl -u :TOKEN -d hello {self._web.address}/queues/jobs")
-            say(f"In a browser: http://{self._web.address}/ (any user name, TOKEN as the password)")
+            say(f"Dashboard: http://{self._web.address}/ (any user name, TOKEN as the password)")
         elif self._web:
             say(f"  curl -d hello {self._web.address}/queues/jobs")
-            say(f"In a browser: http://{self._web.address}/")
-        say("Ctrl-C here stops all nodes.")
+            say(f"Dashboard: http://{self._web.address}/")
+        say("To test a failure, kill the leader and repeat the commands:")
+        say(f"  kill -9 {leader.pid}")
+        say("Press Ctrl-C here to stop all nodes.")
         say()
 
     def run(self) -> None:
@@ -195,7 +207,7 @@ class Runner:
 
     def _meanwhile(self) -> None:
         if self.stopping:
-            raise RaftnetError("the localcluster was stopped")
+            raise RaftnetError("the local cluster was stopped")
         self._look()
 
     def _look(self) -> None:
@@ -210,19 +222,20 @@ class Runner:
         if address not in self._down:
             self._down[address] = now + RESTART_S
             self._terminal.say(f"raftnet: {address} (pid {node.pid}) {_ending(node)}. "
-                               + ("It is started again" if self._restart else "Start it again")
+                               + ("Restarting it" if self._restart else "Restart it")
                                + f" with:\n    {node.command_line}")
         elif now >= self._down[address] and not self.stopping:
             self._down[address] = now + ELSEWHERE_S
             taken = port_is_taken(address)
             if taken != (address in self._elsewhere):
                 self._elsewhere ^= {address}
-                self._terminal.say(f"raftnet: {address} was started elsewhere: its log is there"
-                                   if taken else f"raftnet: {address} has ended there")
+                self._terminal.say(
+                    f"raftnet: {address} was started elsewhere, so its log is not shown here"
+                    if taken else f"raftnet: {address}, which was started elsewhere, has stopped")
             elif self._restart and not taken:
                 node.start()
                 del self._down[address]
-                self._terminal.say(f"raftnet: {address} is started again, pid {node.pid}")
+                self._terminal.say(f"raftnet: restarted {address}, pid {node.pid}")
 
     def stop(self) -> None:
         """Stop what this program started; raises RaftnetError where a node did not end well."""
@@ -236,16 +249,17 @@ class Runner:
                 self._cluster.stop()
         for node in self._processes:
             self._terminal.show(node)
-        self._terminal.say("raftnet: all nodes are stopped; the same command lets them rejoin")
+        self._terminal.say("raftnet: all nodes have stopped; run the same command to restart them "
+                           "with their data")
         for address in sorted(self._elsewhere):
-            self._terminal.say(f"raftnet: {address}, started elsewhere, goes on running")
+            self._terminal.say(f"raftnet: {address} was started elsewhere and is still running")
 
 
 def _ending(node: NodeProcess) -> str:
     status = node.exit_status
     if status is not None and status < 0:
-        return f"was ended by {signal.Signals(-status).name}"
-    return f"has ended with status {status}"
+        return f"was killed by {signal.Signals(-status).name}"
+    return f"exited with status {status}"
 
 
 def build_cluster(arguments: argparse.Namespace) -> LocalCluster:
@@ -272,7 +286,8 @@ def main(argv: list[str]) -> int:
     parser = _parser()
     arguments = parser.parse_args(meant_words(argv, lambda: names_of(parser)))
     if arguments.port + arguments.nodes - 1 > PORT_MAX:
-        _parser().error(f"there is no port above {PORT_MAX}")
+        _parser().error(f"the nodes would need ports above {PORT_MAX}: use a lower --port or fewer "
+                        "--nodes")
     arguments.data = arguments.data or default_directory(
         [f"{HOST}:{arguments.port + place}" for place in range(arguments.nodes)],
         lambda data: print(f"{_PROGRAM}: {relative_path_warning(data)}", file=sys.stderr))
@@ -326,34 +341,38 @@ def _check_secrets(paths: list[str]) -> list[str]:
 
 def _parser() -> argparse.ArgumentParser:
     parser = RepeatWarningParser(
-        prog=_PROGRAM, description="Run a raftnet cluster on this machine "
-        "until Ctrl-C. Nodes go on with the data directories that exist.")
+        prog=_PROGRAM, description=_DESCRIPTION,
+        epilog=_EPILOG.replace("PROGRAM", CLUSTER_COMMAND),
+        formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("command", nargs="?", choices=["restart"],
-                        help="restart, in a second terminal: restart the nodes of the localcluster "
-                        "that runs on --data, one after the other, each when the one before has "
-                        "caught up, the leader last; waits, and shows each step")
+                        help="run this in a second terminal to restart the nodes of the running "
+                        "local cluster (see --data) one at a time, the leader last; waits for each "
+                        "node to catch up and shows the progress")
     parser.add_argument("--nodes", metavar="N", type=_whole(1, NODES_MAX), default=3,
-                        help="how many (default: 3)")
+                        help="number of nodes (default: 3)")
     parser.add_argument("--port", metavar="PORT", type=_whole(1, PORT_MAX), default=5001,
-                        help=f"of the first node on {HOST}; the others follow (default: 5001)")
-    parser.add_argument("--data", metavar="DIR", type=_path, help="directories and logs (default: "
-                        + ("raftnet-data beside node.py)" if IS_CHECKOUT else "raftnet-data in the "
-                           "current folder where that has a history, else ~/.local/share/raftnet)"))
+                        help=f"port of the first node on {HOST}; the other nodes use the next "
+                        "ports (default: 5001)")
+    parser.add_argument("--data", metavar="DIR", type=_path,
+                        help="directory for data and logs (default: "
+                        + ("raftnet-data next to node.py)" if IS_CHECKOUT else "./raftnet-data if "
+                           "it has this cluster's data, otherwise ~/.local/share/raftnet)"))
     parser.add_argument("--quorum", choices=list(QUORUM_RULE_NAMES.values()),
-                        help="how many must agree; used at the first start only (default: "
-                        "majority)")
+                        help="how many nodes form a quorum; only used when the cluster is created "
+                        "(default: majority)")
     parser.add_argument("--restart", action="store_true",
-                        help="start a node that died again by itself")
+                        help="automatically restart a node that exits")
     parser.add_argument("--secret", metavar="FILE", type=_secret_path, action="append",
-                        help="secure the nodes and the web process with this file from `raftnet "
-                        "secret new`; twice (new, then old) while the secret is being changed "
-                        f"(default: ${SECRET_VARIABLE})")
+                        help="require TLS and tokens, using this file from `raftnet secret new`; "
+                        "to change the secret, pass the option twice, new file first (default: "
+                        f"${SECRET_VARIABLE})")
     web = parser.add_mutually_exclusive_group()
     web.add_argument("--web-port", metavar="PORT", type=_whole(1, PORT_MAX),
-                     help="where the web process serves curl and browsers (default: "
-                     f"{DEFAULT_PORT}, or the next one that is free)")
-    web.add_argument("--no-web", action="store_true", help="leave the web process out")
-    parser.add_argument("--verbose", action="store_true", help="show every line of every log")
+                     help=f"port of the HTTP API and the dashboard (default: {DEFAULT_PORT}, or "
+                     "the next free port)")
+    web.add_argument("--no-web", action="store_true",
+                     help="run without the HTTP API and the dashboard")
+    parser.add_argument("--verbose", action="store_true", help="show all log lines of all nodes")
     return parser
 
 
@@ -366,13 +385,14 @@ def _path(text: str) -> str:
 
 def _secret_path(text: str) -> str:
     if not text or is_url(text):
-        raise argparse.ArgumentTypeError("the path of a secret file is needed")
+        raise argparse.ArgumentTypeError("expected the path of a secret file")
     return _path(text)
 
 
 def _whole(low: int, high: int):
     def parse(text: str) -> int:
         if not (text.isascii() and text.isdigit()) or not low <= int(text[:9]) <= high:
-            raise argparse.ArgumentTypeError(f"{text!r}: a number from {low} to {high} is needed")
+            raise argparse.ArgumentTypeError(f"expected a number from {low} to {high}, got "
+                                             f"{text!r}")
         return int(text[:9])
     return parse

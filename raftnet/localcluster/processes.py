@@ -51,7 +51,8 @@ from raftnet.wire.requests import NodeStatus, decode_status
 try:
     import fcntl as _fcntl          # as every node does
 except ImportError:             # Windows; whatever starts nodes comes by here
-    sys.exit("nodes and their tools need Linux, macOS or WSL; mqclient.py runs here too")
+    sys.exit("nodes and their tools require Linux, macOS or WSL; only mqclient.py and the client "
+             "library run on this system")
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 NODE_PROGRAM = os.path.join(ROOT, "node.py")        # of a checkout
@@ -95,7 +96,7 @@ def wait_until(condition: Callable[[], object], timeout_s: float, what: str) -> 
         if value:
             return value
         if time.monotonic() >= deadline:
-            raise RaftnetError(f"not within {timeout_s:g} s: {what}")
+            raise RaftnetError(f"timed out after {timeout_s:g} s waiting until {what}")
         time.sleep(pause)
         pause = min(_POLL_S_MAX, 2 * pause)
 
@@ -298,7 +299,7 @@ class NodeProcess:
         except subprocess.TimeoutExpired:
             self.kill()
             raise RaftnetError(f"{self.address} did not stop within {timeout_s:g} s and was "
-                               f"killed; its log: {self.log_path}") from None
+                               f"killed; see {self.log_path}") from None
 
     # --- what it says
 
@@ -315,12 +316,12 @@ class NodeProcess:
     def wait_ready(self, timeout_s: float = READY_S) -> NodeStatus:
         """Wait until it answers STATUS. Raises RaftnetError, with its last line if it ended."""
         return wait_until(self._answers, timeout_s,
-                          f"{self.address} answers; its log: {self.log_path}")
+                          f"{self.address} responds; see {self.log_path}")
 
     def _answers(self) -> NodeStatus | None:
         if not self.running:
-            raise RaftnetError(f"{self.address} ended with status {self.exit_status}: "
-                               f"{self.last_line() or 'without a word'}")
+            raise RaftnetError(f"{self.address} exited with status {self.exit_status}: "
+                               f"{self.last_line() or 'no output'}")
         return self.status()
 
     def log_text(self) -> str:
@@ -431,7 +432,7 @@ class LocalCluster:
             node.resume()
             # One that has just been started: the interpreter would answer the signal in its way.
             wait_until(lambda: node.log_text() or not node.running, timeout_s,
-                       f"{node.address} begins")
+                       f"{node.address} starts")
             node.signal(signal.SIGINT)
         problems = []
         deadline = time.monotonic() + timeout_s
@@ -442,7 +443,7 @@ class LocalCluster:
                 problems.append(str(error))
             else:
                 if status:
-                    problems.append(f"{node.address} ended with status {status}: "
+                    problems.append(f"{node.address} exited with status {status}: "
                                     f"{node.last_line()}")
         if problems:
             raise RaftnetError("; ".join(problems))
@@ -475,7 +476,7 @@ class LocalCluster:
     def leader(self, timeout_s: float = READY_S) -> NodeProcess:
         """The node that leads in the newest term and serves clients; waits for one."""
         return wait_until(self.find_leader, timeout_s,
-                          f"a leader serves; the logs: {self.directory}")
+                          f"a leader is ready; see the logs in {self.directory}")
 
     def find_leader(self) -> NodeProcess | None:
         """The node that leads and serves now, if one says so."""
@@ -492,7 +493,8 @@ class LocalCluster:
         """Wait until all running nodes applied the same entries, to the end of their logs; raises
         RaftnetError at once where digests differ at an equal applied index."""
         return wait_until(self._settled, timeout_s,
-                          f"all nodes have applied the same entries; the logs: {self.directory}")
+                          "all nodes have applied the same entries; see the logs in "
+                          f"{self.directory}")
 
     def _settled(self) -> dict[str, NodeStatus] | None:
         statuses = self.statuses()
@@ -518,8 +520,8 @@ def check_digests(statuses: Iterable[NodeStatus]) -> None:
         other = seen.setdefault(status.applied_index, status)
         if other.digest != status.digest:
             raise RaftnetError(
-                f"at applied index {status.applied_index} {other.address} has digest "
-                f"{other.digest:08x}, {status.address} {status.digest:08x}")
+                f"the nodes differ at applied index {status.applied_index}: {other.address} has "
+                f"digest {other.digest:08x}, but {status.address} has {status.digest:08x}")
 
 
 def die_with_parent() -> None:

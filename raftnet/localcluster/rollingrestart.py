@@ -36,8 +36,9 @@ def claim(directory: str) -> Iterator[None]:
     """Be the localcluster of that directory; raises RaftnetError where another process is."""
     with open(os.path.join(directory, PID_FILE), "a+", encoding="utf-8") as file:
         if not _lock(file):
-            raise RaftnetError(f"another localcluster (pid {_read_pid(file)}) runs the nodes of "
-                               f"{directory}: stop it first, or choose another --data")
+            raise RaftnetError(f"another local cluster (pid {_read_pid(file)}) is using "
+                               f"{directory}: stop it first, or choose another directory with "
+                               "--data")
         file.truncate(0)
         file.write(f"{os.getpid()}\n")
         file.flush()
@@ -80,19 +81,21 @@ def ask(directory: str, say: Callable[[str], None]) -> None:
         steps = stack.enter_context(
             open(os.path.join(directory, STEPS_FILE), "a+", encoding="utf-8"))
         if not _lock(steps):
-            raise RaftnetError(f"somebody waits for a restart of {directory} already")
+            raise RaftnetError(f"a restart of the local cluster in {directory} is already in "
+                               "progress")
         steps.truncate(0)
         if _lock(pid_file):
             raise _nobody(directory)
         pid = _read_pid(pid_file)
         if not pid.isdigit():
-            raise RaftnetError(f"the localcluster of {directory} is just starting: ask again")
+            raise RaftnetError(f"the local cluster in {directory} is still starting: retry in a "
+                               "moment")
         os.kill(int(pid), signal.SIGUSR1)
         _follow(steps, pid_file, pid, say)
 
 
 def _nobody(directory: str) -> RaftnetError:
-    return RaftnetError(f"no localcluster runs the nodes of {directory}: start one with "
+    return RaftnetError(f"no local cluster is running in {directory}: start one with "
                         f"{CLUSTER_COMMAND} --data {directory}")
 
 
@@ -114,10 +117,11 @@ def _follow(steps, pid_file, pid: str, say: Callable[[str], None]) -> None:
             if line.startswith(DONE):
                 return
         if ended:
-            raise RaftnetError(f"the localcluster (pid {pid}) ended before the restart was done")
+            raise RaftnetError(f"the local cluster (pid {pid}) exited before the restart had "
+                               "finished")
         if not begun and time.monotonic() >= deadline:
-            raise RaftnetError(f"the localcluster (pid {pid}) has not begun within {BEGIN_S:g} s: "
-                               "what does its terminal say?")
+            raise RaftnetError(f"the local cluster (pid {pid}) did not start the restart within "
+                               f"{BEGIN_S:g} s: check its terminal")
         time.sleep(_LOOK_S)
 
 
@@ -146,7 +150,7 @@ class Rolling:
                 self._say(f"raftnet: restart {text}")
             began = time.monotonic()
             nodes = self._cluster.nodes
-            tell(f"{BEGINS}{len(nodes)} nodes, one after the other, the leader last")
+            tell(f"{BEGINS}{len(nodes)} nodes, one at a time, the leader last")
             try:
                 self._restart_all(tell)
             except (RaftnetError, OSError) as error:
@@ -158,9 +162,9 @@ class Rolling:
     def _restart_all(self, tell: Callable[[str], None]) -> None:
         for node in self._cluster.nodes:
             if not node.running:
-                raise RaftnetError(f"{node.address} is not among the processes that run here: "
-                                   "start it (again) from here first, so that a quorum is left "
-                                   "while the others are restarted")
+                raise RaftnetError(f"{node.address} is down or was started elsewhere: the local "
+                                   "cluster must be running all of its nodes, so that a quorum "
+                                   "remains during the restart")
         for node in self._cluster.nodes:
             self._wait_caught_up(node)
         left = list(self._cluster.nodes)
@@ -175,11 +179,11 @@ class Rolling:
         node.signal(signal.SIGTERM)
         while node.running:
             if time.monotonic() >= began + STOP_S:
-                raise RaftnetError(f"{node.address} (pid {pid}) does not stop within {STOP_S:g} s "
-                                   f"of SIGTERM; its log: {node.log_path}")
+                raise RaftnetError(f"{node.address} (pid {pid}) did not stop within {STOP_S:g} s "
+                                   f"of SIGTERM; see {node.log_path}")
             self._pause()
         if node.exit_status != 0:
-            raise RaftnetError(f"{node.address} (pid {pid}) ended with status {node.exit_status}: "
+            raise RaftnetError(f"{node.address} (pid {pid}) exited with status {node.exit_status}: "
                                f"{node.last_line()}")
         stopped = time.monotonic()
         node.start()
@@ -204,7 +208,7 @@ class Rolling:
             if place > seen:
                 seen, deadline = place, time.monotonic() + STANDS_S
             if not node.running:
-                raise RaftnetError(f"{node.address} ended with status {node.exit_status}: "
+                raise RaftnetError(f"{node.address} exited with status {node.exit_status}: "
                                    f"{node.last_line()}")
             if time.monotonic() >= deadline:
                 raise RaftnetError(_not_caught_up(node, status, leader))
@@ -229,8 +233,9 @@ def is_caught_up(status: NodeStatus, leader: NodeStatus, index: int) -> bool:
 def _not_caught_up(node: NodeProcess, status: NodeStatus | None,
                    leader: NodeStatus | None) -> str:
     if status is None:
-        return f"{node.address} does not answer for {STANDS_S:g} s; its log: {node.log_path}"
+        return f"{node.address} has not responded for {STANDS_S:g} s; see {node.log_path}"
     if leader is None:
-        return f"no leader serves for {STANDS_S:g} s; `{CLIENT_COMMAND} why` says why"
-    return (f"{node.address} stays at index {status.applied_index} for {STANDS_S:g} s, committed "
-            f"are {leader.commit_index}; its log: {node.log_path}")
+        return (f"there has been no leader for {STANDS_S:g} s; run `{CLIENT_COMMAND} why` for the "
+                "reason")
+    return (f"{node.address} has been stuck at index {status.applied_index} for {STANDS_S:g} s, "
+            f"while the commit index is {leader.commit_index}; see {node.log_path}")

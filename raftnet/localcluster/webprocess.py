@@ -54,7 +54,7 @@ class WebProcess(NodeProcess):
         """Ctrl-C, once it listens to that. Raises RaftnetError where it does not end by it."""
         if self.running:
             wait_until(lambda: self.log_text() or not self.running, STOP_S,
-                       "the web process begins")
+                       "the web process starts")
             self.interrupt()
 
 
@@ -71,5 +71,5 @@ def choose_port(wanted: int | None) -> int:
     for port in ports:
         if not port_is_taken(f"{HOST}:{port}"):
             return port
-    raise RaftnetError(f"something listens at {HOST}:{ports[0]} already: stop it, or choose "
-                       "another port with --web-port; --no-web leaves the web process out")
+    raise RaftnetError(f"{HOST}:{ports[0]} is already in use: stop the process that uses it, "
+                       "choose another port with --web-port, or add --no-web")

@@ -52,9 +52,9 @@ class Buffers(Generic[Client]):
         self.answers: Pool[Client] = Pool(bytes_max // 2)
         self.wanted = 0     # the largest frame that found no room; 0 once somebody has made some
         self.busy = encode_error(
-            ErrorCode.BUSY, "others fill the room that this node has for frames which are coming, "
-            f"half of {bytes_max / MIB:g} MiB (buffer_bytes_max): send this again a little later, "
-            "or less at once; a request has at most 2 MiB")
+            ErrorCode.BUSY, "this node's receive buffers are full (they may use half of "
+            f"buffer_bytes_max, which is {bytes_max / MIB:g} MiB): retry later, or send less at "
+            "once; a request can have at most 2 MiB")
 
     def admit(self, size: int) -> bool:
         """Whether a frame of that size may be held."""

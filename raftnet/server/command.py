@@ -45,18 +45,26 @@ _PROGRAM = NODE_COMMAND.removeprefix("python3 ")
 _SIZE_MIN = 4096
 _MEMORY_MIN = 64 << 20          # an empty node has about half of it
 _HEARTBEAT_S_MIN, _HEARTBEAT_S_MAX = 0.1, 10
-_NO_MACHINE = ("{0} names no machine, and the others would be sent there: give the address at "
-               "which they reach this node, and --bind {0}")
+_NO_MACHINE = ("{0} is a wildcard address, which other nodes cannot connect to: use this node's "
+               "real address as ADDRESS, and add --bind {0}")
 _FLAGS = ("insecure", "log_all", "no_healing")
+_DESCRIPTION = """\
+Run one node of a raftnet cluster. Press Ctrl-C to stop it.
+
+With a new data directory, the node creates or joins a cluster. With existing
+data, it rejoins its cluster, so the same command also restarts it."""
 _EPILOG = """\
-on an empty data directory:
-  node.py 127.0.0.1:5001                      found a new cluster and lead it
-  node.py 127.0.0.1:5002 --join 127.0.0.1:5001
-                                              ask to join: learner, then voter
-  node.py 127.0.0.1:5001 --cluster 127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003
-                                              one of the equal founders
-with a history in it, each of them rejoins the node's cluster from its own files.
-The first two in separate words: node.py IP PORT [CONTACT_IP CONTACT_PORT]
+examples:
+  Create a single-node cluster:
+    node.py 127.0.0.1:5001
+  Add a node to it (a learner at first, a voter once it has caught up):
+    node.py 127.0.0.1:5002 --join 127.0.0.1:5001
+  Create a three-node cluster (run this once for each of the addresses):
+    node.py 127.0.0.1:5001 \\
+        --cluster 127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003
+  Write the first two examples as IP PORT [CONTACT_IP CONTACT_PORT]:
+    node.py 127.0.0.1 5001
+    node.py 127.0.0.1 5002 127.0.0.1 5001
 """
 
 
@@ -79,22 +87,22 @@ def _path(text: str) -> str:
 def _addresses(text: str) -> list[str]:
     addresses = _read(read_addresses, text)
     if len(set(addresses)) != len(addresses):
-        raise argparse.ArgumentTypeError("an address is given twice")
+        raise argparse.ArgumentTypeError("an address is listed twice")
     return addresses
 
 
 def _size(text: str) -> int:
     size = _read(read_size, text)
     if size < _SIZE_MIN:
-        raise argparse.ArgumentTypeError(f"{text!r} is too little: give at least 4K, like "
-                                         f"{SIZE_FORMS}")
+        raise argparse.ArgumentTypeError(f"{text!r} is too small: the minimum is 4K; use a size "
+                                         f"such as {SIZE_FORMS}")
     return size
 
 
 def _memory(text: str) -> int:
     size = _size(text)
     if size < _MEMORY_MIN:
-        raise argparse.ArgumentTypeError(f"{text!r} is too little: a node needs at least "
+        raise argparse.ArgumentTypeError(f"{text!r} is too small: a node needs at least "
                                          f"{_MEMORY_MIN >> 20}M")
     return size
 
@@ -103,8 +111,8 @@ def _heartbeat(text: str) -> int:
     """Milliseconds."""
     seconds = _read(lambda text: read_time(text, lambda _: None), text)     # 1.000 can only be 1 s
     if not _HEARTBEAT_S_MIN <= seconds <= _HEARTBEAT_S_MAX:
-        raise argparse.ArgumentTypeError(f"{text!r} is {seconds:g} s: a time from 100ms to "
-                                         f"{_HEARTBEAT_S_MAX}s is needed")
+        raise argparse.ArgumentTypeError(f"expected a time from 100ms to {_HEARTBEAT_S_MAX}s, got "
+                                         f"{text!r} ({seconds:g} s)")
     return round(seconds * 1000)
 
 
@@ -112,7 +120,7 @@ def _choice(name: str, words: Iterable[str]) -> Callable[[str], str]:
     def read(text: str) -> str:
         text = text.strip().lower()
         if text not in words:
-            raise MalformedError(f"{name} {text!r} is unknown: it is one of {', '.join(words)}")
+            raise MalformedError(f"{name} must be one of {', '.join(words)}, not {text!r}")
         return text
     return read
 
@@ -135,63 +143,66 @@ def _raft_config(heartbeat_ms: int) -> RaftConfig:
 
 def _parser() -> argparse.ArgumentParser:
     parser = RepeatWarningParser(
-        prog=_PROGRAM, description="Run one node of a raftnet cluster until Ctrl-C.",
-        epilog=_EPILOG.replace("node.py", _PROGRAM),
+        prog=_PROGRAM, description=_DESCRIPTION,
+        epilog=_EPILOG.replace("node.py", NODE_COMMAND),
         formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("address", metavar="ADDRESS", nargs="+",
-                        help="host:port of this node, [::1]:5001 for IPv6; or IP PORT "
-                        "[CONTACT_IP CONTACT_PORT]")
+                        help="this node's address as HOST:PORT ([::1]:5001 for IPv6), or as IP "
+                        "PORT [CONTACT_IP CONTACT_PORT]")
     start = parser.add_mutually_exclusive_group()
     start.add_argument("--join", metavar="ADDRESS", type=_address,
-                       help="any node of the cluster to join")
+                       help="join the cluster that the node at ADDRESS belongs to")
     start.add_argument("--cluster", metavar="ADDRESS,...", type=_addresses,
-                       help="all founders of a new cluster, this node included")
+                       help="create a cluster with these initial members, including this node")
     start.add_argument("--config", metavar="FILE", type=_path,
-                       help='JSON: {"cluster": "127.0.0.1:5001,...", "memory": "2G"} and any other '
-                       'long option by name; founders also as {"0": ["127.0.0.1", 5001], ...}')
-    parser.add_argument("--data", metavar="DIR", type=_path, help="data directory; default "
-                        + ("raftnet-data/HOST-PORT beside node.py" if IS_CHECKOUT else
-                           "~/.local/share/raftnet/HOST-PORT, or raftnet-data/HOST-PORT in the "
-                           "current folder where that has a history"))
+                       help='read options from a JSON file, such as {"cluster": '
+                       '"127.0.0.1:5001,...", "memory": "2G"}; "cluster" also accepts {"0": '
+                       '["127.0.0.1", 5001], ...}')
+    parser.add_argument("--data", metavar="DIR", type=_path, help="data directory (default: "
+                        + ("raftnet-data/HOST-PORT next to node.py)" if IS_CHECKOUT else
+                           "./raftnet-data/HOST-PORT if it has this node's data, otherwise "
+                           "~/.local/share/raftnet/HOST-PORT)"))
     parser.add_argument("--quorum", type=str.lower, choices=list(QUORUM_RULE_NAMES.values()),
-                        default="majority", help="how many must agree; used at founding only "
-                        "(default: %(default)s)")
+                        default="majority", help="how many nodes form a quorum; only used when the "
+                        "cluster is created (default: %(default)s)")
     parser.add_argument("--bind", metavar="ADDRESS", type=_address,
-                        help="where to listen, if not at ADDRESS; 0.0.0.0:PORT: at all of this "
-                        "machine's")
+                        help="address to listen on; 0.0.0.0:PORT listens on all interfaces "
+                        "(default: the node's address)")
     parser.add_argument("--heartbeat", metavar="TIME", type=_heartbeat, default=100,
-                        help="how often a leader speaks: 1s or 2s for people who watch, the same "
-                        "on all nodes; elections take as much longer (default: 100ms)")
+                        help="heartbeat interval, from 100ms to 10s; use the same value on all "
+                        "nodes. The election timeout grows with it, so 1s makes elections slow "
+                        "enough to watch (default: 100ms)")
     parser.add_argument("--snapshot-after", metavar="SIZE", type=_size, default=64 << 20,
-                        help="make a snapshot when the log has grown by this much, and by twice "
-                        "the last snapshot (64M, 1.5G; default: 64M)")
+                        help="take a snapshot when the log has grown by SIZE and by at least twice "
+                        "the size of the last snapshot (default: 64M)")
     parser.add_argument("--keep-log", metavar="SIZE", type=_size, default=16 << 20,
-                        help="how much of the log to keep below a snapshot, for slow followers "
-                        "(default: 16M)")
+                        help="amount of log to keep after compaction, so that slow followers can "
+                        "catch up (default: 16M)")
     parser.add_argument("--memory", metavar="SIZE", type=_memory,
-                        help="how much memory this node may use: near it, enqueues and puts are "
-                        "refused (default: half of what the machine, its container or ulimit "
-                        "gives; a snapshot in the making needs as much again)")
+                        help="memory limit, such as 2G; enqueues and puts are refused near the "
+                        "limit. Taking a snapshot needs the same amount again (default: half of "
+                        "the memory that the machine, container or ulimit allows)")
     parser.add_argument("--restore", metavar="PATH", type=_path,
-                        help="begin a new cluster of this node alone with a backup, or with the "
-                        "data directory of a node that is stopped; needs an empty --data")
+                        help="create a single-node cluster from a backup file or from a stopped "
+                        "node's data directory; requires a new data directory")
     parser.add_argument("--no-healing", action="store_true",
-                        help="refuse to start when files are damaged, instead of setting "
-                        "them aside and rejoining as a new node")
+                        help="refuse to start if files are damaged (default: set the files aside "
+                        "and rejoin as a new node)")
     parser.add_argument("--secret", metavar="FILE", type=_path, action="append",
-                        help="the cluster's secret file, from `raftnet secret new`: require TLS "
-                        "and a token; twice (new, then old) while the secret is being changed "
-                        "(default: $RAFTNET_SECRET_FILE)")
+                        help="require TLS and tokens, using this file from `raftnet secret new`; "
+                        "to change the secret, pass the option twice, new file first (default: "
+                        "$RAFTNET_SECRET_FILE)")
     parser.add_argument("--insecure", action="store_true",
-                        help="trust everybody who can reach this node: allows an address other "
-                        "than loopback without --secret, and connections without TLS with it")
+                        help="trust everyone who can reach this node: without --secret, allow a "
+                        "non-loopback address; with --secret, also accept connections without TLS")
     parser.add_argument("--log-level", type=str.lower, choices=list(LEVELS), default="info",
-                        help="(default: %(default)s)")
+                        help="lowest level to log (default: %(default)s)")
     parser.add_argument("--log-format", type=str.lower, choices=FORMATS, default=None,
-                        help="terminal: heartbeats, entries and reads too; file: dates, and none "
-                        "of these; json: as file, an object a line (default: by where it goes)")
+                        help="terminal also shows heartbeats, entries and reads; file omits them "
+                        "and adds the date; json is like file, with one object per line (default: "
+                        "terminal on a terminal, otherwise file)")
     parser.add_argument("--log-all", action="store_true",
-                        help="write every action, without counting repeated kinds")
+                        help="log every event, and do not suppress repeated lines")
     parser.add_argument("--version", action="version", version=f"raftnet {VERSION}")
     return parser
 
@@ -214,7 +225,7 @@ def _read_config(parser: argparse.ArgumentParser, arguments: argparse.Namespace,
         parser.parse_args(words, arguments)     # sets the typed options again, and no defaults
         arguments.secret = typed_secrets or arguments.secret        # not added to the file's
         if arguments.join and arguments.cluster:
-            raise MalformedError("either join or cluster")
+            raise MalformedError("join and cluster cannot be used together")
     except OSError as error:
         parser.error(f"{arguments.config}: {error.strerror}")
     except (MalformedError, argparse.ArgumentTypeError) as error:
@@ -230,12 +241,13 @@ def _positional(parser: argparse.ArgumentParser, arguments: argparse.Namespace) 
         if len(words) in (2, 4):
             if len(words) == 4:
                 if arguments.join or arguments.cluster or arguments.config:
-                    parser.error("a contact is given twice")
+                    parser.error("CONTACT_IP CONTACT_PORT cannot be combined with --join, "
+                                 "--cluster or --config")
                 arguments.join = _address(_of_words(words[2], words[3]))
             return _address(_of_words(words[0], words[1]))
     except argparse.ArgumentTypeError as error:
         parser.error(str(error))
-    parser.error("one address is needed, or IP PORT [CONTACT_IP CONTACT_PORT]")
+    parser.error("expected one address: HOST:PORT, or IP PORT [CONTACT_IP CONTACT_PORT]")
 
 
 def _of_words(host: str, port: str) -> str:
@@ -270,7 +282,8 @@ def main(argv: list[str] | None = None, installed: bool = False,
     """Run a node; exits the process. `installed`: it was started as `raftnet node`; `foreign`:
     another protocol that its port serves."""
     if not __debug__:
-        sys.exit(f"{_PROGRAM}: assertions keep the data safe: start without -O")
+        sys.exit(f"{_PROGRAM}: start Python without -O: a node relies on assertions to protect its "
+                 "data")
     _open_standard_descriptors()
     parser = _parser()
     words = meant_words(sys.argv[1:] if argv is None else argv, lambda: names_of(parser))
@@ -279,11 +292,14 @@ def main(argv: list[str] | None = None, installed: bool = False,
     if arguments.config:
         _read_config(parser, arguments, words)
     if arguments.cluster and address not in arguments.cluster:
-        parser.error(f"{address} is not among the founders {','.join(arguments.cluster)}")
+        parser.error(f"this node's address {address} must be one of the initial members "
+                     f"({','.join(arguments.cluster)})")
     if arguments.restore and (arguments.join or arguments.cluster):
-        parser.error("--restore begins a new cluster of this node alone: the others --join it")
+        parser.error("--restore creates a single-node cluster and cannot be combined with --join "
+                     "or --cluster: start the other nodes with --join afterwards")
     if arguments.join == address:
-        parser.error("a node cannot join itself: name another node, or none to found a cluster")
+        parser.error("a node cannot join itself: pass another node's address to --join, or omit "
+                     "--join to create a cluster")
     arguments.data = os.path.abspath(arguments.data or _data_directory(address, installed))
     is_new = not os.path.exists(os.path.join(arguments.data, IDENTITY_NAME))
     for each in (address, *(arguments.cluster or [])):
@@ -294,7 +310,7 @@ def main(argv: list[str] | None = None, installed: bool = False,
         if not (_is_loopback(each) or arguments.insecure or secrets):
             parser.error(f"{each} is not a loopback address, so this node needs a secret: run "
                          "`raftnet secret new FILE` once and add --secret FILE on every node, or "
-                         "add --insecure if you trust everybody who can reach it")
+                         "add --insecure if you trust everyone who can reach it")
     try:
         security = load_security(secrets, arguments.insecure, arguments.data)
     except RaftnetError as error:
@@ -334,11 +350,12 @@ def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None,
         if _is_everywhere(address) and not server.is_known_at(address):
             raise RaftnetError(_NO_MACHINE.format(address))
         listening = server.listening()
-        actions.say("start", "node %016x, start %d of this directory, listening at %s",
+        actions.say("start", "node %016x, start number %d, listening on %s",
                     store.node_id, store.start_count, " and ".join(listening))
         if not _is_loopback(arguments.bind or address) and all(map(_is_loopback, listening)):
-            actions.say("address", "no other machine can reach this node: %s is %s here (/etc/hosts"
-                        "?). Add --bind with an address of this machine's network",
+            actions.say("address", "other machines cannot reach this node, because %s resolves to "
+                        "%s (check /etc/hosts): add --bind with one of this machine's network "
+                        "addresses",
                         arguments.bind or address, " and ".join(listening), level=WARNING)
         server.run_until_signal()
         server.close()
@@ -346,8 +363,8 @@ def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None,
         # Nothing more is synced or promised: the process ends as it is.
         _end(actions, 1, str(error))
     except MemoryError:
-        _end(actions, 1, "this process got no more memory; what was acknowledged is safe. Start it "
-             "with more: see --memory, ulimit and the limit of its container")
+        _end(actions, 1, "out of memory; all acknowledged data is safe. Restart the node with more "
+             "memory: check --memory, ulimit and the container's limit")
     except RaftnetError as error:
         if server is not None:
             with contextlib.suppress(StorageError):     # the first reason is told
@@ -379,11 +396,11 @@ def _log_security(security: "Security", foreign: Foreign | None, actions: Action
             actions.say("permissions", "%s", secret.warning, level=WARNING)
     pins = " and ".join(secret.pin for secret in security.secrets)
     if security.allows_plain:
-        actions.say("security", "TLS is on (pin %s), but --insecure still lets everybody in "
-                    "without it", pins, level=WARNING)
+        actions.say("security", "TLS is on (pin %s), but --insecure still allows connections "
+                    "without TLS or a token", pins, level=WARNING)
     else:
         actions.say("security", "TLS and a token are required (pin %s)%s", pins,
-                    f"; {foreign.name}'s own protocol has no credentials and needs --insecure"
+                    f"; the {foreign.name} protocol has no authentication and needs --insecure"
                     if foreign else "")
 
 
@@ -398,14 +415,15 @@ def _check_original(store: Store, start: Start, config: NetConfig, security: "Se
         try:
             is_copy = runs_at(place, store.node_id, config.dial_timeout_ms / 1000, security)
         except PinError as error:
-            actions.say("clone", "cannot check whether this directory is a copy of the one at %s: "
-                        "%s; if it is, stop this node", place, error, level=WARNING)
+            actions.say("clone", "cannot check whether this data directory is a copy of the one "
+                        "used by %s: %s; if it is a copy, stop this node",
+                        place, error, level=WARNING)
             continue
         if is_copy:
             raise RaftnetError(
-                f"{store.disk.directory} is a copy of the directory of the node at {place}, which "
-                "runs: to add another node, empty this directory and start with --join; to move "
-                "that node here, stop it first")
+                f"{store.disk.directory} is a copy of the data directory of the running node "
+                f"{place}: to add a node, start with a new data directory and --join; to move that "
+                "node here, stop it first")
 
 
 def _end(actions: ActionLog, status: int, text: str = "") -> NoReturn:

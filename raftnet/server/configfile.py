@@ -18,8 +18,8 @@ from raftnet.wire.address import format_address
 
 _PATHS = ("data", "restore")
 _TYPED = (str, int, float)          # what other values may be: 2 is typed "2"
-_FOUNDERS = ('"cluster" names the founders as "127.0.0.1:5001,127.0.0.1:5002", or as {"0": '
-             '["127.0.0.1", 5001], "1": ["127.0.0.1", 5002]}')
+_FOUNDERS = ('"cluster" must list the initial members as "127.0.0.1:5001,127.0.0.1:5002" or as '
+             '{"0": ["127.0.0.1", 5001], "1": ["127.0.0.1", 5002]}')
 
 
 def read_settings(path: str, kinds: Mapping[str, Callable[[str], object]], flags: Container[str],
@@ -29,29 +29,30 @@ def read_settings(path: str, kinds: Mapping[str, Callable[[str], object]], flags
     with open(path, "rb") as file:
         settings = read_json(file.read(), say, read_object)
     if not isinstance(settings, dict):
-        raise MalformedError("an object is needed: {...}")
+        raise MalformedError("expected a JSON object")
     found: dict[str, object] = {}
     for given, value in settings.items():
         name = given.strip("- ").replace("-", "_")
         if name in found:
-            raise MalformedError(f"{given!r} is there twice")
+            raise MalformedError(f"{given!r} is set twice")
         if name == "cluster":
             found[name] = _founders(value)
         elif name == "secret":      # a path, or several
             paths = value if isinstance(value, list) and value else [value]
             if not all(isinstance(path, str) for path in paths):
-                raise MalformedError(f"'secret' is the path of a file, not {json.dumps(value)}")
+                raise MalformedError("'secret' must be the path of a file, not "
+                                     f"{json.dumps(value)}")
             found[name] = list(map(kinds[name], paths))
         elif name in flags:
             if not isinstance(value, bool):
-                raise MalformedError(f"{name!r} is true or false, not {value!r}")
+                raise MalformedError(f"{name!r} must be true or false, not {value!r}")
             found[name] = value
         elif name not in kinds:
             close = difflib.get_close_matches(name, [*kinds, "cluster"], 1)
             raise MalformedError(f"unknown setting {given!r}"
-                                 + (f": is {close[0]!r} meant?" if close else ""))
+                                 + (f": did you mean {close[0]!r}?" if close else ""))
         elif isinstance(value, bool) or not isinstance(value, str if name in _PATHS else _TYPED):
-            raise MalformedError(f"{name!r} cannot be {json.dumps(value)}")
+            raise MalformedError(f"invalid value for {name!r}: {json.dumps(value)}")
         else:
             found[name] = kinds[name](str(value))
     return found
@@ -63,8 +64,7 @@ def read_object(pairs: Pairs) -> dict[str, object]:
     if len(found) < len(pairs):
         names = [name for name, _ in pairs]
         twice = next(name for name in names if names.count(name) > 1)
-        raise MalformedError(f'"{twice}" is there twice: give each entry a name or number of its '
-                             "own")
+        raise MalformedError(f'"{twice}" appears twice: give each entry its own name or number')
     return found
 
 
@@ -77,7 +77,7 @@ def _founders(value: object) -> list[str]:
     else:
         raise MalformedError(_FOUNDERS)
     if len(set(found)) < len(found):
-        raise MalformedError(f"an address is given twice: {', '.join(found)}")
+        raise MalformedError(f"an address is listed twice: {', '.join(found)}")
     return found
 
 
@@ -88,4 +88,4 @@ def read_founder(value: object) -> str:
     if isinstance(value, list) and len(value) == 2 and isinstance(value[0], str):
         host, port = value
         return read_address(format_address(host, port))
-    raise MalformedError(f"{value!r} is no founder: {_FOUNDERS}")
+    raise MalformedError(f"{value!r} is not a node address: {_FOUNDERS}")

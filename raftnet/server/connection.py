@@ -141,7 +141,7 @@ class Connection:
             self._give_up()
 
     def _give_up(self) -> None:
-        self.close(f"does not read: {self._out_bytes} bytes wait for it")
+        self.close(f"the other side is not reading: {self._out_bytes} bytes are waiting to be sent")
 
     # --- order: for connections whose frames may overtake each other
 

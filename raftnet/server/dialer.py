@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from raftnet.security.tls import Tls
     from raftnet.server.security import Security
 
-TOO_LATE = "no answer in time"
+TOO_LATE = "timed out"
 _HANDSHAKE_READ_BYTES = 16 * 1024
 # This machine has no such network (IPv6 is off): that says nothing about the node.
 _NO_SUCH_NETWORK = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
@@ -91,7 +91,7 @@ class Dialer:
                 self._found(good, places_max)
             elif late:
                 host, self._look_up = self._look_up.host, None
-                self._on_failed(f"looking up the name {host} takes too long", False, True)
+                self._on_failed(f"the DNS lookup of {host} timed out", False, True)
         elif late:
             self.go_on(TOO_LATE, slow=True)
 
@@ -99,7 +99,7 @@ class Dialer:
         look_up, self._look_up = self._look_up, None
         self._good = good
         if look_up.error:
-            self._on_failed(f"the name {look_up.host}: {look_up.error}", False, False)
+            self._on_failed(f"cannot resolve {look_up.host}: {look_up.error}", False, False)
             return
         self._places = sorted(look_up.places, key=lambda place: place != good)[:places_max]
         self._try_next()

@@ -73,14 +73,15 @@ class ForeignProtocol:
         try:
             if self._process is None:
                 if self._now_ms() < self._not_before_ms:
-                    return f"it speaks {name}, and the process for that has just ended"
+                    return (f"it uses the {name} protocol, and the process for that protocol has "
+                            "just exited")
                 self._process = self._start()
             socket.send_fds(self._process.pair, [b"\0"], [sock.fileno()])
         except OSError as error:
-            self._actions.say("handover", "a connection that speaks %s could not be handed over: "
-                              "%s", name, error.strerror or error, level=WARNING)
-            return f"it speaks {name}"
-        return f"it speaks {name}, and goes on in another process"
+            self._actions.say("handover", "cannot pass a %s connection to its process: %s",
+                              name, error.strerror or error, level=WARNING)
+            return f"it uses the {name} protocol"
+        return f"it uses the {name} protocol and was passed to another process"
 
     def _start(self) -> _Process:
         self._not_before_ms = self._now_ms() + _RESTART_MS
@@ -95,7 +96,7 @@ class ForeignProtocol:
                 raise
         ours.setblocking(False)
         self._loop.watch(ours, READ, lambda events: self._ended())
-        self._actions.say("handover", "process %d answers whoever speaks %s", child.pid,
+        self._actions.say("handover", "started process %d to serve %s clients", child.pid,
                           self._foreign.name)
         return _Process(child, ours)
 
@@ -103,8 +104,8 @@ class ForeignProtocol:
         """Handle the process's exit. It never writes, so a readable pair means that it closed."""
         child = self._detach()
         if child is not None:
-            self._actions.say("handover", "the process for %s has ended; the next connection "
-                              "starts another one", self._foreign.name, level=WARNING)
+            self._actions.say("handover", "the process for %s clients has exited; the next "
+                              "connection starts a new one", self._foreign.name, level=WARNING)
             threading.Thread(target=child.wait, name="handover end", daemon=True).start()
 
     def _detach(self) -> subprocess.Popen[bytes] | None:

@@ -65,17 +65,17 @@ class IdleCheck:
     def _check(self, connection: Connection, now_ms: int) -> None:
         if self._has_vanished(connection):
             # Messages that it waits for must go to other clients.
-            connection.close("its machine is silent: switched off, or cut off")
+            connection.close("the remote machine is unreachable")
         elif not connection.identity:           # peers detect stalls themselves
             config, stalled_ms = self._config, self._stalled_ms(connection, now_ms)
             if connection.reader.held and not connection.is_paused:
                 if stalled_ms >= config.unfinished_frame_ms:
-                    self._refuse(connection, ErrorCode.BAD_FRAME, "the rest of a frame did not "
-                                 f"come within {config.unfinished_frame_ms / 1000:g} s")
+                    self._refuse(connection, ErrorCode.BAD_FRAME, "the rest of the frame did not "
+                                 f"arrive within {config.unfinished_frame_ms / 1000:g} s")
             elif connection.out_bytes:
                 if stalled_ms >= config.untaken_ms:
-                    connection.close(f"it took nothing for {config.untaken_ms / 1000:g} s, and "
-                                     f"{connection.out_bytes} bytes waited for it")
+                    connection.close(f"the client read nothing for {config.untaken_ms / 1000:g} s "
+                                     f"while {connection.out_bytes} bytes were waiting")
             elif stalled_ms >= config.idle_ms and connection.is_free:
                 self._idle.append(connection)
 
@@ -119,10 +119,10 @@ class IdleCheck:
             for connection in worst[:ENDS_A_TURN]:
                 if pool.is_over or (pool is buffers.frames and stalled_ms[connection] >= _STALLED_MS
                                     and not buffers.has_room(buffers.wanted)):
-                    self._refuse(connection, ErrorCode.BUSY, f"{sizes[connection] / MIB:.1f} MiB "
-                                 "are held for it, and others need the room (buffer_bytes_max): "
-                                 "connect again, take answers as they come, and send frames in one "
-                                 "go")
+                    self._refuse(connection, ErrorCode.BUSY, "this connection uses "
+                                 f"{sizes[connection] / MIB:.1f} MiB of buffers that other clients "
+                                 "need (buffer_bytes_max): reconnect, read replies promptly, and "
+                                 "send each frame without pausing")
         buffers.wanted = 0
 
     def end_idle(self, now_ms: int) -> bool:
@@ -131,6 +131,6 @@ class IdleCheck:
             connection = self._idle.pop()
             if (not connection.closed and connection.is_free
                     and self._stalled_ms(connection, now_ms) >= self._config.idle_ms):
-                connection.close("it was idle, and another client needs its place")
+                connection.close("it was idle, and another client needs its connection slot")
                 return True
         return False

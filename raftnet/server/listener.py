@@ -99,7 +99,7 @@ class Listener:
         for connection in list(self._open):
             connection.flush()
             self._disown(connection)        # the node over there has not gone
-            connection.close("this node stops")
+            connection.close("this node is stopping")
         for listener in self._listeners:
             self._loop.forget(listener)
             listener.close()
@@ -123,7 +123,8 @@ class Listener:
         """Close what is overdue."""
         overdue = [each for each, end_ms in self._ends_at.items() if now_ms >= end_ms]
         for connection in overdue[:ENDS_A_TURN]:
-            connection.close(connection.closing or "closed by the other side; no answer in time")
+            connection.close(connection.closing or "closed by the other side before the reply was "
+                             "ready")
         if self._paused_until_ms and now_ms >= self._paused_until_ms:
             self._paused_until_ms = 0
             self._watch()
@@ -150,7 +151,7 @@ class Listener:
                     self._tell_no_room(error)
                     return False
                 # The other side is gone already: that one is lost.
-                self._actions.say("accept", "a connection could not be accepted: %s", error,
+                self._actions.say("accept", "cannot accept a connection: %s", error,
                                  level=WARNING)
                 continue
             if not where:       # macOS: it was reset already
@@ -177,7 +178,7 @@ class Listener:
         bear_silence(connection.sock, self._config.vanished_ms)
         if not self._places.has_place(self._others):
             if self._next_place_ms():
-                self._places.longest_silent().close("a newer connection needs its place")
+                self._places.longest_silent().close("a newer connection needs its slot")
             self._places.heard(connection, self._server.now_ms())
             connection.tell_frames_to(self._guest_frames)
         self._open.add(connection)
@@ -208,8 +209,8 @@ class Listener:
     def _tell_no_room(self, error: OSError) -> None:
         if not self._told_no_room:
             self._told_no_room = True
-            self._actions.say("no room", "no connection can be accepted for now: %s; those that "
-                              "come wait until there is room", error.strerror, level=WARNING)
+            self._actions.say("accept error", "cannot accept connections at the moment: %s; new "
+                              "connections have to wait", error.strerror, level=WARNING)
 
     def _closed(self, connection: Connection, reason: str) -> None:
         self._open.discard(connection)
@@ -219,7 +220,8 @@ class Listener:
         self._replica.reads.forget(connection)
         self._replica.questions.forget(connection)
         if self._disown(connection):
-            self._actions.say("peer gone", "%s has gone: %s", connection.greeting.address, reason)
+            self._actions.say("peer gone", "%s disconnected: %s",
+                              connection.greeting.address, reason)
         else:
             self._actions.say("accept", "connection from %s ended: %s", connection.name, reason)
 
@@ -247,7 +249,7 @@ class Listener:
                         if replica.access.refuses(connection, request_id, kind, body):
                             continue
                         self._refuse(connection, request_id, ErrorCode.GREETING_REQUIRED,
-                                     "greet with this cluster's id first")
+                                     "send a HELLO with this cluster's id first")
                         return
                     replica.peer_frame(connection.identity, kind, body)
                     if kind != Kind.HEARTBEAT_REPLY or any(body[16:]):
@@ -295,13 +297,13 @@ class Listener:
     def _turn_away(self, connection: Connection, request_ids: list[int]) -> None:
         """Tell a client that it must wait. It stays connected, and may ask again."""
         count = self._places.clients_max
-        self._actions.say("full", "all places for clients are taken (%d): others must wait", count,
-                          level=WARNING)
+        self._actions.say("slots", "all %d client connection slots are in use: new clients have to "
+                          "wait", count, level=WARNING)
         body = requests.encode_error(
-            ErrorCode.BUSY, f"all {count} places for clients are taken at this node: try again, "
-            "and end connections that nobody needs; one that is idle gives way after "
-            f"{self._config.idle_ms / 1000:g} s; the number follows from connections_max, and from "
-            "how many files the node may open")
+            ErrorCode.BUSY, f"all {count} client connection slots on this node are in use: close "
+            "unused connections and retry. An idle connection frees its slot after "
+            f"{self._config.idle_ms / 1000:g} s; the number of slots depends on connections_max "
+            "and the node's open-file limit")
         for request_id in request_ids:
             connection.send(Kind.ERROR, request_id, body)
 
@@ -314,7 +316,7 @@ class Listener:
     def _refuse(self, connection: Connection, request_id: int, code: ErrorCode, text: str) -> None:
         """Say why, then close: what follows on this connection cannot be trusted."""
         text = text[:ERROR_TEXT_MAX]
-        self._actions.say("refusal", "%s is refused: %s: %s", connection.name, code.name, text,
+        self._actions.say("refusal", "refused %s: %s: %s", connection.name, code.name, text,
                          level=WARNING)
         connection.send(Kind.ERROR, request_id, requests.encode_error(code, text))
         self._disown(connection)        # what follows in its buffers counts no more
@@ -335,7 +337,7 @@ class Listener:
         replica = self._replica
         if not hello.version_min <= VERSION <= hello.version_max:
             self._refuse(connection, request_id, ErrorCode.WRONG_VERSION,
-                         f"this node speaks version {VERSION} of the protocol")
+                         f"this node supports only protocol version {VERSION}")
             return False
         if hello.role == requests.ROLE_PEER:
             check_address(hello.address)        # MalformedError where it is none
@@ -362,9 +364,9 @@ class Listener:
                 or hello.cluster_id != self._replica.state.cluster_id):
             return None
         return self._replica.handshake.why_unwelcome(hello) or (
-            ErrorCode.ADDRESS_TAKEN, f"another process of node {hello.node_id:016x} is connected "
-            f"here, as {living.greeting.address}: stop one of the two, and never run a copy of a "
-            "data directory")
+            ErrorCode.ADDRESS_TAKEN, f"another process of node {hello.node_id:016x} is already "
+            f"connected from {living.greeting.address}: stop one of the two, and never run a copy "
+            "of a data directory")
 
     def greet_again(self) -> None:
         """The members have changed: who belongs no more is told so."""
@@ -389,4 +391,4 @@ class Listener:
         if older is not None:
             older.close("replaced by a newer connection of the same node")
         else:
-            self._actions.say("peer connected", "%s has connected", hello.address)
+            self._actions.say("peer connected", "%s connected", hello.address)

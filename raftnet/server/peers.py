@@ -51,10 +51,12 @@ _KIND_AT = 9
 _LARGE = (Kind.APPEND, Kind.SNAPSHOT)
 _ANSWERED = (Kind.APPEND, Kind.HEARTBEAT, Kind.PRE_VOTE)    # whatever the receiver thinks of it
 _GREETINGS = (Kind.HELLO_REPLY, Kind.AUTH_REPLY)
-_NO_SECRET = "it has a secret and this node has none: start this node with --secret FILE"
-_DAMAGED_SECRET = "its secret file differs from this node's: copy the same file to both again"
-_PLAIN_ADVICE = "start it with --secret, or add --insecure here until all nodes have the secret"
-_PIN_ADVICE = "give both nodes the same file with --secret"
+_NO_SECRET = "that node has a secret and this node has none: start this node with --secret FILE"
+_DAMAGED_SECRET = ("that node's secret file differs from this node's: copy the same file to both "
+                   "nodes again")
+_PLAIN_ADVICE = ("start that node with --secret, or add --insecure to this node until all nodes "
+                 "have the secret")
+_PIN_ADVICE = "start both nodes with the same --secret file"
 _UNDER_WAY_BYTES = 4_096    # more of it unacknowledged: the path is busy with something large
 
 
@@ -113,7 +115,7 @@ class Peers:
         """Hold connections to these addresses and no others."""
         for address in [a for a in self._peers if a not in addresses]:
             peer = self._peers.pop(address)
-            self._drop(peer, "not needed any more")
+            self._drop(peer, "no longer needed")
         for address in addresses:
             if address not in self._peers:
                 self._peers[address] = Peer(address, self._config.dial_timeout_ms)
@@ -220,7 +222,7 @@ class Peers:
             peer.asked_ms = now_ms      # slow, and moving
         else:
             self._node.peer_silent(connection.greeting.node_id)
-            connection.close("all that was sent has arrived, and nothing was answered")
+            connection.close("the other node received everything but did not respond")
 
     def _measure(self, peer: Peer, now_ms: int) -> None:
         """Output waits: what leaves meanwhile is what the path carries."""
@@ -341,7 +343,7 @@ class Peers:
 
     def _refused(self, peer: Peer, text: str) -> None:
         if not peer.told_mismatch:
-            self._node.actions.say("connect", "%s refuses this node: %s", peer.address, text)
+            self._node.actions.say("connect", "refused by %s: %s", peer.address, text)
         peer.backoff_ms = self._config.dial_backoff_ms_max // 2
         peer.told_down = True       # that is what there is to tell
         peer.connection.close(text)
@@ -360,8 +362,7 @@ class Peers:
             return
         peer.connection = None
         if peer.ready:
-            self._node.actions.say("connect", "the connection to %s ended: %s", peer.address,
-                                   reason)
+            self._node.actions.say("connect", "disconnected from %s: %s", peer.address, reason)
         peer.ready = False
         self._find_ready()
         if self._peers.get(peer.address) is not peer:
@@ -401,8 +402,7 @@ class Peers:
             peer.limit_ms = min(2 * peer.limit_ms, most_ms)
         if not peer.told_down:
             peer.told_down = True
-            self._node.actions.say("connect", "cannot reach %s: %s; trying again", peer.address,
-                                   reason)
+            self._node.actions.say("connect", "cannot reach %s: %s; retrying", peer.address, reason)
         if refused and peer.was_up:
             # Not heard yet where its own connection to us has not ended: the next redial will tell.
             peer.was_up = not self._node.peer_refused(peer.address)

@@ -114,4 +114,4 @@ def _answer(host: str, ask, flags: int) -> Answer:
     except (OSError, UnicodeError) as error:    # UnicodeError: no name that DNS could know
         return Answer([], getattr(error, "strerror", None) or str(error))
     places = list(dict.fromkeys((family, where) for family, _, _, _, where in found))
-    return Answer(places, "" if places else "it has no address")
+    return Answer(places, "" if places else "the name has no IP address")

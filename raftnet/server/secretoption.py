@@ -23,8 +23,8 @@ def load_security(paths: list[str], is_insecure: bool, directory: str) -> "Secur
     directory needs one."""
     if not paths:
         if not is_insecure and os.path.exists(os.path.join(directory, SECURED_NAME)):
-            raise RaftnetError(f"{directory} has run with a secret: add --secret FILE, or add "
-                               "--insecure to let everybody in")
+            raise RaftnetError(f"{directory} was previously used with a secret: add --secret FILE, "
+                               "or add --insecure to allow access without authentication")
         return None
     from raftnet.security.secret import read_secret
     from raftnet.server.security import Security

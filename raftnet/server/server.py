@@ -190,8 +190,8 @@ class Server:
         if done:
             self._store.close()
         self._check_disk()
-        self.actions.say("stop", "stopped; everything is synced" if done
-                         else "stopped without waiting for the disk any longer")
+        self.actions.say("stop", "stopped; all data is synced to disk" if done
+                         else "stopped before the disk had finished writing")
 
     def _has_handed_over(self) -> bool:
         """Before a stop: whether nobody relies on this node as the leader any more. Another voter
@@ -211,8 +211,8 @@ class Server:
 
     def _drain(self) -> None:
         """This node was stopped or held up: hear what came meanwhile before any deadline counts."""
-        self.actions.say("late", "this process was paused: reading what arrived "
-                         "meanwhile", level=WARNING)
+        self.actions.say("pause", "this process was paused: reading the messages that arrived in "
+                         "the meantime", level=WARNING)
         # Bounded: under load there is always more to read, and the others wait for our answers.
         end_ms = self.now_ms() + _DRAIN_MS_MAX
         while self._loop.wait(0) and self.now_ms() < end_ms:
@@ -271,7 +271,8 @@ class Server:
         if isinstance(failure, FilesLostError):
             raise failure
         if failure is not None:
-            raise StorageError(f"{failure}; the node stops, start it again when the disk works")
+            raise StorageError(f"{failure}; this node is stopping: fix the disk, then restart the "
+                               "node")
 
     def _hear_disk(self) -> None:
         """The disk has come further."""
@@ -283,10 +284,10 @@ class Server:
         if progress.full != before.full:
             self.replica.set_disk_full(progress.full)
             if progress.full:
-                self.actions.say("disk", "the disk is full: requests are refused until there is "
-                                 "room", level=ERROR)
+                self.actions.say("disk", "the disk is full: requests are refused until space is "
+                                 "freed", level=ERROR)
             else:
-                self.actions.say("disk", "the disk has room again", level=WARNING)
+                self.actions.say("disk", "the disk has free space again", level=WARNING)
         if progress.done != before.done:
             self.replica.durable(progress.done)
 
@@ -328,7 +329,7 @@ class Server:
         """Peers: nothing was answered for long. Its answers may be what is stuck."""
         connection = self._listener.peer(node_id)
         if connection is not None:
-            connection.close("no whole frame arrived for a long time")
+            connection.close("no complete frame arrived for a long time")
 
     def describe_damage(self, error: FrameError) -> str:
         """In words, what is wrong with a frame that came; damaged ones are counted."""

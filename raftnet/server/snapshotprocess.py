@@ -62,7 +62,7 @@ class SnapshotProcess:
         except OSError as error:
             if self._child is not None:
                 self._leave(self._child)
-            self._on_end(order, "failed", f"no process could be started: {error.strerror}")
+            self._on_end(order, "failed", f"cannot start the snapshot process: {error.strerror}")
             return
         for pipe, callback in ((self._child.stdout, self._hear),
                                (self._child.stderr, self._hear_errors)):
@@ -119,9 +119,9 @@ class SnapshotProcess:
 
     def _why_it_ended(self) -> str:
         """Of a child that ended without a word."""
-        child, text = self._child, "its process ended"
+        child, text = self._child, "the snapshot process exited"
         with contextlib.suppress(subprocess.TimeoutExpired):    # then its status is not known yet
-            text += f", {child.wait(_STATUS_WAIT_S)}"
+            text += f" with status {child.wait(_STATUS_WAIT_S)}"
         while self._hear_errors(READ):
             pass
         lines = self._errors.decode(errors="replace").split("\n")

@@ -69,10 +69,11 @@ def listen(address: str, backlog: int) -> list[socket.socket]:
             listener.close()
         what = getattr(error, "strerror", "") or error
         if isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
-            what = "another process listens there; stop it or choose another address"
+            what = ("the address is already in use; stop the process that uses it, or choose "
+                    "another address")
         elif isinstance(error, OSError) and error.errno == errno.EADDRNOTAVAIL:
-            what = f"{what}: this machine does not have it; choose one of its own addresses"
-        raise RaftnetError(f"cannot listen at {address}: {what}") from error
+            what = f"{what}; use one of this machine's own addresses"
+        raise RaftnetError(f"cannot listen on {address}: {what}") from error
     return listeners
 
 

@@ -30,10 +30,10 @@ _FIRST_FRAME_BYTES_MAX = 1024
 _READ_BYTES = 4096
 _RECORD_HEAD_BYTES = 5          # the last two are the length of the rest
 _HEARD_HANDSHAKE = 6_000        # as Loop.heard counts: about ten handshakes in a turn
-_NO_TOKEN = ("this cluster needs a token: set RAFTNET_URL to a URL from `raftnet token create`, "
-             "or give --secret FILE (older versions of raftnet have neither: upgrade them)")
-_WRONG_TOKEN = ("the token is not valid for this cluster: check the URL (RAFTNET_URL) for typos, "
-                "or the file of --secret for damage; `raftnet token url NAME` prints a URL again")
+_NO_TOKEN = ("this cluster requires a token: set RAFTNET_URL to a URL from `raftnet token create`, "
+             "or use --secret FILE (upgrade raftnet if your version supports neither)")
+_WRONG_TOKEN = ("the token is not valid for this cluster: check RAFTNET_URL for typos, or the "
+                "--secret file for damage; `raftnet token url NAME` prints the URL again")
 
 
 class Caller(NamedTuple):
@@ -147,7 +147,7 @@ class Strangers:
         while self.queued:
             self.queued.pop().sock.close()
         for stranger in list(self.waiting):
-            self._close(stranger, "this node stops")
+            self._close(stranger, "this node is stopping")
 
     def _remove(self, stranger: Stranger) -> None:
         del self.waiting[stranger]
@@ -254,9 +254,9 @@ class Strangers:
         self._host.replica.state.refusals[code] += 1
         say = self._host.actions.say
         if code == ErrorCode.NOT_LEADER:
-            say("redirect", "%s is refused: %s: %s", stranger.name, code.name, text)
+            say("redirect", "refused %s: %s: %s", stranger.name, code.name, text)
         else:
-            say("refusal", "%s is refused: %s: %s", stranger.name, code.name, text, level=WARNING)
+            say("refusal", "refused %s: %s: %s", stranger.name, code.name, text, level=WARNING)
 
 
 def unix_ms() -> int:
@@ -269,4 +269,4 @@ def _send(sock: socket.socket, data: bytes) -> None:
     try:
         sock.sendall(data)
     except BlockingIOError:
-        raise ConnectionError("it does not read") from None
+        raise ConnectionError("the other side is not reading") from None
