@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from raftnet.raft.membership import quorum
-from raftnet.report.statusview import Refusal, silence
+from raftnet.report.statusview import Refusal, duration
 from raftnet.wire.memory import MemoryUse
 from raftnet.wire.requests import NO_CLUSTER, UNKNOWN_AGE, MemberStatus, NodeStatus
 from raftnet.wire.statistics import Limit, Statistics
@@ -46,8 +46,8 @@ class Finding:
 
     @property
     def line(self) -> str:
-        """For people."""
-        return self.text + (f". {self.advice}" if self.advice else "")
+        """For people. It is one line even if a text from a node has line breaks."""
+        return " ".join((self.text + (f". {self.advice}" if self.advice else "")).splitlines())
 
     def as_object(self) -> dict:
         """For --json."""
@@ -117,9 +117,16 @@ class ClusterView:
                 if other.node_id == member.node_id and other.silent_ms != UNKNOWN_AGE]
         return min(ages, default=None)
 
+    def outage(self, member: MemberStatus) -> str:
+        """Return how long the member has not responded, such as "for 5 s"."""
+        silent_ms = self.silent_ms(member)
+        if silent_ms is None:
+            return f"since the {'leader' if self.leader else 'other nodes'} started"
+        return f"for {duration(silent_ms)}"
+
     def why_missing(self, member: MemberStatus) -> str:
         """What is known of a member that does not run."""
-        return f"{self.reason(member.address)}, {silence(self.silent_ms(member))}"
+        return f"{self.reason(member.address)}, no response {self.outage(member)}"
 
     def refuses(self, address: str) -> bool:
         """Whether a node runs there and does not accept this client's credential."""
@@ -129,10 +136,10 @@ class ClusterView:
         """Why nobody, or nobody that was expected, answers there."""
         found = self.look.found.get(address)
         if isinstance(found, NodeStatus):
-            return "another node answers there"
+            return "a different node runs at this address"
         if isinstance(found, Refusal):
-            return "it does not accept this client's credential"
-        return "it was not asked" if found is None else found.removeprefix(f"{address}: ")
+            return "the node rejects this client's credential"
+        return "the node was not contacted" if found is None else found.removeprefix(f"{address}: ")
 
     # --- all of them
 

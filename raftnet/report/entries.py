@@ -19,20 +19,22 @@ _REMOVED_SHOWN = 5      # the newest
 def entry_commands(entry: Entry, readable: bool = False) -> list[str]:
     """What the entry does, a text for each command in it (at least one)."""
     if entry.kind == EntryKind.BATCH:
-        return describe_batch(entry.payload, readable) or ["batch of nothing"]
+        return describe_batch(entry.payload, readable) or [
+            "empty batch" if readable else "batch of nothing"]
     if entry.kind == EntryKind.MEMBERSHIP:
         try:
-            return [describe_membership(decode_membership(entry.payload))]
+            return [describe_membership(decode_membership(entry.payload), readable)]
         except MalformedError as error:
             return [f"malformed membership: {error}"]
-    return ["empty"]
+    return [f"a new leader starts term {entry.term}" if readable else "empty"]
 
 
-def describe_membership(membership: Membership) -> str:
+def describe_membership(membership: Membership, readable: bool = False) -> str:
     """One line: who is in, and which of them vote; and, where there is any, who was removed, whom
     the members are being set to, and the version of the replicated state."""
     members = ", ".join(describe_member(membership, member) for member in membership.members)
-    founded = "" if membership.founded else " not founded yet,"
+    forming = " (cluster not formed yet)," if readable else " not founded yet,"
+    founded = "" if membership.founded else forming
     text = (f"membership{founded} quorum {membership.quorum} "
             f"({QUORUM_RULE_NAMES[membership.quorum_rule]}): {members}")
     if membership.removed:
@@ -54,6 +56,16 @@ def describe_member(membership: Membership, member: Member) -> str:
     if member.voter:
         return text
     return f"{text} (permanent learner)" if member.stays else f"{text} (learner)"
+
+
+def heading(first_index: int) -> str:
+    """Return the column titles for `aligned_lines`, starting at that entry."""
+    return "INDEX".rjust(max(6, len(str(first_index)))) + "  TERM  COMMAND"
+
+
+def aligned_lines(entry: Entry, texts: list[str]) -> list[str]:
+    """Return a line for each text, after columns with the entry's index and term."""
+    return [f"{entry.index:6}  {entry.term:4}  {text}" for text in texts]
 
 
 def entry_lines(entry: Entry) -> list[str]:

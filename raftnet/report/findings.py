@@ -9,25 +9,32 @@ to the second look.
 from collections.abc import Iterator
 
 from raftnet.client.admin.progress import held_text, sending_text, share_text, target_text
+from raftnet.client.core.networkerrors import NO_ANSWER
 from raftnet.client.values.advice import AS_BEFORE, NEW_ADDRESS, add_node_command, new_node_command
 from raftnet.config import MemoryConfig
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report.clusterview import Finding, ClusterView
 from raftnet.report.securing import with_secret
-from raftnet.report.statusview import duration, silence
+from raftnet.report.statusview import duration
 from raftnet.wire.limits import is_shared, limit_advice, limit_text, near_limits
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
 
-NO_ANSWER = "no answer in time"     # what the client says of a node that neither answers nor
-                                    # refuses
 WARN_PERCENT = MemoryConfig().warn_percent
 BEHIND_ENTRIES = 1_000      # a node that moves and is no further behind is not worth a line
+_CHECK_LOG = "Check that node's log for errors or a slow disk"
 
 
 def may_fail(now: ClusterView) -> str:
     """How many voters may fail beyond those that have."""
     spare = len(now.heard_voters) - now.needed
-    return f"{spare} more may fail" if spare > 0 else "no further one may fail"
+    if spare <= 0:
+        return "one more failure stops the cluster"
+    return f"tolerates {spare} failure{'s' * (spare > 1)}"
+
+
+def reachable_text(now: ClusterView) -> str:
+    """Return how many voters are reachable, and how many more may fail."""
+    return f"{len(now.heard_voters)} of {len(now.voters)} voters are reachable ({may_fail(now)})"
 
 
 def _earlier(before: ClusterView | None, member: MemberStatus,
@@ -62,45 +69,43 @@ def unheard(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
         if member.reachable or member.node_id == now.leader.node_id or member.address in healing:
             continue
         kind = "voter" if member.voter else "learner"
-        silent = silence(now.silent_ms(member))
-        cost = (f"{len(now.heard_voters)} of {len(now.voters)} voters are reachable, {now.needed} "
-                f"are needed: {may_fail(now)}") if member.voter else "it has no vote"
+        outage = now.outage(member)
+        cost = reachable_text(now) if member.voter else "a learner does not count for the quorum"
         newcomers = [m for m in now.members if m.address == member.address and m is not member
                  and (m.reachable or m.node_id in now.nodes) and not m.voter]
         if newcomers:
-            yield Finding("emptied", f"node {member.node_id:016x} at {member.address} ({kind}) is "
-                          f"{silent}: a new node, {newcomers[0].node_id:016x}, runs there, whose "
-                          f"data directory was emptied or damaged; {cost}", "When it has caught "
-                          "up, it takes the old one's place by itself", False, member.address)
+            yield Finding("emptied", f"the data directory of {member.address} ({kind}) was emptied "
+                          f"or damaged: node {member.node_id:016x} has not responded {outage}, and "
+                          f"the new node {newcomers[0].node_id:016x} runs at its address; {cost}",
+                          "The new node replaces the old one automatically once it has caught up",
+                          False, member.address)
         elif member.node_id in now.nodes:
-            yield Finding("not_heard_by_leader", f"{member.address} ({kind}) answers this client, "
-                          f"but the leader {now.leader.address} has it {silent}; {cost}",
-                          "Check the network and the firewalls between the two",
-                          address=member.address)
+            yield Finding("not_heard_by_leader", f"{member.address} ({kind}) responds to this "
+                          f"client, but has not responded to the leader {now.leader.address} "
+                          f"{outage}; {cost}", "Check the network and firewalls between these two "
+                          "nodes", address=member.address)
         elif not now.refuses(member.address):       # else: securing.py
             reason = now.reason(member.address)
-            hangs = ("Check whether its process hangs or is suspended, and whether its machine is "
-                     "reachable; if need be, end the process. ") if reason == NO_ANSWER else ""
-            yield Finding("not_heard", f"{member.address} ({kind}) is {silent} ({reason}); {cost}",
-                          f"{hangs}Start it {AS_BEFORE}. If it is gone for good, see "
-                          "raftnet/docs/operations.md, Add and remove nodes",
-                          address=member.address)
+            start = ("Check that its machine is reachable. If the process is hung or suspended, "
+                     "kill it and start it") if reason == NO_ANSWER else "Start the node"
+            yield Finding("not_heard", f"{member.address} ({kind}) has not responded {outage} "
+                          f"({reason}); {cost}", f'{start} {AS_BEFORE}. To replace it, see "Add '
+                          'and remove nodes" in raftnet/docs/operations.md', address=member.address)
 
 
 def heal(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Nodes whose damaged files were set aside, where their cluster can still take them in."""
     for address in healing_nodes(now) if now.view is not None else ():
         member = now.member_at(address)
-        text = f"{address} has set damaged files aside and asks to join again"
+        text = f"{address} moved its damaged files aside and is trying to rejoin"
         if now.leader is None:
             if now.needed <= len(now.voters) - len(lost_voters(now)):   # else: why.py
-                yield Finding("heals", f"{text}: needs a leader", address=address)
+                yield Finding("heals", f"{text}, which requires a leader", address=address)
             continue
         if member is not None and member.voter:
-            text += (f"; {len(now.heard_voters)} of {len(now.voters)} voters are reachable, "
-                     f"{now.needed} are needed: {may_fail(now)}")
-        yield Finding("heals", text, "It joins by itself, and takes its old place when it "
-                      "has caught up; if it does not, its log says why",
+            text += f"; {reachable_text(now)}"
+        yield Finding("heals", text, "The node rejoins automatically and regains its role once it "
+                      "has caught up. If it does not, check its log",
                       before is None or address in healing_nodes(before), address)
 
 
@@ -108,23 +113,24 @@ def full_disks(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
     """Nodes that have no room to write."""
     for status in [*now.nodes.values(), *now.outside.values()]:
         if status.disk_full:
-            leads = ", and it leads: writes are refused" * (
+            leads = ", and writes are refused because this node is the leader" * (
                 now.leader is not None and status.node_id == now.leader.node_id)
             yield Finding("disk_full", f"the disk of {status.address} is full{leads}",
-                          "Free space there; it goes on by itself", address=status.address)
+                          "Free some disk space, and the node resumes automatically",
+                          address=status.address)
 
 
 def short_memory(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Nodes that use nearly all of the memory that they may use."""
-    advice = ("Take or delete messages or keys, or start the nodes with more --memory; all that "
-              "makes room goes on")
+    advice = ("Consume or delete messages, delete keys, or restart the nodes with a higher "
+              "--memory. Requests that free memory are still accepted")
     for address, use in now.look.memory.items():
         text = f"{address} uses {share_text(use.used, use.limit)} of memory"
         if use.full:
-            yield Finding("memory_full", f"enqueues and puts are refused, as a node has no memory "
-                          f"left for more; the leader {text}", advice, address=address)
+            yield Finding("memory_full", "enqueues and puts are refused because a node has reached "
+                          f"its memory limit; the leader {text}", advice, address=address)
         elif use.limit and 100 * use.used >= WARN_PERCENT * use.limit:
-            yield Finding("memory_short", f"{text}: enqueues and puts will soon be refused",
+            yield Finding("memory_short", f"{text}, so enqueues and puts will soon be refused",
                           advice, False, address)
 
 
@@ -157,8 +163,7 @@ def installs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
         stands = before is None or (
             earlier is not None and member.snapshot_bytes < member.snapshot_size
             and _installed(earlier) == _installed(member))
-        advice = ("Nothing has come through for a moment: look in its log for a refusal "
-                  "or a slow disk") if stands and before is not None else ""
+        advice = f"The transfer has stalled. {_CHECK_LOG}" if stands and before is not None else ""
         yield Finding("installing", f"{member.address} {sending_text(member)}", advice,
                       stands, member.address)
 
@@ -178,11 +183,12 @@ def stuck_change(now: ClusterView, before: ClusterView | None) -> Iterator[Findi
         return                                  # another one than a look before: they pass
     wanted = [member.address for member in now.voters if member.match_index
               < leader.membership_index and member.node_id != leader.node_id]
-    yield Finding("change_stuck", f"a change of the members is under way and not committed: it is "
-                  f"entry {leader.membership_index:,}, committed are {leader.commit_index:,}; "
-                  f"voters that have not acknowledged it: {', '.join(wanted) or 'none'}",
-                  f"{now.needed} of {len(now.voters)} voters must: start those that are not "
-                  "reachable. Until then no other change is possible")
+    yield Finding("change_stuck", f"a membership change is stuck: entry "
+                  f"{leader.membership_index:,} is not committed (commit index "
+                  f"{leader.commit_index:,}); voters that have not acknowledged it: "
+                  f"{', '.join(wanted) or 'none'}", f"Start the unreachable voters, because "
+                  f"{now.needed} of {len(now.voters)} must acknowledge the entry before any other "
+                  "membership change can start")
 
 
 def target_not_reached(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -192,26 +198,25 @@ def target_not_reached(now: ClusterView, before: ClusterView | None) -> Iterator
         return
     silent = [address for address in leader.target if now.member_at(address) is None
               and not isinstance(now.look.found.get(address), NodeStatus)]
-    aliases = [f"{asked} is the node {found.address}" for asked, found in now.look.answered.items()
+    aliases = [f"{asked} is another name for the node {found.address}"
+               for asked, found in now.look.answered.items()
                if asked in leader.target and now.member_at(asked) is None
                and found.address != asked]
     stands = before is None or (before.leader is not None and _place(before) == _place(now))
-    text = (f"the members will be {', '.join(leader.target)}, and are not yet: "
-            f"{target_text(leader, now.look.has_credential)}")
-    if silent:
-        text += f"; no answer from {', '.join(f'{a} ({now.reason(a)})' for a in silent)}"
-    if aliases:
-        text += f"; {', '.join(aliases)}"
-    advice = "The leader goes on by itself"
+    # With silent nodes, target_text would repeat the command that ends the line.
+    progress = ([f"{address} has not joined yet ({now.reason(address)})" for address in silent]
+                or [target_text(leader, now.look.has_credential)])
+    text = (f"the membership change to {', '.join(leader.target)} is not finished: "
+            + "; ".join(progress + aliases))
+    advice = "The leader continues the change automatically"
     if silent:
         command = new_node_command(silent[0], now.contact, is_secured=now.look.has_credential)
-        advice = f"Start it: {command}; or ask for other members with members --set"
+        advice = f"Choose other members with members --set, or start the missing node: {command}"
     elif aliases:
-        advice = ("It joins only under its own address: give that one to members "
-                  "--set")
+        advice = "Run members --set again with the node's own address"
     elif stands and before is not None:
-        advice = ("Nothing moves: see the other lines, and the leader's log; to "
-                  "give up: members --set with the present ones")
+        advice = ("The change has stalled, so check the other findings and the leader's log. To "
+                  "cancel it, run members --set with the current members")
     yield Finding("target_not_reached", text, advice, bool(silent or aliases) or stands,
                   silent[0] if silent else None)
 
@@ -234,19 +239,18 @@ def learners(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
         if _has_no_room(member, now):
             continue                            # full_disks()
         if behind > 0 and (before is None or grown is not None and grown <= 0):
-            yield Finding("learner_stuck", f"the learner {member.address} does not catch up: it "
-                          f"{held}, and gets no more", "Look in its log for a refusal or "
-                          "a slow disk", address=member.address)
+            yield Finding("learner_stuck", f"the learner {member.address} has stopped catching up: "
+                          f"it {held}", _CHECK_LOG, address=member.address)
         elif behind > BEHIND_ENTRIES:
-            rate = f", {grown:,} more within the last second or so" if grown else ""
+            rate = f" ({grown:,} more than about a second ago)" if grown else ""
             yield Finding("learner_behind", f"the learner {member.address} is catching up: it "
                           f"{held}{rate}", wrong=False, address=member.address)
         elif behind <= 0 and not member.stays and (
                 before is None or earlier is not None and not earlier.voter):
-            yield Finding("not_promoted", f"the learner {member.address} holds all entries and is "
-                          "not a voter yet", "Either a change is under way, or too few voters are "
-                          f"reachable ({len(now.heard_voters)} of {len(now.voters)})",
-                          address=member.address)
+            yield Finding("not_promoted", f"the learner {member.address} has caught up but is not "
+                          "a voter yet", "Either another membership change is in progress, or too "
+                          f"few voters are reachable ({len(now.heard_voters)} of "
+                          f"{len(now.voters)})", address=member.address)
 
 
 def behind(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -259,10 +263,9 @@ def behind(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
         earlier = _earlier(before, member, now)
         grown = member.match_index - earlier.match_index if earlier else None
         if missing > 0 and (before is None or grown is not None and grown <= 0):
-            yield Finding("voter_stuck", f"{member.address} is reachable, lags {missing:,} entries "
-                          f"behind and gets no more: it {held_text(member, now.leader)}",
-                          "Look in its log for a refusal or a slow disk",
-                          address=member.address)
+            yield Finding("voter_stuck", f"{member.address} is reachable, but is {missing:,} "
+                          "entries behind and not catching up: it "
+                          f"{held_text(member, now.leader)}", _CHECK_LOG, address=member.address)
         elif missing > BEHIND_ENTRIES:
             yield Finding("voter_behind", f"{member.address} is catching up: it "
                           f"{held_text(member, now.leader)}", wrong=False, address=member.address)
@@ -277,31 +280,31 @@ def slow_nodes(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
         if waiting > 0 and not status.disk_full and (
                 first or earlier and earlier.stable_index == status.stable_index
                             and earlier.last_index > earlier.stable_index):
-            yield Finding("disk_stands", f"the disk of {status.address} does not finish: "
-                          f"{waiting:,} entries wait to be durable there", "Look at that disk: is "
-                          "it full, failing, or busy with something else?", address=status.address)
+            yield Finding("disk_stands", f"the disk of {status.address} has stalled: {waiting:,} "
+                          "entries are waiting to be synced", "Check whether the disk is full, "
+                          "failing or overloaded", address=status.address)
         waiting = status.commit_index - status.applied_index
         if waiting > 0 and (first or earlier and earlier.applied_index == status.applied_index
                             and earlier.commit_index > earlier.applied_index):
-            yield Finding("apply_stands", f"{status.address} does not apply what is committed: "
-                          f"{waiting:,} entries wait", "Is its machine overloaded? Its log says "
-                          "what it does", address=status.address)
+            yield Finding("apply_stands", f"{status.address} has stopped applying committed "
+                          f"entries: {waiting:,} entries are waiting", "Check that node's log, and "
+                          "whether its machine is overloaded", address=status.address)
         elif waiting > BEHIND_ENTRIES:
-            yield Finding("apply_behind", f"{status.address} applies what is committed and is "
-                          f"{waiting:,} entries behind", wrong=False, address=status.address)
+            yield Finding("apply_behind", f"{status.address} is {waiting:,} entries behind in "
+                          "applying committed entries", wrong=False, address=status.address)
 
 
 def outsiders(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Nodes that run and belong to no cluster, or no longer to this one."""
     for address, status in now.outside.items():
         if status.role == "removed":
-            advice = "Stop it"
+            advice = "Stop the node"
             if now.leader is not None and now.member_at(status.address) is None:
-                advice += (". To have it back, start it as a new node: "
+                advice += (". To add it again, start it as a new node: "
                            + new_node_command(status.address, now.contact, has_data=True,
                                               is_secured=now.look.has_credential))
-            yield Finding("removed_runs", f"{address} was removed from the cluster and still runs",
-                          advice, False, address)
+            yield Finding("removed_runs", f"{address} was removed from the cluster but is still "
+                          "running", advice, False, address)
         elif now.member_at(address) is not None:
             continue                            # why.py: another node at a member's address
         elif status.heals:
@@ -309,14 +312,14 @@ def outsiders(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
         elif status.role in ("joining", "founding"):
             said = now.look.said.get(address)
             if before is None or address in before.outside:
-                yield Finding("not_taken_in", f"{address} runs and is in no cluster yet"
-                              + (f": {said}" if said else ""), "Add it: "
+                yield Finding("not_taken_in", f"{address} is running but has not joined a cluster"
+                              + (f" ({said})" if said else ""), "Add the node: "
                               + with_secret(add_node_command(address, now.server), now.look),
                               address=address)
         elif now.leader is not None:
-            yield Finding("no_member", f"{address} (node {status.node_id:016x}) belongs to this "
-                          "cluster and is not among its members: it was removed, or is being taken "
-                          "in just now", "If it was removed: stop it", False, address)
+            yield Finding("no_member", f"{address} (node {status.node_id:016x}) has this "
+                          "cluster's ID but is not a member: it was removed, or is joining right "
+                          "now", "If the node was removed, stop it", False, address)
 
 
 def tolerance(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -326,13 +329,13 @@ def tolerance(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
         return
     rule = now.view.quorum_rule
     enough = next(n for n in range(count + 1, count + 5) if n - quorum(n, rule) > 0)
-    name = f"the quorum rule {QUORUM_RULE_NAMES[rule]} needs {now.needed} of {count} voters"
+    name = f"the quorum rule {QUORUM_RULE_NAMES[rule]} requires {now.needed} of {count} voters"
     if rule != QuorumRule.MAJORITY and count > 2:
         name += " (half of them, rounded up, plus one)"
     command = new_node_command(NEW_ADDRESS, now.contact, is_secured=now.look.has_credential)
-    yield Finding("tolerates_nothing", f"{name}: if one fails, the cluster stops",
-                  f"With {enough} voters one may fail. Start each new node on its machine: "
-                  f"{command}", False)
+    yield Finding("tolerates_nothing", f"{name}, so any failure stops the cluster",
+                  f"With {enough} voters, the cluster tolerates 1 failure. Start each new node on "
+                  f"its own machine: {command}", False)
 
 
 def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -341,18 +344,18 @@ def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
         return
     members = {member.address for member in now.members}
     for member in now.missed_from_here:
-        heard = "never" if member.silent_ms == UNKNOWN_AGE else f"{duration(member.silent_ms)} ago"
-        yield Finding("not_reached_from_here", f"{member.address} does not answer this client "
-                      f"({now.reason(member.address)}); the leader heard it {heard}",
-                      "If it stays so, check the network from here to it", False, member.address)
+        heard = ("the leader considers it reachable" if member.silent_ms == UNKNOWN_AGE else
+                 f"it responded to the leader {duration(member.silent_ms)} ago")
+        yield Finding("not_reached_from_here", f"{member.address} does not respond to this client "
+                      f"({now.reason(member.address)}), but {heard}", "If this persists, check the "
+                      "network between this machine and the node", False, member.address)
     for address in now.look.servers:
         found = now.look.found.get(address)
         if (isinstance(found, str) and not now.refuses(address)
                 and address not in members | set(now.view.target)):
-            yield Finding("server_unknown", f"{address}, given as a server, does not answer "
-                          f"({now.reason(address)}) and is not a "
-                          "member", "Remove it from the list of "
-                          "servers", False, address)
+            yield Finding("server_unknown", f"{address} is in the server list, but is not a member "
+                          f"and does not respond ({now.reason(address)})",
+                          "Remove it from the server list", False, address)
 
 
 RULES = (full_disks, short_memory, limits, heal, unheard, installs, stuck_change,

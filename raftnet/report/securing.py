@@ -28,10 +28,10 @@ class _Change(NamedTuple):
 
 
 _TURNING_ON = _Change("accepts_plain", 1, "connections without TLS and token are", "without TLS",
-                      "--secret FILE --insecure", "--secret FILE and without --insecure",
+                      "--secret FILE --insecure", "--secret FILE but without --insecure",
                       "token create NAME --secret FILE")
 _NEW_SECRET = _Change("accepts_old_secret", 0, "the old secret is", "with the old secret",
-                      "--secret NEW --secret OLD", "--secret NEW alone",
+                      "--secret NEW --secret OLD", "only --secret NEW",
                       "token url NAME --secret NEW")
 
 
@@ -49,17 +49,17 @@ def refusals(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
             continue
         member = now.member_at(address)
         if member is None:
-            state, advice = "is not a member", "Check its address and its --secret"
+            state, advice = "it is not a member", "Check the node's address and its --secret"
         elif now.runs(member) or now.leader is None:    # only a leader knows whom it reaches
-            state = "is a member" if now.leader is None else "the other members reach it"
-            advice = ("If security is being turned on, or the secret changed, finish the round of "
-                      f"restarts: see {_MANUAL}")
+            state = "it is a member" if now.leader is None else "the other members can reach it"
+            advice = ("If you are enabling security or rotating the secret, finish restarting the "
+                      f"nodes (see {_MANUAL})")
         else:
-            state = "the other members do not reach it"
-            advice = "Restart it with its data directory and the same --secret as the others"
+            state = "the other members cannot reach it"
+            advice = "Restart the node with its data directory and the same --secret as the others"
         reason = found.removeprefix(f"{address}: ").partition(": ")[0]      # without its advice
-        yield Finding("credential_refused", f"{address} runs but cannot be asked, and {state} "
-                      f"({reason})", advice, address=address)
+        yield Finding("credential_refused", f"{address} is running but rejects this client's "
+                      f"credential ({reason}); {state}", advice, address=address)
 
 
 def rounds(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -83,25 +83,26 @@ def _next_step(now: ClusterView, change: _Change, accepting: list[str],
     not_begun = [member.address for member in now.members if member.address in unsecured
                  or member.address in connected and member.address not in accepting]
     if not_begun:
-        return Finding(change.kind, f"{text}; round 1 is not finished", "Restart "
-                       f"{', '.join(not_begun)} with {change.round_1}, one node at a time")
+        return Finding(change.kind, f"{text}; the first round of restarts is not finished",
+                       f"Restart {', '.join(not_begun)} with {change.round_1}, one node at a time")
     if connected:
-        text += f"; connected {change.way}: {_listed(connected)}"
+        text += f"; currently connected {change.way}: {_listed(connected)}"
     if gone:
-        text += f"; last connected {change.way}: {_listed(gone)}"
+        text += f"; recently connected {change.way}: {_listed(gone)}"
     if not connected and not gone:
-        text += f"; no other caller has connected {change.way} in the last hour"
+        text += f"; no other client or node has connected {change.way} in the last hour"
     if not now.look.has_credential:
-        text += " (this command hides other callers on its host: repeat it with --secret FILE)"
-    round_2 = f"restart these nodes with {change.round_2}, one at a time"
+        text += " (to include other clients on this host, run why again with --secret FILE)"
+    round_2 = f"restart the listed nodes one at a time with {change.round_2}"
     if len(now.nodes) < len(now.members):
-        advice = f"Check that the members that did not answer have done round 1. Then {round_2}"
+        advice = ("Check that the unreachable members have had their first restart. Then "
+                  f"{round_2}")
     elif connected:
-        advice = f"Give each caller a URL (`{change.new_url}`). Then do round 2: {round_2}"
+        advice = f"Give each of these clients a new URL (`{change.new_url}`). Then {round_2}"
     elif gone:
-        advice = f"If those callers have their new URLs, round 2 can be done: {round_2}"
+        advice = f"If these clients have their new URLs, {round_2}"
     else:
-        advice = f"Round 2 can be done: {round_2}"
+        advice = f"You can start the second round: {round_2}"
     return Finding(change.kind, text, advice)
 
 

@@ -20,6 +20,9 @@ NODES_ASKED_AT_ONCE = 32
 # `role` has four values outside; what a node does before it belongs to a cluster, or when it no
 # longer does, is `state`
 _ROLE_OUTSIDE = {"joining": "learner", "founding": "follower", "removed": "learner"}
+# Nodes send these reasons for their election timeout, and --json has them as they are sent.
+_TIMING = {"the floor": "the minimum",
+           "the network was slower a moment ago": "raised because the network was slow recently"}
 
 
 class Refusal(str):
@@ -192,9 +195,9 @@ def status_lines(view: dict) -> list[str]:
 
 def timing_lines(view: dict) -> list[str]:
     """The leader's times in a line, with the reason; [] where no leader answered."""
-    return [f"{node['address']} sends a heartbeat every {duration(node['heartbeat_ms'])}; "
-            f"followers wait for it {node['election_timeout_ms'] / 1000:g} to "
-            f"{node['election_timeout_ms'] / 500:g} s ({node['timing']})"
+    return [f"heartbeat interval {duration(node['heartbeat_ms'])}, election timeout "
+            f"{node['election_timeout_ms'] / 1000:g}-{node['election_timeout_ms'] / 500:g} s "
+            f"({_TIMING.get(node['timing'], node['timing'])})"
             for node in view["nodes"] if node.get("election_timeout_ms")
             and node["address"] == view["leader"] and node["role"] == "leader"]
 
@@ -206,9 +209,9 @@ def _doing_lines(view: dict) -> list[str]:
         notes = [node["note"]] if node["note"] else []
         if node["snapshot_size"]:
             notes.append(f"{share_text(node['snapshot_bytes'], node['snapshot_size'])} of the "
-                         "snapshot are there")
+                         "snapshot received")
         if node["disk_full"]:
-            notes.append("its disk is full")
+            notes.append("the disk is full")
         if notes:
             lines.append(f"{node['address']}: {'; '.join(notes)}")
     return lines
@@ -258,7 +261,7 @@ def members_lines(members: list[dict], leader: str) -> list[str]:
 def quorum_line(leader: NodeStatus) -> str:
     """How many voters decide."""
     voters = sum(member.voter for member in leader.members)
-    return (f"{quorum(voters, leader.quorum_rule)} of {voters} must acknowledge "
+    return (f"quorum: {quorum(voters, leader.quorum_rule)} of {voters} voters "
             f"({QUORUM_RULE_NAMES.get(leader.quorum_rule, leader.quorum_rule)})")
 
 
@@ -266,12 +269,12 @@ def changes_lines(leader: NodeStatus, is_secured: bool = False) -> list[str]:
     """What is going on with the members, a line each; [] where nothing is."""
     lines = []
     if leader.membership_index > leader.commit_index:
-        lines.append(f"a change of the members is under way: index {leader.membership_index}, "
-                     f"committed is {leader.commit_index}")
+        lines.append(f"a membership change is in progress: entry {leader.membership_index} is not "
+                     f"committed yet (commit index {leader.commit_index})")
     lines += [f"{member.address} {sending_text(member)}" for member in leader.members
               if member.snapshot_size]
     if leader.target:
-        lines.append(f"asked for by members --set: {', '.join(leader.target)}: "
+        lines.append(f"the members are changing to {', '.join(leader.target)} (members --set); "
                      f"{target_text(leader, is_secured)}")
     return lines
 
@@ -300,7 +303,7 @@ def duration(ms: int) -> str:
 
 
 def silence(silent_ms: int | None) -> str:
-    """How long a node was not heard."""
+    """How long a node was not heard, as a cell of the table of members. Scripts may read it."""
     if silent_ms is None or silent_ms == UNKNOWN_AGE:
         return "unreachable since the node that was asked started"
     return f"silent for {duration(silent_ms)}"

@@ -28,8 +28,8 @@ from raftnet.wire.statistics import Statistics, decode_statistics_reply, encode_
 
 PAIRS_SHOWN_MAX = 6
 ANY_READ = requests.encode_read(False, commands.encode_size(b"default"))
-BEGINS_TO_SERVE = "it has just begun to serve"      # where that is not refused
-_RESTORE = "see --restore in raftnet/docs/operations.md, Recover from a lost quorum"
+BEGINS_TO_SERVE = "the node has just become ready"      # where that is not refused
+_RESTORE = 'See "Recover from a lost quorum" (--restore) in raftnet/docs/operations.md'
 
 
 # --- looking
@@ -123,22 +123,21 @@ def may_have_died(look: Look, since_s: float) -> bool:
 
 def _nobody(look: Look, has_run: bool) -> Finding:
     reasons = "; ".join(map(str, look.found.values()))
-    advice = f"Start each node {AS_BEFORE}. If the nodes run elsewhere, name them with -s"
+    advice = (f"Start each node {AS_BEFORE}. If the nodes run elsewhere, pass their addresses "
+              "with -s")
     if not has_run:
-        advice += (". Only if they have never run, found a new cluster: "
+        advice += (". Only if the nodes have never run, create a new cluster: "
                    f"{securing.with_secret(new_cluster_command(look.servers), look)}")
-    return Finding("nobody_answers", f"no node answers: {reasons}", advice)
+    return Finding("nobody_answers", f"no node responds: {reasons}", advice)
 
 
 def _all_well(now: ClusterView) -> Finding:
     leader = now.leader
     if leader is None:
-        return Finding("all_well", "nothing stands still", wrong=False)
-    heard = len(now.heard_voters)
-    return Finding("all_well", f"all is well: {leader.address} leads in term "
-                   f"{leader.term}, {heard} of {len(now.voters)} voters are reachable, "
-                   f"{findings.may_fail(now)}; {leader.commit_index:,} entries are committed",
-                   wrong=False, address=leader.address)
+        return Finding("all_well", "all is well: no problem was found", wrong=False)
+    return Finding("all_well", f"all is well: {leader.address} is the leader in term {leader.term}"
+                   f", {findings.reachable_text(now)}, {leader.commit_index:,} entries are "
+                   "committed", wrong=False, address=leader.address)
 
 
 def _names(members: list[MemberStatus]) -> str:
@@ -148,10 +147,10 @@ def _names(members: list[MemberStatus]) -> str:
 def _several_clusters(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report a server list that names more than one cluster."""
     if now.split_text:
-        yield Finding("several_clusters", now.split_text, "Each client uses the cluster that "
-                      "answers it first, and clusters cannot be merged. Give clients the servers "
-                      "of one cluster only, and keep the data directories of the others until "
-                      "their messages and keys are copied")
+        yield Finding("several_clusters", now.split_text, "Give clients the servers of one "
+                      "cluster only, because each client uses whichever cluster responds first. "
+                      "Clusters cannot be merged, so keep the other data directories until you "
+                      "have copied their messages and keys")
 
 
 def _digests(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -161,7 +160,7 @@ def _digests(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
         other = seen.setdefault(status.applied_index, status)
         if other.digest != status.digest:
             yield Finding("states_differ", f"{other.address} and {status.address} have applied the "
-                          f"same {status.applied_index:,} entries and hold different states "
+                          f"same {status.applied_index:,} entries but have different states "
                           f"(digests {other.digest:08x} and {status.digest:08x})",
                           "Stop the clients, keep both data directories, and compare the nodes' "
                           "versions and logs", address=status.address)
@@ -172,8 +171,8 @@ def _same_identity(now: ClusterView, before: ClusterView | None) -> Iterator[Fin
     for node_id, addresses in now.claimed.items():
         if len(addresses) > 1:
             yield Finding("one_node_twice", f"the processes at {' and '.join(addresses)} claim to "
-                          f"be the same node {node_id:016x}: one has a copy of the other's data "
-                          "directory", "Stop the copy. To make it a node of its own, start it with "
+                          f"be the same node {node_id:016x}: one uses a copy of the other's data "
+                          "directory", "Stop the copy. To run it as a separate node, start it with "
                           "a new data directory and --join", address=addresses[-1])
 
 
@@ -182,18 +181,18 @@ def _founding(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
     view = now.view
     for address, status in now.look.answered.items():
         if status.role == "founding" and view is None:
-            said = now.look.said.get(address, "it waits for the other founders")
-            yield Finding("founding_waits", f"{address} founds a cluster and has not met all "
-                          f"founders: {said}", "Start those, each with the same --cluster list; "
-                          "if they run, their lists or quorum rules differ, and their logs say so",
-                          address=address)
+            said = f" ({now.look.said[address]})" if address in now.look.said else ""
+            yield Finding("founding_waits", f"{address} cannot form the cluster until it has "
+                          f"reached all initial members{said}", "Start the missing nodes with the "
+                          "same --cluster list. If they are already running, check their logs for "
+                          "a different --cluster or --quorum", address=address)
     if view is not None and not view.founded:
         absent = [member for member in view.members if not now.runs(member)]
-        text = f"; still to be heard: {_names(absent)}" if absent else ""
-        yield Finding("founding_incomplete", "the founding is not complete: clients are served "
-                      f"once every founder has acknowledged it{text}",
-                      "Start the missing founders with the same --cluster list" if absent else
-                      "All founders answer: ask again in a moment")
+        text = f"; missing: {_names(absent)}" if absent else ""
+        yield Finding("founding_incomplete", "the cluster has not formed yet, and serves no "
+                      f"clients until every initial member has acknowledged it{text}",
+                      "Start the missing nodes with the same --cluster list" if absent else
+                      "All initial members are running, so check again in a moment")
 
 
 def _no_quorum(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -206,27 +205,29 @@ def _no_quorum(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
     rule = ""
     if now.view.quorum_rule != QuorumRule.MAJORITY:
         majority = quorum(len(now.voters), QuorumRule.MAJORITY)
-        rule = (f" (by the quorum rule {QUORUM_RULE_NAMES[now.view.quorum_rule]}, chosen at the "
-                f"founding; a majority would be {majority})")
+        rule = (f" (the cluster was created with --quorum "
+                f"{QUORUM_RULE_NAMES[now.view.quorum_rule]}; a majority would be {majority})")
     lost = findings.lost_voters(now)
     left = len(now.voters) - len(lost)
     if left < now.needed:
         best = max(now.nodes.values(), key=lambda s: (s.commit_index, s.last_index),
                    default=now.view)
         absent = [m for m in now.voters if not now.runs(m) and m not in lost]
-        more = f" ({_names(absent)}, not running, may hold more)" if absent else ""
-        yield Finding("quorum_lost", f"no leader is possible any more: of {len(now.voters)} "
-                      f"voters, {len(lost)} set damaged files aside ({_names(lost)}); left with "
-                      f"what they held: {left}, needed: {now.needed}{rule}", "The way out is a new "
-                      f"cluster, out of a backup or of all that {best.address} holds, once that is "
-                      f"stopped{more}: {_RESTORE}", address=lost[0].address)
+        more = f" ({_names(absent)}, not running, may have newer data)" if absent else ""
+        yield Finding("quorum_lost", f"the quorum is lost permanently: {len(lost)} of "
+                      f"{len(now.voters)} voters moved damaged files aside ({_names(lost)}), which "
+                      f"leaves {left} with data, and the quorum is {now.needed}{rule}",
+                      "Create a new cluster from a backup, or stop "
+                      f"{best.address} and restore from its data directory{more}. {_RESTORE}",
+                      address=lost[0].address)
         return
     missing = [member for member in now.voters if not now.runs(member) and member not in lost]
     count = now.needed - len(now.running_voters)
     who = "; ".join(f"{member.address} ({now.why_missing(member)})" for member in missing)
     yield Finding("no_quorum", f"no quorum: {len(now.running_voters)} of {len(now.voters)} voters "
-                  f"run and {now.needed} are needed{rule}, so nothing is committed; missing: {who}",
-                  f"Start {count} more of them, each {AS_BEFORE}", address=missing[0].address)
+                  f"are running and {now.needed} are needed{rule}, so no write can be committed; "
+                  f"missing: {who}", f"Start at least {count} of the missing nodes, each "
+                  f"{AS_BEFORE}", address=missing[0].address)
 
 
 def _only_healing(now: ClusterView, healing: dict[str, NodeStatus]) -> Finding:
@@ -235,16 +236,16 @@ def _only_healing(now: ClusterView, healing: dict[str, NodeStatus]) -> Finding:
                              for contact in status.healing_contacts)
     silent = [contact for contact in contacts
               if not isinstance(now.look.found.get(contact), NodeStatus)]
-    text = (f"no leader is possible among those that answer: {', '.join(healing)} set damaged "
-            "files aside to be taken in again, and nobody who answers belongs to the cluster")
+    text = (f"no leader can be elected: {', '.join(healing)} moved damaged files aside, and no "
+            "responding node has the cluster's data")
     if not silent:
-        return Finding("quorum_lost", text, f"The way out is a new cluster, out of a backup: "
-                       f"{_RESTORE}", address=next(iter(healing)))
+        return Finding("quorum_lost", text, f"Create a new cluster from a backup. {_RESTORE}",
+                       address=next(iter(healing)))
     reasons = ", ".join(f"{contact} ({now.reason(contact)})" for contact in silent)
-    return Finding("quorum_lost", f"{text}; no answer from {reasons}", "Start those that still "
-                   f"hold its data, each {AS_BEFORE}. If there are too few of them for a quorum, "
-                   "the way out is a new cluster, out of a backup or of what one of them holds: "
-                   f"{_RESTORE}", address=silent[0])
+    return Finding("quorum_lost", f"{text}; no response from {reasons}", "Start each node that "
+                   f"still has the data {AS_BEFORE}. If too few are left for a quorum, create a "
+                   f"new cluster from a backup or from one node's data directory. {_RESTORE}",
+                   address=silent[0])
 
 
 def _no_leader(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -255,27 +256,27 @@ def _no_leader(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
     if hidden is not None and now.refuses(hidden.address):
         return                      # securing.py reports it
     if hidden is not None:
-        yield Finding("leader_unreachable", f"{hidden.address} leads, as the others say, but does "
-                      "not answer this client: "
-                      f"{now.reason(hidden.address)}", "Fix the network from here to it, or "
-                      "transfer the leadership from a machine that reaches it",
+        yield Finding("leader_unreachable", f"the other nodes report {hidden.address} as the "
+                      "leader, but it does not respond to this client "
+                      f"({now.reason(hidden.address)})", "Fix the network between this machine and "
+                      "the leader, or run transfer from a machine that can reach the leader",
                       address=hidden.address)
         return
     pairs = now.deaf_pairs
     terms = ", ".join(f"{node.address} in term {node.term}" for node in now.nodes.values())
-    text = (f"no leader, though {len(now.running_voters)} of {len(now.voters)} voters run and "
-            f"{now.needed} are enough ({terms})")
+    text = (f"no leader, although {len(now.running_voters)} of {len(now.voters)} voters are "
+            f"running and the quorum is {now.needed} ({terms})")
     if pairs:
-        shown = ", ".join(f"{a} does not hear {b}" for a, b in pairs[:PAIRS_SHOWN_MAX])
+        shown = ", ".join(f"{a} cannot reach {b}" for a, b in pairs[:PAIRS_SHOWN_MAX])
         more = f" and {len(pairs) - PAIRS_SHOWN_MAX} more" if len(pairs) > PAIRS_SHOWN_MAX else ""
         yield Finding("no_leader", f"{text}: {shown}{more}",
-                      "Check the network and the firewalls between those machines")
+                      "Check the network and firewalls between these machines")
     else:
-        advice = ("An election may be under way: ask again in a few seconds. If it stays so, the "
-                  "nodes' logs say who asks whom for votes, and whether a disk is overdue")
+        advice = ("An election may be in progress, so check again in a few seconds. If this "
+                  "persists, check the nodes' logs for failed elections or a slow disk")
         full = [node.address for node in now.nodes.values() if node.disk_full]
         if full:
-            advice = ("A node whose disk is full stands for no election: free space at "
+            advice = ("A node with a full disk cannot become leader. Free some disk space on "
                       f"{', '.join(full)}")
         yield Finding("no_leader", text, advice)
 
@@ -284,35 +285,35 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
     """Who answers where another was expected."""
     for address, status in now.strangers.items():
         member = now.member_at(address)
-        where = f"at the address of member {address}" if member else f"at {address}"
+        where = f"the node at member address {address}" if member else address
         cluster = now.view.cluster_id.hex()[:8]
+        text = (f"{where} belongs to a different cluster ({status.cluster_id.hex()[:8]}, not "
+                f"{cluster})")
         if len(status.members) <= 1:
-            advice = ("If it has no data, it rejoins by itself. Otherwise stop it, keep its files, "
-                      f"and start the member {AS_BEFORE}" if member else "To move it into cluster "
-                      f"{cluster}, copy the data that you need, stop it, and start it with a new "
-                      f"data directory and --join {now.contact}")
-            yield Finding("lone_founder", f"{where} answers a node that founded a cluster of its "
-                          f"own ({status.cluster_id.hex()[:8]}), not one of cluster {cluster}",
+            advice = ("If the node has no data, it rejoins automatically. Otherwise stop it, keep "
+                      f"its files, and start the original member {AS_BEFORE}" if member else
+                      f"To move the node into cluster {cluster}, copy the data that you need, stop "
+                      f"it, and start it with a new data directory and --join {now.contact}")
+            yield Finding("lone_founder", f"{text} and is its only member",
                           advice, bool(member) or address in now.look.servers, address)
         else:
             others = ", ".join(m.address for m in status.members if m.node_id != status.node_id)
-            yield Finding("other_cluster", f"{where} answers a node of another cluster: "
-                          f"{status.cluster_id.hex()[:8]} (with {others}) instead of {cluster}",
-                          "Stop it and start it with its own data directory" if member else
-                          "Remove it from the list of servers", True, address)
+            yield Finding("other_cluster", f"{text}, together with {others}",
+                          "Stop the node and start it with the member's data directory" if member
+                          else "Remove it from the server list", True, address)
     for address, status in now.outside.items():
         member = now.member_at(address)
         if member is not None and status.role != "removed" and not status.heals:
-            yield Finding("other_node", f"at the address of member {address} (node "
-                          f"{member.node_id:016x}) answers node {status.node_id:016x}, "
-                          f"{status.role}: the data directory there was emptied or is another's",
-                          "An emptied one joins by itself as a new node. Otherwise stop it, and "
-                          f"start the member {AS_BEFORE}", address=address)
+            yield Finding("other_node", f"node {status.node_id:016x} ({status.role}) runs at "
+                          f"{address} instead of member {member.node_id:016x}: the data directory "
+                          "was emptied or belongs to another node", "A node with an empty data "
+                          "directory joins automatically as a new node. Otherwise stop it, and "
+                          f"start the original member {AS_BEFORE}", address=address)
     for member, status in now.moved:
-        yield Finding("moved", f"member {member.address} runs at {status.address} now (node "
-                      f"{member.node_id:016x}), and the members do not say so yet",
-                      "The leader learns it from the node itself. If it stays so, restart it with "
-                      "the same data directory and --join "
+        yield Finding("moved", f"member {member.address} (node {member.node_id:016x}) has moved to "
+                      f"{status.address}, but the member list still has the old address",
+                      "The node reports its new address to the leader automatically. If this "
+                      "persists, restart the node with the same data directory and --join "
                       + (now.contact_for(status.address) or "MEMBER-ADDRESS"),
                       address=status.address)
 

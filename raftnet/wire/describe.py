@@ -213,9 +213,10 @@ def _kv_list(command: bytes) -> str:
 # --- commands on tokens
 
 
-def _token_put(command: bytes) -> str:
+def _token_put(command: bytes, readable: bool = False) -> str:
     name, role, prefix, expires_ms, _ = tokens.decode_token_put(command)
-    return f"{describe_name(name.encode('latin-1'))} {describe_rights(role, prefix, expires_ms)}"
+    rights = describe_rights(role, prefix, expires_ms, readable)
+    return f"{describe_name(name.encode('latin-1'))} {rights}"
 
 
 # --- lists of commands
@@ -314,7 +315,8 @@ _TEXTS = {
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (
     _dequeue, _enqueue_with, _lease, _nack, _extend, _configure, _purge_with, _redrive_with,
-    _kv_put, _list)}
+    _kv_put, _token_put, _list, results.delivered_with, results.description,
+    results.description_with, results.lease_list, results.inspected, results.inspected_with)}
 
 
 # --- batches

@@ -4,7 +4,7 @@ from raftnet.wire import commands, kvcommands, queueresults, tokens, transaction
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import (MESSAGE_BYTES_SHOWN, describe_bytes, describe_list,
                                          describe_name, describe_number, describe_rights,
-                                         describe_settings)
+                                         describe_settings, readable_duration)
 from raftnet.wire.queueresults import Description, Event, Inspected, Leased, Outcome, Reason
 
 
@@ -55,8 +55,10 @@ def delivered(payload: bytes) -> str:
     return _deliveries(queueresults.decode_lease_result(payload))
 
 
-def delivered_with(payload: bytes) -> str:
+def delivered_with(payload: bytes, readable: bool = False) -> str:
     now_ms, found = queueresults.decode_lease_with_result(payload)
+    if readable:            # cluster times mean nothing to people
+        return _deliveries([Leased(*leased) for leased in found])
     return f"at {now_ms} ms {_deliveries(found)}"
 
 
@@ -88,23 +90,28 @@ def redriven_with(payload: bytes) -> str:
     return f"{moved} moved {left} left{' and more to look at' if following else ''}"
 
 
-def description(payload: bytes) -> str:
-    return _described(queueresults.decode_describe_result(payload))
+def description(payload: bytes, readable: bool = False) -> str:
+    return _described(queueresults.decode_describe_result(payload), readable)
 
 
-def description_with(payload: bytes) -> str:
-    return _described(queueresults.decode_describe_with_result(payload))
+def description_with(payload: bytes, readable: bool = False) -> str:
+    return _described(queueresults.decode_describe_with_result(payload), readable)
 
 
-def _described(found: Description) -> str:
+def _described(found: Description, readable: bool) -> str:
     return (f"{'' if found.configured else 'not '}configured ready {found.ready} bytes "
             f"{found.ready_bytes} delayed {found.delayed} leased {found.leased} waiting "
             f"{found.waiting} held bytes {found.held_bytes} dedup ids {found.dedup_ids} "
-            f"{describe_settings(found.settings)}")
+            f"{describe_settings(found.settings, readable)}")
 
 
-def lease_list(payload: bytes) -> str:
+def lease_list(payload: bytes, readable: bool = False) -> str:
     now_ms, found = queueresults.decode_leases_result(payload)
+    if readable:
+        return describe_list(
+            (f"{lease.id}:{lease.delivery} (expires in "
+             f"{readable_duration(max(lease.deadline_ms - now_ms, 0))})" for lease in found),
+            len(found))
     return f"at {now_ms} ms " + describe_list(
         (f"{lease.id}:{lease.delivery} (taken {lease.taken_ms} ms until {lease.deadline_ms} ms "
          f"delivery {lease.deliveries}"
@@ -120,15 +127,18 @@ def describe_event(event: Event) -> str:
             + (f" {describe_bytes(event.text)}" if event.text else ""))
 
 
-def inspected(payload: bytes) -> str:
-    return _messages_at(*queueresults.decode_inspect_result(payload))
+def inspected(payload: bytes, readable: bool = False) -> str:
+    return _messages_at(*queueresults.decode_inspect_result(payload), readable)
 
 
-def inspected_with(payload: bytes) -> str:
-    return _messages_at(*queueresults.decode_inspect_with_result(payload))
+def inspected_with(payload: bytes, readable: bool = False) -> str:
+    return _messages_at(*queueresults.decode_inspect_with_result(payload), readable)
 
 
-def _messages_at(now_ms: int, found: list[Inspected]) -> str:
+def _messages_at(now_ms: int, found: list[Inspected], readable: bool) -> str:
+    if readable:
+        return describe_list((f"{each.id}:{describe_bytes(each.message)}" for each in found),
+                             len(found))
     return f"at {now_ms} ms " + describe_list(map(_inspected_message, found), len(found))
 
 

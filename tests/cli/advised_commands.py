@@ -243,6 +243,7 @@ class GrowingTest(PastingCase):
         self.say(self.servers, "members", "--no-wait", "--set", f"{self.servers[0]},{self.new}")
         command = self.advised(self.servers, "target_not_reached")
         self.assertIn(command, refusal)
+        self.assertIn(command, self.say(self.servers, "members"))
         self.paste(command)
         self.assert_grown()
 

@@ -5,10 +5,11 @@ import unittest
 from unittest import mock
 
 from raftnet.cli.display import replayed
-from raftnet.cli.display.readablelog import ReadableLog, heading
+from raftnet.cli.display.readablelog import ReadableLog
 from raftnet.cli.display.replayed import Replay
 from raftnet.raft.entry import Entry, EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, QuorumRule, encode_membership
+from raftnet.report.entries import heading
 from raftnet.wire import commands, kvcommands, queuecommands, requests, tokens
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import STATE_VERSION
@@ -21,9 +22,9 @@ A, B = Member(1, "a:1", True), Member(2, "b:2", True)
 class Log:
     """Entries that are made one after the other, and the lines of each."""
 
-    def __init__(self) -> None:
+    def __init__(self, readable: bool = False) -> None:
         self._index = 0
-        self._replay, self._readable = Replay(), ReadableLog()
+        self._replay, self._readable = Replay(), ReadableLog(readable)
         self.time_ms = 1_000
 
     def _lines(self, kind: int, payload: bytes) -> list[str]:
@@ -120,6 +121,38 @@ class Lines(unittest.TestCase):
         self.assertEqual(self.log.request(2, commands.encode_close()), [])
 
 
+class LinesOnATerminal(unittest.TestCase):
+    def test_memberships(self) -> None:
+        log, moved = Log(readable=True), Member(2, "b:3", False)
+        self.assertEqual([
+            *log.members(A), *log.members(A, founded=True), *log.members(A, founded=True),
+            *log.members(A, Member(2, "b:2", False), founded=True, target=("b:2",)),
+            *log.members(B, founded=True), *log.members(A, moved, founded=True, state_version=2),
+        ], ["add a:1", "the cluster has formed", "membership unchanged",
+            "add b:2 (learner), start changing the members to b:2",
+            "remove a:1, b:2 becomes a voter, membership change finished",
+            ("add a:1, b:2 moves to b:3, b:3 becomes a learner, upgrade the replicated state to "
+             "version 2")])
+
+    def test_commands_and_results(self) -> None:
+        log = Log(readable=True)
+        log.members(A, founded=True, state_version=STATE_VERSION)
+        enqueue = queuecommands.encode_enqueue_with(b"q", [b"d"], 0, 0, 3_600_000, [b"id"])
+        lease, inspect, describe = map(queuecommands.newest_form, (
+            queuecommands.encode_lease(b"q", 30_000), queuecommands.encode_inspect(b"q", 9),
+            queuecommands.encode_describe(b"q")))
+        pieces = (enqueue, enqueue, inspect, lease, queuecommands.encode_leases(b"q", 9),
+                  commands.encode_dequeue(b"q", 1, 90_000))
+        self.assertEqual([log.request(n, piece)[0] for n, piece in enumerate(pieces, 1)], [
+            'enqueue q ttl 1h "d" (dedup "id")',
+            'enqueue q ttl 1h "d" (dedup "id") -> duplicate of message 1',
+            'inspect q limit 9 -> 1:"d"', 'lease q 1 for 30s -> 1:1 "d"',
+            "leases q limit 9 -> 1:1 (expires in 30s)", "dequeue q, waits up to 1m30s"])
+        (first,), (again,) = (log.request(1, describe, session=OTHER) for _ in range(2))
+        self.assertRegex(first, "^describe q -> .* dedup-window 5m ")
+        self.assertEqual(again, f"{first} (retried request, not executed again)")
+
+
 class RequestLog(CommandLineCase):
     """The command."""
 
@@ -134,10 +167,26 @@ class RequestLog(CommandLineCase):
         self.assertEqual((status, out.splitlines()), (0, [
             " INDEX  TERM  COMMAND", '     1     3  enqueue default "1" "2"',
             '     3     3  dequeue default -> "1"']))
-        self.assertIn("entries without a line: 2", err)
+        self.assertEqual(err, "mqclient: 2 internal entries hidden; the log command prints all "
+                              "entries\n")
         self.assertEqual(self.run_in_process("request_log()")[0], out)
         self.assertEqual(self.run_words("request_log", "--from", "3", "--limit", "1"),
                          (0, ' INDEX  TERM  COMMAND\n     3     3  dequeue default -> "1"\n', ""))
+
+    def test_only_a_terminal_gets_the_readable_form(self) -> None:
+        self.run_words("kv", "put", "k", "v", "--ttl", "90m")
+        self.assertEqual(self.run_on_terminal("-s", self.leader.address, "log"), (0, """\
+ INDEX  TERM  COMMAND
+     1     3  kv put k "v" ttl 1h30m
+     2     3  close
+"""))
+        self.assertEqual(self.run_words("log")[1],
+                         '1.0 3 kv_put k "v" ttl 5400000 ms\n2.0 3 close\n')
+        self.assertEqual(self.run_on_terminal("-s", self.leader.address, "--json", "log")[1],
+                         self.run_words("--json", "log")[1])
+        shown = self.run_on_terminal("request_log")[1]
+        self.assertRegex(shown, 'kv put k "v" ttl 1h30m -> .*\nmqclient: 1 internal entry hidden')
+        self.assertIn("ttl 5400000 ms -> ", self.run_words("request_log")[1])
 
     def test_the_heading_fits_the_indexes_of_a_restored_cluster(self) -> None:
         self.assertEqual(heading(1_956_157_324_337), "        INDEX  TERM  COMMAND")
@@ -145,7 +194,7 @@ class RequestLog(CommandLineCase):
     def test_nothing_from_there_on(self) -> None:
         self.fill()
         self.assertEqual(self.run_words("request_log", "--from", "9"),
-                         (0, "", "mqclient: the log has no entry from 9 on\n"))
+                         (0, "", "mqclient: the log has no entries at index 9 or later\n"))
 
     def test_json_is_that_of_log(self) -> None:
         self.fill()
@@ -163,15 +212,15 @@ class RequestLog(CommandLineCase):
         self.leader.handlers[Kind.LOG] = later
         _, out, err = self.run_words("request_log")
         self.assertEqual(out.splitlines()[1:], ["     3     3  dequeue default"])
-        self.assertIn("no results are shown from entry 3 on: entries before 3 are kept in a "
-                      "snapshot only", err)
+        self.assertIn("results are not shown for entry 3 and later: entries before 3 were "
+                      "compacted into a snapshot", err)
 
     def test_a_log_that_is_too_large_to_be_replayed(self) -> None:
         self.fill()
         with mock.patch.object(replayed, "ENTRIES_MAX", 2):
             _, out, err = self.run_words("request_log")
             self.assertEqual(out.splitlines()[2], "     3     3  dequeue default")
-            self.assertIn("no results are shown from entry 3 on: ", err)
+            self.assertIn("results are not shown for entry 3 and later: ", err)
             self.assertEqual(self.run_words("request_log", "--from", "3")[1].splitlines()[1:],
                              ["     3     3  dequeue default"])
 

@@ -39,7 +39,8 @@ def answer(node: FakeNode, *limits: Limit) -> None:
                     pass
                 tables = page.tables(machine)
         return Kind.STATISTICS_REPLY, encode_statistics_reply(Statistics(node.address, "9", [
-            Table("numbers", ["value"], [(b"term", [3]), (b"voted_for", [7])]),
+            Table("numbers", ["value"], [(b"term", [3]), (b"voted_for", [7]),
+                                         (b"uptime_ms", [7_261_234])]),
             Table("limits", ["used", "maximum"], [(limit.name.encode(), limit[1:])
                                                   for limit in limits]),
             Table("peers", ["node_id", "lag", "newer"], [(b"h:2", [255, NOT_KNOWN, 1])]),
@@ -58,7 +59,7 @@ class StatsTest(CommandLineCase):
         for queue, count in (("a", 1), ("b", 3), ("c", 2), ("c d", 5), ("e", 4)):
             self.run_words("enqueue", "-q", queue, *["x"] * count)
 
-    def test_for_people(self):
+    def test_in_a_pipe(self):
         self.run_words("dequeue", "-q", "a")
         status, out, err = self.run_words("stats", "-n", "3")
         self.assertEqual((status, err), (0, ""))
@@ -76,8 +77,46 @@ class StatsTest(CommandLineCase):
             ["b", "3", "0", "0", "0", "0", "0"],
             ["(5", "in", "all)", "15", "1", "1", "0", "0", "0"]])
         for line in ("sessions_max 95 100 95", "h:2 - - - - -", "commit 200 0.50 ms 2 ms",
-                     "term 3", "voted_for 0000000000000007"):
+                     "term 3", "voted_for 0000000000000007", "uptime_ms 7261234"):
             self.assertIn(line.split(), lines)
+        self.assertEqual(self.run_words("stats", "-n", "3", "--all"), (0, out, ""))
+        self.assertEqual(self.run_words("--json", "stats", "--all"),
+                         self.run_words("--json", "stats"))
+
+    def test_a_terminal_gets_the_queues(self):
+        answer(self.leader, Limit("keys_max", 90, 100))
+        self.run_words("enqueue", "-q", "orders.confirmation", *["x" * 1024] * 1536)
+        self.assertEqual(self.run_on_terminal("-s", self.leader.address, "stats", "-n2"), (0, """\
+QUEUE                READY  BYTES  LEASED  DELAYED  WAITING  DEAD  OLDEST
+orders.confirmation  1,536  1.5M   0       0        0        0     1m30s
+"c d"                5      5      0       0        0        0     1m30s
+(total)              1,551  1.5M   0       0        0
+
+Showing 2 of 6 queues. Use -n all to show them all.
+Use --all to show message totals, limits, members, latencies and counters.
+"""))
+
+    def test_a_terminal_gets_the_column_that_it_is_sorted_by(self):
+        self.assertIn("\nQUEUE    ENQUEUED  DELIVERED  ACKED  RETURNED  DEAD  DROPPED\n",
+                      self.run_on_terminal("stats", "--sort", "enqueued")[1])
+
+    def test_a_terminal_is_warned_of_limits_that_are_nearly_reached(self):
+        for used, more in ((74, []), (75, ["warning: memory is 75 % used (75M of 100M)"])):
+            answer(self.leader, SESSIONS, Limit("memory", used << 20, 100 << 20))
+            lines = self.run_on_terminal("stats")[1].splitlines()
+            self.assertEqual(
+                [line.removesuffix("; run `why` for advice") for line in lines if "%" in line],
+                ["warning: sessions_max is 95 % used (95 of 100)", *more])
+
+    def test_a_terminal_gets_the_rest_with_all(self):
+        answer(self.leader, Limit("buffer_bytes_max", 512, 64 << 20), Limit("keys_max", 1, 10**6))
+        out = self.run_on_terminal("stats", "--all")[1]
+        lines = [" ".join(line.split()) for line in out.splitlines()]
+        self.assertEqual(lines[lines.index("(total) 15 0 0 0 0 0") + 2:], [
+            "LIMIT USED MAXIMUM PERCENT", "buffer_bytes_max 512 64M 0", "keys_max 1 1,000,000 0",
+            "", "MEMBER MATCH NEXT LAG LAST RESPONSE RTT", "h:2 - - - - -",
+            "", "LATENCY COUNT AVERAGE 99 % WITHIN", "commit 200 0.50 ms 2 ms",
+            "", "COUNTER VALUE", "term 3", "voted_for 0000000000000007", "uptime 2h1m"])
 
     def test_all_queues_come_page_after_page(self):
         for words, names in (([], ["c d", "e", "b", "c", "a"]),

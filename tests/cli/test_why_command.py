@@ -65,7 +65,7 @@ class WhyCommandTest(unittest.TestCase):
         play.kill(3)
         status, out = self.run_on(just_died, still_counted, play.look())
         self.assertEqual(status, 1)
-        self.assertIn("h:3 (voter) is silent", out)
+        self.assertIn("h:3 (voter) has not responded", out)
 
     def test_a_follower_that_only_this_client_misses_is_all_well(self):
         play = Play()
@@ -81,7 +81,7 @@ class WhyCommandTest(unittest.TestCase):
             node.close()
         status, out, _ = self.run_words("why")
         self.assertEqual(status, 4)
-        self.assertIn("no node answers", out)
+        self.assertIn("no node responds", out)
 
     @timelimits.only_measured
     def test_the_time_limit_is_kept(self):

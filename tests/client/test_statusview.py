@@ -38,13 +38,25 @@ class StatusViewTest(unittest.TestCase):
         view = statusview.status_object({"h:1": play(), "h:2": "h:2: gone"})
         self.assertEqual(view["nodes"][0]["election_timeout_ms"], 800)
         self.assertEqual(statusview.status_lines(view)[3:], [
-            "h:1 sends a heartbeat every 160 ms; followers wait for it 0.8 to 1.6 s (it is slow)"])
+            "heartbeat interval 160 ms, election timeout 0.8-1.6 s (it is slow)"])
+
+    def test_the_reason_for_the_times_is_translated_for_people_only(self):
+        leader = play()
+        leader.timing = "the floor"
+        view = statusview.status_object({"h:1": leader})
+        self.assertEqual(view["nodes"][0]["timing"], "the floor")
+        self.assertEqual(statusview.status_lines(view)[-1],
+                         "heartbeat interval 160 ms, election timeout 0.8-1.6 s (the minimum)")
+
+    def test_the_quorum(self):
+        self.assertEqual(statusview.quorum_line(play()), "quorum: 2 of 2 voters (majority)")
 
     def test_what_is_under_way(self):
         leader = play()
         lines = statusview.changes_lines(leader)
-        self.assertIn("index 101, committed is 100", lines[0])
-        self.assertIn("asked for by members --set: h:1, h:5: h:5 has not joined yet", lines[1])
+        self.assertIn("entry 101 is not committed yet (commit index 100)", lines[0])
+        self.assertIn("the members are changing to h:1, h:5 (members --set); h:5 has not joined "
+                      "yet", lines[1])
         self.assertIn("to be removed then: h:2, h:3, h:3", lines[1])
         leader.membership_index, leader.target = 100, []
         self.assertEqual(statusview.changes_lines(leader), [])
@@ -93,8 +105,8 @@ class StatusViewTest(unittest.TestCase):
             [5, 9, 0, True, "receiving a snapshot up to entry 90"]])
         self.assertEqual(statusview.status_lines(view)[-3:], [
             "h:1: making a snapshot up to entry 90",
-            "h:2: 40.0 of 112.0 MB of the snapshot are there",
-            "h:4: receiving a snapshot up to entry 90; 5 of 9 bytes of the snapshot are there; its "
+            "h:2: 40.0 of 112.0 MB of the snapshot received",
+            "h:4: receiving a snapshot up to entry 90; 5 of 9 bytes of the snapshot received; the "
             "disk is full"])
         self.assertEqual([(m["snapshot_bytes"], m["snapshot_size"])
                           for m in statusview.members_object(leader.members)][:2],

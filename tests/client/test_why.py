@@ -3,6 +3,7 @@
 import copy
 import unittest
 
+from raftnet.client.values.advice import COMMAND
 from raftnet.raft.membership import QuorumRule
 from raftnet.report.clusterview import Look
 from raftnet.report.statusview import duration
@@ -64,6 +65,9 @@ class Play:
 class WhyTest(unittest.TestCase):
     def find(self, play: Play, earlier: Look | None = None) -> list:
         self.findings = explain(play.look(), earlier)
+        for finding in self.findings:
+            for command in COMMAND.findall(finding.advice):
+                self.assertTrue(finding.line.endswith(command), finding.line)
         return self.findings
 
     def assert_found(self, findings: list, *kinds: str) -> None:
@@ -83,8 +87,16 @@ class WhyTest(unittest.TestCase):
     def test_all_well(self):
         findings = self.find(Play())
         self.assert_found(findings, "all_well")
-        self.assert_first(findings, "all_well", "all is well: h:1 leads in term 3, 3 of 3 "
-                          "voters are reachable, 1 more may fail", wrong=False)
+        self.assert_first(findings, "all_well", "all is well: h:1 is the leader in term 3, 3 of 3 "
+                          "voters are reachable (tolerates 1 failure), 100 entries are committed",
+                          wrong=False)
+        self.assertIn("(tolerates 2 failures)", self.find(Play(5))[0].line)
+
+    def test_a_finding_is_one_line_whatever_a_node_sends(self):
+        play = Play()
+        play.kill(2)
+        play.statuses["h:2"] = "h:2: two\r\nlines"
+        self.assert_first(self.find(play), "not_heard", "(two lines)")
 
     def test_nobody_answers(self):
         play = Play()
@@ -119,15 +131,18 @@ class WhyTest(unittest.TestCase):
         play.node(1).role = "follower"
         play.kill(2)
         play.kill(1, 4_000)
-        self.assert_first(self.find(play), "no_quorum", "1 of 3 voters run and 2 are needed",
-                          "h:1 (connection refused, silent for 4 s)",
-                          "h:2 (connection refused, silent for 3 min 5 s)", "Start 1 more")
+        self.assert_first(self.find(play), "no_quorum",
+                          "1 of 3 voters are running and 2 are needed",
+                          "h:1 (connection refused, no response for 4 s)",
+                          "h:2 (connection refused, no response for 3 min 5 s)",
+                          "Start at least 1 of")
         self.assert_found(self.findings, "no_quorum")
 
     def test_no_quorum_by_the_larger_rule(self):
         play = Play(rule=QuorumRule.HALF_ROUNDED_UP_PLUS_ONE)
         play.kill(3)
-        self.assert_first(self.find(play), "no_quorum", "2 of 3 voters run and 3 are needed",
+        self.assert_first(self.find(play), "no_quorum",
+                          "2 of 3 voters are running and 3 are needed",
                           "half-rounded-up-plus-one", "a majority would be 2")
         self.assert_found(self.findings, "no_quorum", "tolerates_nothing")
 
@@ -137,20 +152,22 @@ class WhyTest(unittest.TestCase):
             play.member(number).reachable = False
             play.node(number).role = "candidate"
             play.node(number).leader = ""
-        self.assert_first(self.find(play), "no_leader", "h:1 does not hear h:2", "firewalls")
+        self.assert_first(self.find(play), "no_leader", "h:1 cannot reach h:2", "firewalls")
 
     def test_no_leader_though_a_quorum_runs(self):
         play = Play()
         play.kill(1)
         for number in (2, 3):
             play.node(number).leader = ""
-        self.assert_first(self.find(play), "no_leader", "2 of 3 voters run and 2 are enough",
+        self.assert_first(self.find(play), "no_leader",
+                          "2 of 3 voters are running and the quorum is 2",
                           "h:2 in term 3", "election")
 
     def test_a_leader_that_only_the_others_reach(self):
         play = Play()
         play.statuses["h:1"] = "h:1: no answer in time"
-        self.assert_first(self.find(play), "leader_unreachable", "h:1 leads", "no answer in time")
+        self.assert_first(self.find(play), "leader_unreachable", "h:1 as the leader",
+                          "no answer in time")
 
     def test_a_leader_that_too_few_follow_is_not_named(self):
         play = Play(5)
@@ -164,7 +181,8 @@ class WhyTest(unittest.TestCase):
         gone = Play(3).node(1)              # names more members, and is none of them itself
         gone.cluster_id, gone.node_id, gone.address = OTHER, 50, "h:9"
         play.statuses["h:9"] = gone
-        self.assert_first(self.find(play), "other_cluster", "at h:9", "64646464")
+        self.assert_first(self.find(play), "other_cluster", "h:9 belongs to a different cluster",
+                          "64646464")
 
     def test_what_is_wrong_comes_first(self):
         play = Play(3, 1)
@@ -190,22 +208,24 @@ class WhyTest(unittest.TestCase):
         play = Play()
         play.follow(founded=False)
         play.kill(3)
-        self.assert_first(self.find(play), "founding_incomplete", "still to be heard: h:3")
+        self.assert_first(self.find(play), "founding_incomplete", "missing: h:3")
 
     # --- single nodes
 
     def test_a_member_that_is_not_heard(self):
         play = Play()
         play.kill(2)
-        self.assert_first(self.find(play), "not_heard", "h:2 (voter) is silent for 3 min 5 s",
-                          "2 of 3 voters are reachable, 2 are needed: no further one may fail",
+        self.assert_first(self.find(play), "not_heard",
+                          "h:2 (voter) has not responded for 3 min 5 s",
+                          "2 of 3 voters are reachable (one more failure stops the cluster)",
                           AS_BEFORE, "Add and remove nodes")
         self.assertNotIn(".py", self.findings[0].line)
         play.statuses["h:2"] = "h:2: no answer in time"
-        self.assert_first(self.find(play), "not_heard", "hangs or is suspended")
+        self.assert_first(self.find(play), "not_heard", "hung or suspended")
         play = Play(5)
         play.kill(2, 0xFFFFFFFF)
-        self.assert_first(self.find(play), "not_heard", "unreachable since", "1 more may fail")
+        self.assert_first(self.find(play), "not_heard", "since the leader started",
+                          "tolerates 1 failure")
 
     def test_between_leader_and_member(self):
         play = Play()
@@ -227,7 +247,8 @@ class WhyTest(unittest.TestCase):
         self.assert_found(self.find(play, before), "all_well", "learner_behind")
         self.assertIn("20 more", self.findings[1].line)
         play.kill(4)
-        self.assert_first(self.find(play, before), "not_heard", "h:4 (learner)", "no vote")
+        self.assert_first(self.find(play, before), "not_heard", "h:4 (learner)",
+                          "does not count for the quorum")
 
     def test_a_learner_that_is_not_promoted(self):
         play = Play(3, 1)
@@ -247,7 +268,7 @@ class WhyTest(unittest.TestCase):
         play = Play()
         play.member(2).match_index = 90
         before = play.look()
-        self.assert_first(self.find(play), "voter_stuck", "lags 10 entries behind")
+        self.assert_first(self.find(play), "voter_stuck", "is 10 entries behind")
         self.assert_first(self.find(play, before), "voter_stuck")
         play.member(2).match_index = 95
         self.assert_found(self.find(play, before), "all_well")
@@ -271,7 +292,7 @@ class WhyTest(unittest.TestCase):
         play.node(1).membership_index = 101
         before = play.look()
         self.assert_first(self.find(play), "change_stuck")
-        self.assert_first(self.find(play, before), "change_stuck", "entry 101", "committed are 100",
+        self.assert_first(self.find(play, before), "change_stuck", "entry 101", "commit index 100",
                           "h:2, h:3")
         play.node(1).membership_index = 103
         self.assert_found(self.find(play, before), "all_well")
@@ -281,9 +302,10 @@ class WhyTest(unittest.TestCase):
         play.node(1).target = ["h:1", "h:2", "h:9"]
         play.statuses["h:9"] = f"h:9: {REFUSED}"
         before = play.look()
-        self.assert_first(self.find(play, before), "target_not_reached", "h:9 has not joined yet",
-                          "to be removed then: h:3", "no answer from h:9 (connection refused)",
+        self.assert_first(self.find(play, before), "target_not_reached", "change to h:1, h:2, h:9",
+                          "h:9 has not joined yet (connection refused)",
                           "python3 node.py h:9 --join h:1")
+        self.assertEqual(self.findings[0].line.count("node.py"), 1)
         play.node(1).membership_index = 50
         self.assert_first(self.find(play, before), "target_not_reached")     # moves, and cannot
         # one more that moves is no reason to say that it stands
@@ -301,7 +323,7 @@ class WhyTest(unittest.TestCase):
         play.statuses["x:3"] = play.node(3)
         for before in (None, play.look()):
             self.assert_first(self.find(play, before), "target_not_reached",
-                              "x:3 is the node h:3", "give that one to")
+                              "x:3 is another name for the node h:3", "the node's own address")
 
     def test_tolerance(self):
         for count, rule, enough in ((3, QuorumRule.HALF_ROUNDED_UP_PLUS_ONE, 4),
@@ -354,15 +376,16 @@ class WhyTest(unittest.TestCase):
         play.node(2).disk_full, play.node(2).stable_index = True, 90
         play.member(2).match_index = 90
         self.assert_found(self.find(play, play.look()), "disk_full")
-        self.assert_first(self.findings, "disk_full", "the disk of h:2 is full. Free space there; "
-                          "it goes on by itself")
+        self.assert_first(self.findings, "disk_full", "the disk of h:2 is full. Free some disk "
+                          "space, and the node resumes automatically")
         play = Play()
         play.node(1).disk_full = True
-        self.assert_first(self.find(play), "disk_full", "the disk of h:1 is full, and it leads")
+        self.assert_first(self.find(play), "disk_full", "the disk of h:1 is full, and writes are "
+                          "refused because this node is the leader")
         play.node(1).role = "follower"
         play.node(1).leader = play.node(2).leader = play.node(3).leader = ""
         self.assert_found(self.find(play), "no_leader", "disk_full")
-        self.assert_first(self.findings, "no_leader", "no election: free space at h:1")
+        self.assert_first(self.findings, "no_leader", "leader. Free some disk space on h:1")
         play = Play(3, 1)
         play.node(4).disk_full = True
         play.member(4).match_index = 90
@@ -385,9 +408,9 @@ class WhyTest(unittest.TestCase):
         self.heal(play, 3)
         self.assert_first(self.find(play), "heals")
         self.assert_found(self.find(play, play.look()), "heals")
-        self.assert_first(self.findings, "heals", "h:3 has set damaged files aside and asks to "
-                          "join again; 2 of 3 voters are reachable", "no further one may fail",
-                          "its log says why")
+        self.assert_first(self.findings, "heals", "h:3 moved its damaged files aside and is trying "
+                          "to rejoin; 2 of 3 voters are reachable", "one more failure stops",
+                          "check its log")
         self.assert_found(self.find(play, Play().look()), "all_well", "heals")     # came just now
         play = Play()
         self.heal(play, 7)              # and was removed meanwhile, as who it was
@@ -398,8 +421,8 @@ class WhyTest(unittest.TestCase):
         self.heal(play, 2)
         self.depose(play)
         self.assert_found(self.find(play), "no_leader", "heals")
-        self.assertIn("h:2 has set damaged files aside and asks to join again: needs a leader",
-                      self.findings[1].line)
+        self.assertIn("h:2 moved its damaged files aside and is trying to rejoin, which requires a "
+                      "leader", self.findings[1].line)
 
     def test_a_quorum_without_those_that_heal(self):
         play = Play()
@@ -408,7 +431,7 @@ class WhyTest(unittest.TestCase):
         self.depose(play)
         self.assert_found(self.find(play), "no_quorum", "heals")
         self.assert_first(self.findings, "no_quorum", "missing: h:2 (connection refused",
-                          "Start 1 more", AS_BEFORE)
+                          "Start at least 1 of", AS_BEFORE)
         self.assertNotIn("h:3 (", self.findings[0].line)
 
     def test_a_quorum_that_is_lost(self):
@@ -416,27 +439,27 @@ class WhyTest(unittest.TestCase):
         self.heal(play, 2, 3)
         self.depose(play)
         self.assert_found(self.find(play), "quorum_lost")
-        self.assert_first(self.findings, "quorum_lost", "no leader is possible any more",
-                          "(h:2, h:3); left with what they held: 1, needed: 2", "backup",
-                          "all that h:1 holds", "--restore", "operations.md")
-        self.assertNotIn("may hold more", self.findings[0].line)
+        self.assert_first(self.findings, "quorum_lost", "the quorum is lost permanently",
+                          "(h:2, h:3), which leaves 1 with data, and the quorum is 2", "backup",
+                          "stop h:1 and restore", "--restore", "operations.md")
+        self.assertNotIn("may have newer data", self.findings[0].line)
         play = Play(5)
         self.heal(play, 2, 3, 4)
         play.kill(5)
         self.depose(play)
         play.node(1).quorum_rule = QuorumRule.HALF_ROUNDED_UP_PLUS_ONE
         self.assert_first(self.find(play), "quorum_lost", "a majority would be 3",
-                          "(h:5, not running, may hold more)")
+                          "(h:5, not running, may have newer data)")
 
     def test_nobody_but_nodes_that_heal(self):
         play = Play()
         self.heal(play, 1, 2, 3)
         self.assert_found(self.find(play), "quorum_lost")
-        self.assert_first(self.findings, "quorum_lost", "h:1, h:2, h:3 set damaged files aside",
-                          "out of a backup: see --restore in raftnet/docs/operations.md")
+        self.assert_first(self.findings, "quorum_lost", "h:1, h:2, h:3 moved damaged files aside",
+                          "from a backup. See", "(--restore) in raftnet/docs/operations.md")
         play.kill(2)
         self.assert_found(self.find(play), "quorum_lost")
-        self.assert_first(self.findings, "quorum_lost", "no answer from h:2 (connection refused)",
+        self.assert_first(self.findings, "quorum_lost", "no response from h:2 (connection refused)",
                           AS_BEFORE, "--restore")
 
     # --- who answers where another was expected
@@ -457,13 +480,13 @@ class WhyTest(unittest.TestCase):
         self.assert_found(self.find(play), "several_clusters", "other_cluster", "not_heard")
         self.assert_first(self.findings, "several_clusters",
                           "2 different clusters: 63636363 (h:1, h:2), 64646464 (h:3)")
-        self.assert_first(self.findings[1:], "other_cluster", "at the address of member h:3", "x:1",
+        self.assert_first(self.findings[1:], "other_cluster", "at member address h:3", "x:1",
                           "64646464")
-        self.assertIn("another node answers there", self.findings[2].line)
+        self.assertIn("a different node runs at this address", self.findings[2].line)
         play = Play()
         play.servers.append("h:7")
         self.answer(play, 7, cluster_id=OTHER)
-        self.assert_first(self.find(play)[1:], "other_cluster", "at h:7", "list of servers")
+        self.assert_first(self.find(play)[1:], "other_cluster", "h:7 belongs to", "server list")
 
     def test_a_lone_founder(self):
         play = Play()
@@ -483,8 +506,8 @@ class WhyTest(unittest.TestCase):
     def test_another_node_id(self):
         play = Play()
         self.answer(play, 3, cluster_id=NONE, role="joining", members=[])
-        self.assert_first(self.find(play), "other_node", "at the address of member h:3 (node "
-                          "0000000000000003) answers node 0000000000000063, joining")
+        self.assert_first(self.find(play), "other_node", "node 0000000000000063 (joining) runs at "
+                          "h:3 instead of member 0000000000000003")
         self.assert_found(self.findings, "other_node", "not_heard")
 
     def test_an_emptied_directory_that_is_taken_in_again(self):
@@ -495,7 +518,7 @@ class WhyTest(unittest.TestCase):
         before = play.look()
         play.member(99).match_index = 70
         self.assert_found(self.find(play, before), "all_well", "emptied")
-        self.assertIn("takes the old one's place", self.findings[1].line)
+        self.assertIn("replaces the old one", self.findings[1].line)
         play.member(99).reachable = False       # not heard yet
         self.assert_found(self.find(play), "not_heard_by_leader", "emptied")
         play.kill(3)                            # gone too: nobody takes that place
@@ -515,7 +538,7 @@ class WhyTest(unittest.TestCase):
         play.statuses["h:9"] = play.node(3)
         play.statuses["h:9"].address = "h:9"
         play.statuses["h:3"] = f"h:3: {REFUSED}"
-        self.assert_first(self.find(play), "moved", "member h:3 runs at h:9")
+        self.assert_first(self.find(play), "moved", "member h:3 (node ", "has moved to h:9")
 
     def test_all_have_moved(self):
         play = Play()
@@ -529,7 +552,7 @@ class WhyTest(unittest.TestCase):
         lines = [finding.line for finding in self.find(play) if finding.kind == "moved"]
         self.assertEqual(len(lines), 3)
         for number, contact, line in zip((7, 8, 9), (8, 7, 7), lines):
-            self.assertRegex(line, f"runs at h:{number} .*same data directory and --join "
+            self.assertRegex(line, f"moved to h:{number}, .*same data directory and --join "
                                    f"h:{contact}$")
 
     def test_removed_and_not_yet_taken_in(self):

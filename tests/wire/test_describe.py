@@ -1,13 +1,17 @@
 """The one-line texts: every command, and never an exception or a second line."""
 
+import os
 import random
 import unittest
 
+from raftnet.input.quantities import read_size, read_time
+from raftnet.report.textrows import description_rows, setting_rows
 from raftnet.wire import (commands, kvcommands, queuecommands, queueresults, requests,
                           tokens, transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import (describe_batch, describe_command,
                                    describe_result)
+from raftnet.wire.describevalues import describe_settings, readable_duration, readable_size
 from raftnet.wire.operations import Operation
 from tests.thorough import runs
 
@@ -193,3 +197,56 @@ class DescribeTest(unittest.TestCase):
         for status, payload, operation, text in cases:
             with self.subTest(text):
                 self.assertEqual(describe_result(status, payload, operation), text)
+
+
+class ReadableTest(unittest.TestCase):
+    """The form for people."""
+
+    def test_durations_are_exact_and_can_be_typed(self):
+        for ms, text in ((0, "0s"), (250, "250ms"), (300_000, "5m"), (5_400_000, "1h30m"),
+                         (172_800_000, "2d"), (90_061_001, "1d1h1m1s1ms")):
+            self.assertEqual((readable_duration(ms), round(1000 * read_time(text))), (text, ms))
+
+    def test_sizes(self):
+        for size, text in ((0, "0"), (1023, "1023"), (1024, "1K"), (64 << 20, "64M"),
+                           (3 << 29, "1.5G"), (2048 << 40, "2048T")):
+            self.assertEqual((readable_size(size), readable_size(size, exact=True),
+                              read_size(text)), (text, text, size))
+        self.assertEqual((readable_size(2**20 - 1), readable_size(2**20 - 1, exact=True)),
+                         ("1M", "1048575"))
+
+    def test_commands(self):
+        for command, text in (
+                (queuecommands.encode_configure(b"jobs", {3: 3_600_000, 4: 5, 5: 64 << 20, 6: 1}),
+                 "configure jobs ttl 1h max-messages 5 max-bytes 64M overflow dead-letter"),
+                (queuecommands.encode_configure(b"q", {1: b"a_b"}), "configure q dead-letter a_b"),
+                (commands.encode_execute([queuecommands.encode_extend([(5, 7)], 60_000)]),
+                 "execute [extend 5:7 to 1m]"),
+                (tokens.encode_token_put("shop", 2, b"", 86_400_000, 1),
+                 "token create shop role write expires 1970-01-02T00:00:00Z"),
+                (tokens.encode_token_put("shop", 2, b"", 2**64 - 1, 1),
+                 "token create shop role write expires 9999-12-31T23:59:59Z")):
+            self.assertEqual(describe_command(command[4:], readable=True), text)
+
+    def test_no_internal_name_or_unit_is_left(self):
+        for command, _ in QUEUE_CASES + KEY_CASES:
+            self.assertNotRegex(describe_command(command[4:], readable=True), r"_|\d ms")
+
+    def test_settings_have_the_names_and_values_of_configure(self):
+        settings = queuecommands.SETTING_DEFAULTS | {1: b"dead", 5: 10**6}
+        rows = [(name, os.fsdecode(value)) for name, value in setting_rows(settings, "q", True)]
+        self.assertEqual(describe_settings(settings, True), " ".join(map(" ".join, rows)))
+        self.assertEqual((dict(rows)["dedup-window"], dict(rows)["max-bytes"]), ("5m", "1000000"))
+        self.assertEqual(dict(setting_rows(settings, "q"))["dedup-window"], "300")
+
+    def test_the_rows_of_a_description(self):
+        found = queueresults.Description(True, 2048, 2048, 0, 0, 0, 3 << 29, 0, {3: 90_000})
+        for readable, values in ((True, ["2048", "2K", "1.5G", "1m30s"]),
+                                 (False, ["2048", "2048", "1610612736", "90"])):
+            rows = dict(description_rows("q", found, readable))
+            self.assertEqual([rows[name] for name in ("ready", "ready-bytes", "held-bytes", "ttl")],
+                             values)
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,11 +1,12 @@
 """mqclient stats: queue contents and activity, use of limits, peers, counters and gauges.
 
-The default output is tables. --json prints one object with everything the node reports, including
-fields newer than this program; node ids are strings, and unknown values are null.
+A terminal gets the queues, and the other tables with --all. A pipe gets all tables, with plain
+numbers. --json prints one object with everything the node reports, including fields newer than this
+program; node ids are strings, and unknown values are null.
 """
 
 import argparse
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import Commands, Section, argument, local_option
@@ -15,13 +16,16 @@ from raftnet.cli.terminal.text import columns
 from raftnet.client.client import Client
 from raftnet.client.values.checks import COUNT_MAX
 from raftnet.client.values.statistics import ORDERS
+from raftnet.report.findings import WARN_PERCENT
 from raftnet.report.jsonforms import text_object
 from raftnet.report.statusview import duration
-from raftnet.wire.describevalues import describe_name
+from raftnet.wire.describevalues import describe_name, readable_size
 from raftnet.wire.durations import EDGES_MS
+from raftnet.wire.limits import DISK, MEMORY, near_limits
 from raftnet.wire.statistics import DURATIONS, QUEUES, QueueStatistics, Statistics
 
 COMMANDS = Commands()
+_Cell = Callable[[str, int | None], str]    # formats a number, given its name
 _SHOWN = 20             # queues shown by default
 _NODE_IDS = ("voted_for", "node_id")
 _MOST_PERCENT = 99      # the percentile shown for durations
@@ -30,27 +34,40 @@ _HOLDS = {"ready": "READY", "ready_bytes": "BYTES", "leased": "LEASED", "delayed
           "waiting": "WAITING", "dead_letters": "DEAD LETTERS", "oldest_ready_ms": "OLDEST"}
 _HAPPENED = {"enqueued": "ENQUEUED", "delivered": "DELIVERED", "acknowledged": "ACKNOWLEDGED",
              "returned": "RETURNED", "dead_lettered": "DEAD-LETTERED", "dropped": "DROPPED"}
+# Titles and names that are shorter or plainer on a terminal.
+_PLAIN = {"DEAD LETTERS": "DEAD", "ACKNOWLEDGED": "ACKED", "DEAD-LETTERED": "DEAD", "OF": "MAXIMUM",
+          "SILENT": "LAST RESPONSE", "ROUND TRIP": "RTT", "DURATION": "LATENCY", "TIMES": "COUNT",
+          "replicated_ms": "cluster_time"}
 
 
 @COMMANDS.add(
-    "stats", (Section.CLUSTER, 3, "counts, limits, times"),
-    "print what the leader holds and counts: the fullest queues, how near each limit is, how far "
-    "the other members are, counters since its start",
+    "stats", (Section.CLUSTER, 3, "show queue and node statistics"),
+    "Show the leader's statistics for each queue, longest queue first. On a terminal, WAITING is "
+    "the number of waiting consumers, DEAD the number of dead letters, and OLDEST the age of the "
+    "oldest ready message. A warning appears if a limit is nearly reached. A pipe always gets all "
+    "tables, with exact numbers.",
     argument("-n", dest="count", metavar="COUNT", type=kinds.taken_count, default=_SHOWN,
-             help=f"at most so many queues, or all (default: {_SHOWN})"),
+             help=f"maximum number of queues to show, or 'all' (default: {_SHOWN})"),
     argument("--sort", dest="order", metavar="COLUMN", choices=ORDERS, default=ORDERS[0],
-             help=f"the largest number first in this column: {', '.join(ORDERS[:-1])}; or by name "
-             f"(default: {ORDERS[0]})"),
+             help=f"sort by name, or by one of these numbers, largest first: "
+             f"{', '.join(ORDERS[:-1])} (default: {ORDERS[0]})"),
     argument("--find", metavar="TEXT", default="",
-             help="only queues that have this in their names"),
-    argument("--prefix", metavar="TEXT", default="", help="only queues whose names begin so"),
-    argument("--backlog", action="store_true", help="only queues with ready messages"),
-    local_option("what this node tells of itself, whoever leads"))
+             help="show only queues whose name contains TEXT"),
+    argument("--prefix", metavar="TEXT", default="",
+             help="show only queues whose name starts with TEXT"),
+    argument("--backlog", action="store_true", help="show only queues with ready messages"),
+    argument("--all", action="store_true", help="also show each queue's message totals, and the "
+             "node's limits, replication lag, latencies and counters"),
+    local_option("show this node's statistics instead of the leader's"),
+    examples=("stats", "stats --sort oldest_ready_ms -n 5", "stats --all"))
 def stats(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the statistics of the leader, or of the node named by --local."""
     found, queues = _ask(client, arguments)
     if output.as_json:
         output.document(_object(found, queues))
+        return DONE
+    if output.for_people:
+        output.lines(_readable_lines(found, queues, arguments))
         return DONE
     parts = [_queue_rows(found, queues, _HOLDS), _queue_rows(found, queues, _HAPPENED),
              _limit_rows(found), _peer_rows(found), _duration_rows(found)]
@@ -77,25 +94,63 @@ def _ask(client: Client, arguments: argparse.Namespace) -> tuple[Statistics, lis
 # --- tables
 
 
-def _queue_rows(found: Statistics, queues: list[QueueStatistics],
-                columns: dict[str, str]) -> list[tuple[str, ...]]:
-    rows: list[tuple[str, ...]] = [("QUEUE", *columns.values())]
-    for queue in queues:
-        rows.append((describe_name(queue.name.encode("utf-8", "surrogateescape")),
-                     *(_cell(column, getattr(queue, column)) for column in columns)))
-    sums = found.all_queues
-    return [*rows, (f"({_text(sums.get('queues'))} in all)", *(
-        _text(sums[column]) if column in sums else "" for column in columns))]
+def _readable_lines(found: Statistics, queues: list[QueueStatistics],
+                    arguments: argparse.Namespace) -> list[str | bytes]:
+    """Return the output for a terminal."""
+    parts = [_queue_rows(found, queues, _HOLDS, _readable)]
+    if arguments.all or arguments.order in _HAPPENED:
+        parts.append(_queue_rows(found, queues, _HAPPENED, _readable))
+    if arguments.all:
+        parts += [_limit_rows(found, _readable), _peer_rows(found), _duration_rows(found),
+                  [("COUNTER", "VALUE"),
+                   *((_PLAIN.get(name, name).removesuffix("_ms"), _readable(name, value))
+                     for name, value in found.numbers.items())]]
+    lines: list[str | bytes] = [
+        line for titles, *rows in parts if rows
+        for line in [*columns([tuple(_PLAIN.get(each, each) for each in titles), *rows]), ""]]
+    near = near_limits(found.limits, leads=True, is_disk_full=False)
+    lines += [f"warning: {limit.name} is {limit.percent} % used "
+              f"({_readable(limit.name, limit.used)} of {_readable(limit.name, limit.maximum)}); "
+              "run `why` for advice" for limit in found.limits
+              if limit in near or limit.name == MEMORY and limit.percent >= WARN_PERCENT]
+    if len(queues) < (total := found.all_queues.get("queues") or 0):
+        lines.append(f"Showing {len(queues):,} of {total:,} queues. Use -n all to show them all.")
+    if not arguments.all:
+        lines.append("Use --all to show message totals, limits, members, latencies and counters.")
+    return lines if lines[-1] else lines[:-1]
+
+
+def _readable(name: str, number: int | None) -> str:
+    """Return a number for people, in the unit that its name implies."""
+    if number is None:
+        return "-"
+    if name.endswith("_ms"):
+        return duration(number).replace("min", "m").replace(" ", "") if number else "-"
+    if "bytes" in name or name in (MEMORY, DISK):
+        return readable_size(number)
+    return _number(name, number) if name in _NODE_IDS else f"{number:,}"
 
 
 def _cell(column: str, number: int | None) -> str:
     return duration(number) if number and column.endswith("_ms") else _text(number)
 
 
-def _limit_rows(found: Statistics) -> list[tuple[str, ...]]:
+def _queue_rows(found: Statistics, queues: list[QueueStatistics], columns: dict[str, str],
+                cell: _Cell = _cell) -> list[tuple[str, ...]]:
+    rows: list[tuple[str, ...]] = [("QUEUE", *columns.values())]
+    for queue in queues:
+        rows.append((describe_name(queue.name.encode("utf-8", "surrogateescape")),
+                     *(cell(column, getattr(queue, column)) for column in columns)))
+    sums = found.all_queues
+    label = "(total)" if cell is _readable else f"({_text(sums.get('queues'))} in all)"
+    return [*rows, (label, *(cell(column, sums[column]) if column in sums
+                             else "" for column in columns))]
+
+
+def _limit_rows(found: Statistics, cell: _Cell = _cell) -> list[tuple[str, ...]]:
     return [("LIMIT", "USED", "OF", "PERCENT"),
-            *((limit.name, str(limit.used), str(limit.maximum), str(limit.percent))
-              for limit in found.limits)]
+            *((limit.name, cell(limit.name, limit.used), cell(limit.name, limit.maximum),
+               str(limit.percent)) for limit in found.limits)]
 
 
 def _peer_rows(found: Statistics) -> list[tuple[str, ...]]:

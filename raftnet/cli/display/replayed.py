@@ -42,9 +42,9 @@ class Replay:
         if not self.over:
             self._bytes += len(entry.data)
             if entry.index != self._machine.applied_index + 1:
-                self.over = f"entries before {entry.index} are kept in a snapshot only"
+                self.over = f"entries before {entry.index} were compacted into a snapshot"
             elif entry.index > ENTRIES_MAX or self._bytes > BYTES_MAX:
-                self.over = f"the log up to entry {entry.index} is too large to be replayed here"
+                self.over = f"the log up to entry {entry.index} is too large to replay"
         if self.over:
             return [Done(piece) for _, _, pieces in requests_ for piece in pieces]
         repeated = self._repeated(requests_)
