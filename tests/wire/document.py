@@ -13,6 +13,7 @@ ROOT = Path(__file__).parents[2]
 FILES = ("protocol.md", "raftnet/docs/peers.md", "raftnet/docs/files.md")
 SIZES = {"u8": 1, "u16": 2, "u32": 4, "u64": 8, "flag": 1}
 LAYOUT = ["at", "type", "field", "meaning"]
+_CONTINUATION = r"\n(?: {2}| {4})(?=[^ ])"      # a bullet and its nested bullets are one line
 
 
 class Example(NamedTuple):
@@ -48,7 +49,7 @@ class Document:
         self.same: dict[str, str] = {}      # layouts that are described as those of another heading
         self._fence: str | None = None
         columns = None
-        for line in re.sub(r"\n  (?=[^ ])", " ", text).splitlines():       # a bullet is one line
+        for line in re.sub(_CONTINUATION, " ", text).splitlines():
             if line.startswith("```") or self._fence is not None:
                 self._code(line)
             elif line.startswith("#"):
@@ -77,7 +78,7 @@ class Document:
             assert heading.isupper(), f"{line}: of which command?"
             heading += f" {name}" if name not in ("arguments", "body") else ""
         assert heading not in self.tables, f"two layouts of {heading}"
-        as_other = re.match(r"as of ([A-Z_]+)", words)
+        as_other = re.match(r"same as ([A-Z_]+)", words)
         if as_other:
             self.same[heading] = heading.replace(self.headings[-1], as_other[1])
             return

@@ -12,7 +12,7 @@ _LAYOUTS = DOCUMENT.layouts()
 _LENGTH_BYTES = {"string": 2, "name": 1, "text": 1}
 # Layouts that begin with the length of what follows: behind the length, or the checksum after it.
 _BOUNDED = {heading: size for heading, rows in _LAYOUTS.items() for words, size in (
-    ("of what follows this field", 4), ("of what follows the checksum", 8))
+    ("number of bytes after this field", 4), ("number of bytes after the checksum", 8))
     if rows[0]["meaning"].startswith(words)}
 
 

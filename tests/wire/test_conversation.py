@@ -82,7 +82,7 @@ class Conversation(unittest.TestCase):
         command, _, shown = in_words.removeprefix("$ ").partition("\n0 ")
         self.assertEqual(self.type_in(command), "0 " + shown)
         self.assertEqual(self.type_in(to_follower, dequeue), self.refusal(refused).hex() + "\n")
-        for _ in range(2):      # "And once more"
+        for _ in range(2):      # steps 3 and 4
             self.assertEqual(self.type_in(to_leader, dequeue), data_of(dequeued).hex() + "\n")
         ((size, left),) = re.findall(r"`(python3 mqclient\.py size[^`]*)`\s+prints\s+(\d+)\.", text)
         self.assertEqual(self.type_in(size), f"{left}\n")

@@ -101,61 +101,63 @@ OTHER_LIMITS = {
 }
 # Numbers that stand in a sentence.
 SENTENCES = [
-    f"a header of {frames.HEADER_BYTES} bytes, one line of a hex dump, and a body",
+    f"a {frames.HEADER_BYTES}-byte header (one line of a hex dump) and a body",
     f"so at least {frames.HEADER_BYTES - frames.LENGTH_COUNTS_FROM} |",
-    f"{requests.ROLE_CLIENT}: CLIENT; a node says {requests.ROLE_PEER}: PEER",
+    f"a client sends {requests.ROLE_CLIENT} (CLIENT), and a node sends {requests.ROLE_PEER} (PEER)",
     f"at most {client_session.IN_FLIGHT_FRAMES_MAX} requests and "
-    f"{client_session.IN_FLIGHT_BYTES_MAX // 2**20} MiB under way",
-    f"Up to {client_session.FRAME_COMMANDS_MAX:,} commands or "
-    f"{client_session.FRAME_COMMAND_BYTES_MAX // 2**10} KiB are a good size",
-    f"holds {GatewayConfig().waiting_bytes_max // 2**20} MiB of requests of all clients",
-    f"Once {MemoryConfig().full_percent} % of what the smallest voter may use are in use",
-    f"when less than {MemoryConfig().full_percent - MemoryConfig().margin_percent} % are in use",
+    f"{client_session.IN_FLIGHT_BYTES_MAX // 2**20} MiB in flight",
+    f"A good size is up to {client_session.FRAME_COMMANDS_MAX:,} commands or "
+    f"{client_session.FRAME_COMMAND_BYTES_MAX // 2**10} KiB",
+    f"holds {GatewayConfig().waiting_bytes_max // 2**20} MiB of unwritten requests from all",
+    f"When that node reaches {MemoryConfig().full_percent} % of its memory limit",
+    f"memory use falls below {MemoryConfig().full_percent - MemoryConfig().margin_percent} %",
     f"a voter uses {MemoryConfig().full_percent} % of its limit",
-    f"over {NetConfig().output_pause_bytes // 2**20} MiB of answers wait",
-    f"unused for {SESSION_IDLE_S / 60:g} minutes is not used again",
-    f"not known to be written is the leader's to bound (here "
+    f"more than {NetConfig().output_pause_bytes // 2**20} MiB of unread replies",
+    f"unused for {SESSION_IDLE_S / 60:g} minutes must not be used again",
+    f"not yet known to be written (raftnet allows "
     f"{RaftConfig().snapshot_window_bytes // 2**20} MiB)",
     f"Kinds from {frames.PEER_KINDS_FROM} on are messages between nodes",
-    f"since the answering node heard it last; {requests.UNKNOWN_AGE:,}: never",
-    f"1: as a learner that stays one; 2: returning; both: "
+    f"since the node last heard from the member; {requests.UNKNOWN_AGE:,}: never",
+    f"1: join as a permanent learner; 2: returning; both: "
     f"{joining.JOIN_STAYS | joining.JOIN_RETURNING}; other bits are 0",
-    f"| flags | {joining.JOIN_STAYS}: as a learner that stays one; other bits are 0 |",
-    f"a version of its own, now {STATE_VERSION}:",
+    f"| flags | {joining.JOIN_STAYS}: join as a permanent learner; other bits are 0 |",
+    f"The current *state version* is {STATE_VERSION}.",
     f"A cluster has at most {tokens.TOKENS_MAX:,} tokens",
-    f"It is {STATE_VERSION} now, and stands in every membership",
+    f"The latest state version is {STATE_VERSION}.",
     f"`meta` is {metafile.META_BYTES} bytes long",
-    f"at the bytes {metafile.SLOT_OFFSETS[0]} and {metafile.SLOT_OFFSETS[1]};",
-    f"the {records.PREFIX_BYTES - 8 + ENTRY_HEADER_BYTES} bytes after it",
-    f"the {ENTRY_HEADER_BYTES} bytes of the entry's header",
-    f"at byte {records.HEADER_BYTES} of the file",
+    f"at offsets {metafile.SLOT_OFFSETS[0]} and {metafile.SLOT_OFFSETS[1]}.",
+    f"CRC-32 of the next {records.PREFIX_BYTES - 8 + ENTRY_HEADER_BYTES} bytes",
+    f"the entry's {ENTRY_HEADER_BYTES}-byte header",
+    f"at offset {records.HEADER_BYTES} of the file",
     f"of the data: 1 to {snapshot.BLOCK_BYTES_MAX:,}",
-    f"length | of what follows the checksum: {ENTRY_HEADER_BYTES - 8} + the bytes of the payload",
-    f"CRC-32 of the {metafile.SLOT_BYTES - 4} bytes before",
-    f"CRC-32 of the {metafile.IDENTITY_BYTES - 4} bytes before",
-    f"CRC-32 of the {records.HEADER_BYTES - 4} bytes before",
-    f"of all that follows this field: {frames.HEADER_BYTES - 4} + the bytes of the body",
-    f"header from byte {frames.CHECKED_FROM} on, and body",
-    "of what follows this field: 1 + the bytes of the payload",
-    f"A piece is about {PIECE_BYTES:,} bytes long at most",
+    f"length | number of bytes after the checksum: {ENTRY_HEADER_BYTES - 8} + the payload length",
+    f"CRC-32 of the preceding {metafile.SLOT_BYTES - 4} bytes",
+    f"CRC-32 of the preceding {metafile.IDENTITY_BYTES - 4} bytes",
+    f"CRC-32 of the preceding {records.HEADER_BYTES - 4} bytes",
+    f"number of bytes after this field: {frames.HEADER_BYTES - 4} + the size of the body",
+    f"header from byte {frames.CHECKED_FROM} on, and the body",
+    "number of bytes after this field: 1 + the size of the payload",
+    f"The maximum size of a piece is about {PIECE_BYTES:,} bytes",
     f"| item_count | 1 to {PIECE_ITEMS_MAX} |",
-    f"| layout_version | {LAYOUT_VERSION}: of pieces and items",
+    f"| layout_version | {LAYOUT_VERSION}, the version of the piece and item layouts",
     f"one for each column; {statistics.NOT_KNOWN:,}: not known",
     f"`up_to_{durations.EDGES_MS[0]}_ms` to `up_to_{durations.EDGES_MS[-1]}_ms`",
-    f"at least {SnapshotConfig().log_bytes_min // 2**20} MiB; the maximum is that and what is free",
-    f"each of which more than {limits.NEAR_PERCENT} % are used",
-    "0 is no, 1 is yes",
-    f"some {GatewayConfig().watch_ring_bytes_max // 2**20} MiB of them",
-    f"some {GatewayConfig().watch_progress_entries} entries were executed",
-    f"above {GatewayConfig().watch_backlog_bytes_max // 2**20} MiB that waits to be sent",
-    f"more than {GatewayConfig().watches_per_client_max:,} on this connection",
-    f"{watches.WATCH_LOCAL}: local, any node tells what it executes; other bits are 0",
-    f"{watches.ENDED}: the watch is over",
-    "1: founded, clients are served; the other bits are 0",
+    f"at least {SnapshotConfig().log_bytes_min // 2**20} MiB; the maximum is this value plus the "
+    "free space",
+    f"every limit that is more than {limits.NEAR_PERCENT} % used",
+    "0 for false or 1 for true",
+    f"in memory, about {GatewayConfig().watch_ring_bytes_max // 2**20} MiB in total",
+    f"about {GatewayConfig().watch_progress_entries} more entries have been executed",
+    f"more than {GatewayConfig().watch_backlog_bytes_max // 2**20} MiB is waiting to be sent",
+    f"The connection would have more than {GatewayConfig().watches_per_client_max:,} watches",
+    f"{watches.WATCH_LOCAL} for a local watch, in which any node reports the changes that it "
+    "executes; the other bits must be 0",
+    f"the value {watches.ENDED} marks the final event",
+    "1: `founded`, the cluster has formed and serves clients; other bits are 0",
     "each a `u32` length and the body of a REQUEST",
-    f"All formats are {metafile.FORMAT}.",
+    f"The current format number of all files is {metafile.FORMAT}.",
     f"| u8 | version | {frames.VERSION} |",
-    f"There is one version, {frames.VERSION}.",
+    f"The only protocol version so far is {frames.VERSION}.",
 ]
 NOT_SHOWN = ["checksum", "zero", "session"]     # in notes: the value says nothing
 EXAMPLE_TIME_MS = 1_000         # replicated time in the examples
@@ -196,7 +198,7 @@ class TablesTest(unittest.TestCase):
         text = " ".join(DOCUMENT.text.split())
         for where, expected in (("the same node", client_session.RETRY_HERE),
                                 ("another node", client_session.RETRY_ELSEWHERE)):
-            found = re.search(rf"Send again to {where} after ([A-Z_, and]+)\.", text)
+            found = re.search(rf"Retry at {where} after ([A-Z_, and]+)\.", text)
             codes = {ErrorCode[name] for name in re.findall(r"[A-Z_]+", found[1])}
             self.assertEqual(codes, expected)
 
@@ -235,8 +237,8 @@ class TablesTest(unittest.TestCase):
         found = {row["type"]: row["bytes"] for row in rows}
         numbers = [f"`{kind}`" for kind in SIZES if kind != "flag"]
         sizes = [str(size) for kind, size in SIZES.items() if kind != "flag"]
-        self.assertEqual(found[", ".join(numbers)], ", ".join(sizes) + ": a number")
-        self.assertTrue(found["`flag`"].startswith(f"{SIZES['flag']}: "))
+        self.assertEqual(found[", ".join(numbers)], f"an integer of {', '.join(sizes)} bytes")
+        self.assertTrue(found["`flag`"].startswith(f"{SIZES['flag']} byte: "))
         for kind, value in (("string", "é"), ("name", b"abc"), ("text", b"")):
             length = re.match(r"an? `(u\d+)` with the length in bytes", found[f"`{kind}`"])[1]
             self.assertEqual(encode(kind, value)[:SIZES[length]],
