@@ -242,10 +242,10 @@ def _only_healing(now: ClusterView, healing: dict[str, NodeStatus]) -> Finding:
         return Finding("quorum_lost", text, f"Create a new cluster from a backup. {_RESTORE}",
                        address=next(iter(healing)))
     reasons = ", ".join(f"{contact} ({now.reason(contact)})" for contact in silent)
-    return Finding("quorum_lost", f"{text}; no response from {reasons}", "Start each node that "
-                   f"still has the data {AS_BEFORE}. If too few are left for a quorum, create a "
-                   f"new cluster from a backup or from one node's data directory. {_RESTORE}",
-                   address=silent[0])
+    return Finding("quorum_lost", f"{text}; no response from {reasons}", "Start the nodes that "
+                   f"still have the data, each {AS_BEFORE}. If too few are left for a quorum, "
+                   "create a new cluster from a backup or from one node's data directory. "
+                   f"{_RESTORE}", address=silent[0])
 
 
 def _no_leader(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:

@@ -1,7 +1,6 @@
 """The one-line text form of messages, names, lists and settings. Rules: as in describe.py."""
 
 import json
-import time
 from collections.abc import Iterable
 from itertools import islice
 
@@ -10,7 +9,6 @@ from raftnet.wire.queuecommands import Expired, Overflow, Setting
 
 MESSAGE_BYTES_SHOWN = 200
 MESSAGES_SHOWN = 100
-_LAST_S = 253_402_300_799   # the end of the year 9999, as Unix time
 _TIME_UNITS = (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1))
 
 
@@ -103,8 +101,7 @@ def _readable_setting(name: str, value: int | str) -> str:
 
 def describe_rights(role: int, prefix: bytes, expires_ms: int, readable: bool = False) -> str:
     """Return the role of a token, with its prefix and expiry if it has them."""
-    expiry = (time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(min(expires_ms // 1_000, _LAST_S)))
-              if readable else f"{expires_ms} ms")
+    expiry = f"at Unix time {expires_ms // 1_000}" if readable else f"{expires_ms} ms"
     return (f"role {describe_number(Role, role)}"
             + (f" prefix {describe_name(prefix)}" if prefix else "")
             + (f" expires {expiry}" if expires_ms else ""))

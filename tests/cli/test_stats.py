@@ -135,7 +135,7 @@ Use --all to show message totals, limits, members, latencies and counters.
     def test_a_node_that_is_too_old(self):
         status, out, err = self.run_words("stats", "--local", self.follower.address)
         self.assertEqual((status, out), (1, ""))
-        self.assertIn(f"{self.follower.address}: its program is too old to tell statistics: "
+        self.assertIn(f"{self.follower.address} runs a version of raftnet that has no statistics: "
                       "upgrade that node", err)
         self.cluster.leader = self.follower.address
         self.assertEqual(self.run_words("stats")[0], 1)

@@ -73,7 +73,7 @@ class StatusTest(test_snapshots.SnapshotCase):
         slow.replica.snapshots.take("client", 7)
         nodes.step()
         index = slow.state.machine.applied_index
-        self.assertEqual(self.status(slow).note, f"making a snapshot up to entry {index}")
+        self.assertEqual(self.status(slow).note, f"taking a snapshot up to entry {index}")
         slow.disk_slow = False
         nodes.run_until(nodes.settled)
         nodes.step()
@@ -102,11 +102,11 @@ class StatusTest(test_snapshots.SnapshotCase):
         contacts = [a for a in ADDRESSES if a != first]
         status = self.status(nodes.nodes[first])
         self.assertEqual((status.role, status.healing_contacts, status.note), (
-            "joining", contacts, "its damaged files are set aside; it comes back with what "
-            f"{', '.join(contacts)} hold"))
+            "joining", contacts, "set aside its damaged files; recovering the data from "
+            f"{', '.join(contacts)}"))
         status = self.status(nodes.nodes[second])
         self.assertEqual(status.healing_contacts, ["h:1", "h:2", "h:3", "h:4", "h:5"])
-        self.assertIn("h:4, h:5 and 2 more hold", status.note)
+        self.assertTrue(status.note.endswith("h:4, h:5 and 2 more"), status.note)
         for _ in range(100):
             nodes.step()                # their leader hears no quorum any more
         self.assertEqual(self.kinds(nodes), ["quorum_lost"])

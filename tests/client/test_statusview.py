@@ -57,7 +57,7 @@ class StatusViewTest(unittest.TestCase):
         self.assertIn("entry 101 is not committed yet (commit index 100)", lines[0])
         self.assertIn("the members are changing to h:1, h:5 (members --set); h:5 has not joined "
                       "yet", lines[1])
-        self.assertIn("to be removed then: h:2, h:3, h:3", lines[1])
+        self.assertIn("to be removed afterwards: h:2, h:3, h:3", lines[1])
         leader.membership_index, leader.target = 100, []
         self.assertEqual(statusview.changes_lines(leader), [])
 
@@ -93,29 +93,29 @@ class StatusViewTest(unittest.TestCase):
     def test_snapshots_on_their_way(self):
         leader = play()
         leader.members[1].snapshot_bytes, leader.members[1].snapshot_size = 40 * 10**6, 112 * 10**6
-        leader.log_bytes, leader.note = 1_000, "making a snapshot up to entry 90"
+        leader.log_bytes, leader.note = 1_000, "taking a snapshot up to entry 90"
         newcomer = NodeStatus(b"c" * 16, 4, 1, "learner", 3, 0, 0, 0, 0, 0, 7, False, 0, "h:4",
                               "h:1", "test", [], disk_full=True, snapshot_bytes=5, snapshot_size=9,
                               note="receiving a snapshot up to entry 90")
         view = statusview.status_object({"h:1": leader, "h:2": "h:2: gone", "h:4": newcomer})
         names = ("snapshot_bytes", "snapshot_size", "log_bytes", "disk_full", "note")
         self.assertEqual([[node[name] for name in names] for node in view["nodes"]], [
-            [0, 0, 1_000, False, "making a snapshot up to entry 90"],
+            [0, 0, 1_000, False, "taking a snapshot up to entry 90"],
             [40 * 10**6, 112 * 10**6, None, None, None],
             [5, 9, 0, True, "receiving a snapshot up to entry 90"]])
         self.assertEqual(statusview.status_lines(view)[-3:], [
-            "h:1: making a snapshot up to entry 90",
+            "h:1: taking a snapshot up to entry 90",
             "h:2: 40.0 of 112.0 MB of the snapshot received",
             "h:4: receiving a snapshot up to entry 90; 5 of 9 bytes of the snapshot received; the "
             "disk is full"])
         self.assertEqual([(m["snapshot_bytes"], m["snapshot_size"])
                           for m in statusview.members_object(leader.members)][:2],
                          [(0, 0), (40 * 10**6, 112 * 10**6)])
-        self.assertIn("h:2 is behind the log and is being sent the snapshot: 40.0 of 112.0 MB",
+        self.assertIn("h:2 is catching up from a snapshot: 40.0 of 112.0 MB received",
                       statusview.changes_lines(leader))
-        self.assertIn("being sent the snapshot", held_text(leader.members[1], leader))
+        self.assertIn("catching up from a snapshot", held_text(leader.members[1], leader))
         leader.members[1].snapshot_bytes = 112 * 10**6
-        self.assertIn("has all 112.0 MB of the snapshot, and is verifying it",
+        self.assertIn("has received the whole snapshot (112.0 MB) and is verifying it",
                       statusview.changes_lines(leader)[1])
         # what the leader knows written there counts before what has come there
         newcomer.node_id = 2

@@ -13,7 +13,7 @@ from raftnet.wire.requests import MemberStatus, NodeStatus
 
 OURS, OTHER, NONE = b"c" * 16, b"d" * 16, bytes(16)
 REFUSED = "connection refused"
-AS_BEFORE = "the way it was started, with its data directory"
+AS_BEFORE = "with its original command and data directory"
 
 
 def address(number: int) -> str:
@@ -165,13 +165,13 @@ class WhyTest(unittest.TestCase):
 
     def test_a_leader_that_only_the_others_reach(self):
         play = Play()
-        play.statuses["h:1"] = "h:1: no answer in time"
+        play.statuses["h:1"] = "h:1: timed out"
         self.assert_first(self.find(play), "leader_unreachable", "h:1 as the leader",
-                          "no answer in time")
+                          "timed out")
 
     def test_a_leader_that_too_few_follow_is_not_named(self):
         play = Play(5)
-        play.statuses["h:1"] = "h:1: no answer in time"
+        play.statuses["h:1"] = "h:1: timed out"
         for number in (3, 4, 5):
             play.node(number).leader = ""
         self.assert_first(self.find(play), "no_leader")
@@ -202,8 +202,8 @@ class WhyTest(unittest.TestCase):
         play.statuses = {"h:1": NodeStatus(NONE, 1, 1, "founding", 0, 0, 0, 0, 0, 0, 0, False, 0,
                                            "h:1", "", "test", []),
                          "h:2": f"h:2: {REFUSED}"}
-        play.said = {"h:1": "founding waits for h:2, h:3"}
-        self.assert_first(self.find(play), "founding_waits", "founding waits for h:2, h:3",
+        play.said = {"h:1": "waiting for h:2, h:3"}
+        self.assert_first(self.find(play), "founding_waits", "waiting for h:2, h:3",
                           "--cluster")
         play = Play()
         play.follow(founded=False)
@@ -220,7 +220,7 @@ class WhyTest(unittest.TestCase):
                           "2 of 3 voters are reachable (one more failure stops the cluster)",
                           AS_BEFORE, "Add and remove nodes")
         self.assertNotIn(".py", self.findings[0].line)
-        play.statuses["h:2"] = "h:2: no answer in time"
+        play.statuses["h:2"] = "h:2: timed out"
         self.assert_first(self.find(play), "not_heard", "hung or suspended")
         play = Play(5)
         play.kill(2, 0xFFFFFFFF)
@@ -232,14 +232,14 @@ class WhyTest(unittest.TestCase):
         play.member(3).reachable = False
         self.assert_first(self.find(play), "not_heard_by_leader", "h:3", "h:1", "network")
         play = Play()
-        play.statuses["h:3"] = "h:3: no answer in time"
+        play.statuses["h:3"] = "h:3: timed out"
         self.assert_found(self.find(play), "all_well", "not_reached_from_here")
 
     def test_learners(self):
         play = Play(3, 1)
         play.member(4).match_index = 40
         before = play.look()
-        self.assert_first(self.find(play), "learner_stuck", "holds 40 of 100 entries")
+        self.assert_first(self.find(play), "learner_stuck", "has 40 of 100 entries")
         self.assert_first(self.find(play, before), "learner_stuck")
         play.member(4).match_index = 60
         self.assert_found(self.find(play, before), "all_well")
@@ -351,8 +351,8 @@ class WhyTest(unittest.TestCase):
                 before = play.look()
                 self.assert_first(self.find(play), "installing")
                 self.assert_found(self.find(play, before), "installing")
-                self.assert_first(self.findings, "installing", f"h:{number} is behind the log and "
-                                  "is being sent the snapshot: 40.0 of 112.0 MB", "a slow disk")
+                self.assert_first(self.findings, "installing", f"h:{number} is catching up from a "
+                                  "snapshot: 40.0 of 112.0 MB received", "a slow disk")
                 member.snapshot_bytes = 50 * 10**6
                 self.assert_found(self.find(play, before), "all_well", "installing")
                 self.assertEqual(self.findings[1].advice, "")
@@ -561,8 +561,8 @@ class WhyTest(unittest.TestCase):
         self.assert_found(self.find(play), "all_well", "removed_runs")
         play = Play()
         self.answer(play, 7, role="joining", cluster_id=NONE, members=[])
-        play.said["h:7"] = "this node asks h:8 to be taken in"
-        self.assert_first(self.find(play, play.look()), "not_taken_in", "asks h:8",
+        play.said["h:7"] = "this node is joining through h:8"
+        self.assert_first(self.find(play, play.look()), "not_taken_in", "through h:8",
                           "python3 mqclient.py -s h:1 add h:7")
         self.assert_found(self.find(play, Play().look()), "all_well")
 

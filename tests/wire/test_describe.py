@@ -146,7 +146,7 @@ class DescribeTest(unittest.TestCase):
             (Status.OK, b"\x01\x02", None, "OK 0102"),
             (Status.EMPTY, b"", Operation.DEQUEUE, "EMPTY"),
             (Status.LIMIT, b"too much", None, 'LIMIT "too much"'),
-            (Status.OK, b"\x01", Operation.PEEK, "OK malformed: not a list of messages"),
+            (Status.OK, b"\x01", Operation.PEEK, "OK malformed: the list of messages is truncated"),
             (99, b"", None, "STATUS_99"),
             (Status.FULL, b"messages_max", None, 'FULL "messages_max"'),
             (Status.OK, queueresults.encode_enqueue_with_result([5, 6], [0, 1]),
@@ -223,9 +223,7 @@ class ReadableTest(unittest.TestCase):
                 (commands.encode_execute([queuecommands.encode_extend([(5, 7)], 60_000)]),
                  "execute [extend 5:7 to 1m]"),
                 (tokens.encode_token_put("shop", 2, b"", 86_400_000, 1),
-                 "token create shop role write expires 1970-01-02T00:00:00Z"),
-                (tokens.encode_token_put("shop", 2, b"", 2**64 - 1, 1),
-                 "token create shop role write expires 9999-12-31T23:59:59Z")):
+                 "token create shop role write expires at Unix time 86400")):
             self.assertEqual(describe_command(command[4:], readable=True), text)
 
     def test_no_internal_name_or_unit_is_left(self):
