@@ -10,16 +10,20 @@ import tempfile
 import time
 import unittest
 from pathlib import Path
+from unittest import mock
 
 from raftnet.cli.parsers import build_parser
 from raftnet.cli.shell import split_line
 from raftnet.client import Client
+from raftnet.client.values.statuses import check_status
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, encode_membership
 from raftnet.report.entries import entry_lines
+from raftnet.wire.auth import Role
+from raftnet.wire.commands import Status
 from raftnet.wire.operations import STATE_VERSION
 from tests.cli.commandlines import CommandLineCase
 from tests.client import fakenode
@@ -88,7 +92,7 @@ class CommandLineTest(CommandLineCase):
         with self.stdin_with_a_pause(b"a\n", b"b\nc\n"):
             status, out, err = self.run_words("--timeout", "0.3", "enqueue", "-")
         self.assertEqual((status, out), (4, "1\n"))
-        self.assertIn("lines 2 to 3 are possibly enqueued", err)
+        self.assertIn("lines 2 to 3 were possibly enqueued", err)
 
     def test_execute(self):
         operations = [{"enqueue": "q", "messages": ["a", "b"]}, {"dequeue": "q"}, {"size": "q"}]
@@ -103,7 +107,7 @@ class CommandLineTest(CommandLineCase):
         given = '[{"put": "k", "value": "ö"}]'.encode("cp1252")
         status, _, err = self.run_words("execute", "-", given=given)
         self.assertEqual((status, len(err.splitlines())), (0, 1))
-        self.assertIn("is no UTF-8", err)
+        self.assertIn("is not valid UTF-8", err)
         self.assertEqual(self.run_words("kv", "get", "k")[1], "\udcf6\n")
         self.assertEqual(self.run_words("execute", "no such file")[0], 2)
 
@@ -166,10 +170,10 @@ class CommandLineTest(CommandLineCase):
             status, out, err = self.run_words("backup", path)
             self.assertEqual((status, err), (0, ""))
             self.assertTrue(out.startswith(f"{path}: snapshot up to entry 0: 100.0 kB, digest "))
-            self.assertTrue(out.endswith(f", of {self.leader.address}\n"))
+            self.assertTrue(out.endswith(f", from {self.leader.address}\n"))
             status, out, err = self.run_words("backup", path)
             self.assertEqual((status, out), (1, ""))
-            self.assertIn("saved exists", err)
+            self.assertIn("saved already exists", err)
             out = self.run_words("--json", "backup", path, "--force", "--local",
                                  self.follower.address)[1]
             found = json.loads(out)
@@ -226,6 +230,18 @@ class CommandLineTest(CommandLineCase):
         self.assertIn("not executed", err)
         self.assertIn("mqclient.py why", err)
 
+    def test_a_forbidden_command_is_named(self):
+        self.leader.script.append(Refuse(ErrorCode.FORBIDDEN))
+        status, _, err = self.run_words("kv", "put", "k", "v")
+        self.assertEqual(status, 1)
+        self.assertIn("FORBIDDEN: cannot run `kv put`: says the test\n", err)
+        with (mock.patch.object(Client, "ack", lambda *_: check_status(Status.FORBIDDEN, b"")),
+              mock.patch.object(Client, "rights", return_value=(Role.WRITE, 0, b"shop."))):
+            status, _, err = self.run_words("ack", "1:1")
+        self.assertEqual(status, 1)
+        self.assertRegex(err, r"^mqclient: FORBIDDEN: cannot run `ack`: .* "
+                         r"\(this token has the role write and the prefix shop\.\)\n$")
+
     def test_wrong_arguments(self):
         for words in (["dequeue", "-n", "0"], ["dequeue", "-n", "-1"], ["dequeue", "--wait", "x"],
                       ["dequeue", "--wait", "nan"], ["-s", "nowhere", "size"], ["enqueue"],
@@ -272,12 +288,12 @@ class CommandLineTest(CommandLineCase):
         self.assertEqual(err, "")
 
     def test_prompt_knows_the_cluster_commands(self):
-        out, err = self.run_in_process("members", "status", "help remove", "help", "members "
+        out, err = self.run_in_process("members", "status", "help remove", "help all", "members "
                                        "--no-wait")
         self.assertEqual(len(out.splitlines()), 4 + 3)
         self.assertIn("ADDRESS|NODE_ID", err)
         self.assertIn("--no-wait needs --set", err)
-        self.assertIn("transfer     choose another leader", err)
+        self.assertIn("transfer     transfer leadership to another node", err)
 
     def test_prompt_goes_on_after_errors(self):
         out, err = self.run_in_process(
@@ -285,14 +301,14 @@ class CommandLineTest(CommandLineCase):
             "size()", "help", "help nonsense", "EOF")
         self.assertEqual(out, "0\n")
         self.assertEqual(err.count("mqclient:"), 7)
-        self.assertIn("append messages", err)
+        self.assertIn("enqueue, dequeue, peek", err)
 
     def test_prompt_names_what_is_too_much(self):
         err = io.StringIO()
         with contextlib.redirect_stderr(err):
             self.run_in_process("size \x1b[31m")
         self.assertEqual(err.getvalue(), "mqclient: unrecognized arguments: \\x1b[31m; "
-                         "help COMMAND shows what it takes\n")
+                         "see `help COMMAND`\n")
 
     def test_prompt_lines(self):
         for line, words in (('queue("1")', ["enqueue", "--", "1"]),

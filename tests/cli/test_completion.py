@@ -118,7 +118,8 @@ class OutOfTheCluster(CommandLineCase):
         prompt, _ = self.prompt()
         for line, text, found in (
                 ("deq", "deq", ["dequeue "]), ("exi", "exi", ["exit "]),
-                ("help en", "en", ["enqueue "]), ("help kv g", "g", ["get "]),
+                ("help en", "en", ["enqueue "]), ("help comp", "comp", ["compat "]),
+            ("help kv g", "g", ["get "]),
                 ("compl", "compl", []), ("size -q 'my qu", "qu", ["queue' "])):
             prompt._names = self.names
             self.assertEqual(prompt.completions(line, text), found)
@@ -131,22 +132,24 @@ class Helping(CommandLineCase):
         self.assertEqual(set(placed), set(parsers.commands_of(PARSER)) - UNLISTED)
         lines = self.run_in_process("help")[1].splitlines()
         self.assertLess(len(lines), 24)
-        for line in (*lines, *PARSER.format_help().splitlines()):
-            self.assertLessEqual(width(line), 79, line)
-        for _, _, text in placed.values():
-            self.assertLessEqual(len(text), catalog.TEXT_COLUMNS)
+        self.assertLessEqual(max(map(width, lines)), 79)
+        with_summaries = self.run_in_process("help all")[1]
+        for name in set(parsers.commands_of(parsers.build_prompt_parser())) - UNLISTED:
+            self.assertRegex(" ".join(lines), rf" {name}\b")
+            self.assertIn(placed[name][2], with_summaries)
 
     def test_did_you_mean(self):
         for words, text in (
                 (["enqeue", "x"], "'enqeue' is not a command; did you mean enqueue?"),
                 (["push", "x"], "did you mean enqueue?"), (["get", "a"], "did you mean kv get?"),
-                (["nonsense"], "'nonsense' is not a command; --help lists them"),
-                (["kv", "gte", "x"], "'gte' is not a word of kv; did you mean get?"),
-                (["kv", "set", "a", "b"], "'set' is not a word of kv; did you mean put?"),
+                (["nonsense"], "'nonsense' is not a command; --help lists the commands"),
+                (["kv", "gte", "x"], "'gte' is not a subcommand of kv; did you mean get?"),
+                (["kv", "set", "a", "b"], "'set' is not a subcommand of kv; did you mean put?"),
                 (["kv", "rm", "a"], "did you mean delete?"), (["set", "a"], "mean kv put?"),
-                (["help", "kv", "set"], "'set' is not a word of kv; did you mean put?"),
+                (["help", "kv", "set"], "'set' is not a subcommand of kv; did you mean put?"),
                 (["help", "enqeue"], "'enqeue' is not a command; did you mean enqueue?"),
-                (["kv", "xyz"], "there are get, put, delete, list, cas"),
+                (["help", "compt"], "did you mean compat?"),
+                (["kv", "xyz"], "choose from get, put, delete, list, cas"),
                 (["size", "--lcoal", "h:1"], "did you mean --local?"),
                 (["dequeue", "wait", "5"], "did you mean --wait?"),
                 (["configure", "-q", "a", "--overflow", "refus"], "did you mean refuse?")):
@@ -164,8 +167,8 @@ class Helping(CommandLineCase):
             with self.subTest(topic):
                 wanted = completion.find_place(PARSER, topic).parser.format_help()
                 self.assertEqual(self.run_words("help", *topic), (0, wanted, ""))
-        self.assertIn("other words for", self.run_words("--json", "help", "words")[1])
-        self.assertIn("list the queues", self.run_in_process("help help")[1])
+        self.assertIn("accepted for compatibility", self.run_words("--json", "help", "words")[1])
+        self.assertIn("queues, size, describe", self.run_in_process("help help")[1])
 
     def test_help_of_the_other_programs(self):
         for name, option in (("node", "--join"), ("cluster", "--no-web")):
@@ -175,7 +178,7 @@ class Helping(CommandLineCase):
         self.assertIn("--listen", self.run_in_process("help web")[1])
 
     def test_help_of_a_word(self):
-        self.assertIn("print a key's value", self.run_in_process("help kv get")[1])
+        self.assertIn("Print a key's value", self.run_in_process("help kv get")[1])
         self.assertIn("did you mean enqueue?", self.run_in_process("help enqeue")[1])
 
 

@@ -87,7 +87,7 @@ class Lines(GoingOn):
                 status, _, err = self.run_words(*words, given=self.given)   # those replies are gone
                 self.assertEqual(self.cluster.messages(b"Q"), self.lines)
                 self.assertEqual(status, 1)
-                self.assertIn("nobody can tell any more whether lines 1 to 2400", err)
+                self.assertIn("it is no longer known whether lines 1 to 2400", err)
                 with Client([self.leader.address]) as client:
                     client.queue("Q").purge()
 
@@ -116,7 +116,7 @@ class Lines(GoingOn):
         status, more, told = self.go_on(err, given)
         self.assertEqual(status, 1, told)
         self.assertEqual(len((out + more).split()), 3_500 - 7)
-        named = [int(number) for number in re.findall(r"lines? (\d+) is not", err + told)]
+        named = [int(number) for number in re.findall(r"lines? (\d+) was not", err + told)]
         self.assertEqual(set(named), {6, 700, 1_400, 2_001, 2_100, 2_800, 3_500})
 
     def test_ctrl_c_ends_in_order(self):
@@ -127,7 +127,7 @@ class Lines(GoingOn):
         process.send_signal(signal.SIGINT)
         self.assertEqual(process.wait(20), 130)
         err = process.stderr.read().decode()
-        self.assertIn("interrupted: lines 1 to 2 are enqueued\n", err)
+        self.assertIn("interrupted: lines 1 to 2 were enqueued\n", err)
         self.assertEqual(self.go_on(err, b"1\n2\n3\n"), (0, "3\n", ""))
         self.assertEqual(self.cluster.messages(), [b"1", b"2", b"3"])
 
@@ -247,7 +247,7 @@ class Following(GoingOn):
         process.send_signal(signal.SIGINT)
         out, err = process.communicate(timeout=20)
         self.assertEqual((process.returncode, out), (130, b""))
-        self.assertIn(b"interrupted: 120 messages were taken\n", err)
+        self.assertIn(b"interrupted: 120 messages were dequeued\n", err)
         self.assertEqual(self.cluster.waits(), [])
 
     def test_a_message_that_was_on_its_way_when_ctrl_c_came(self):

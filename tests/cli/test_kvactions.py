@@ -18,7 +18,8 @@ from tests.cli import test_commandline
 from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import Refuse
 
-CONFLICT = "mqclient: CONFLICT: the key {}: nothing was done; get it and decide again\n"
+CONFLICT = ("mqclient: CONFLICT: the condition is not met (the key {}), so nothing was changed; "
+            "read the key again before you retry\n")
 
 
 class KvCase(TestCase):
@@ -50,7 +51,7 @@ class Conditions(KvCase):
 
     def test_put_if_version(self):
         self.assertEqual(self.kv("put", "k", "1", "--if-version", "1"),
-                         (1, "", CONFLICT.format("is absent")))
+                         (1, "", CONFLICT.format("does not exist")))
         self.assertEqual(self.json("put", "k", "1", "--if-version", "1"),
                          (1, {"conflict": {"version": 0, "value": None}}))
         self.kv("put", "k", "1")
@@ -69,7 +70,7 @@ class Conditions(KvCase):
                          (1, "1\n", CONFLICT.format("has version 1")))
         self.assertEqual(self.kv("delete", "k", "--if-version", "1"), (0, "2\n", ""))
         self.assertEqual(self.kv("delete", "k", "--if-value", "1"),
-                         (1, "", CONFLICT.format("is absent")))
+                         (1, "", CONFLICT.format("does not exist")))
         self.kv("put", "k", "1")
         self.assertEqual(self.kv("delete", "k", "--if-value", "1"), (0, "4\n", ""))
         self.assertEqual(self.kv("get", "k")[0], 3)
@@ -88,11 +89,12 @@ class Conditions(KvCase):
     def test_a_wrong_value_is_not_called_a_message(self):
         with Client([self.follower.address]) as client:
             for call, said in [
-                    (lambda: client.kv_put("k", 1), "a value is str or bytes, not int"),
-                    (lambda: client.kv_cas("k", 1, "v"), "a value is str or bytes, not int"),
-                    (lambda: client.kv_put("k", bytes(2 ** 20 + 1)), "a value of 1048577 bytes"),
-                    (lambda: client.execute([{"put": "k", "value": 1}]), "a value is str"),
-                    (lambda: client.execute([{"put": "k"}]), 'put needs "value"')]:
+                    (lambda: client.kv_put("k", 1), "a value must be str or bytes, not int"),
+                    (lambda: client.kv_cas("k", 1, "v"), "a value must be str or bytes, not int"),
+                    (lambda: client.kv_put("k", bytes(2 ** 20 + 1)),
+                     "the value is too large: 1048577 bytes"),
+                    (lambda: client.execute([{"put": "k", "value": 1}]), "a value must be str"),
+                    (lambda: client.execute([{"put": "k"}]), 'put requires either "value"')]:
                 with self.subTest(said), self.assertRaisesRegex(RaftnetError, said):
                     call()
 
@@ -150,7 +152,7 @@ class Known(KvCase):
             status, out, err = self.run_words("--json", "kv", "get", "k")
         found = json.loads(out)
         self.assertEqual((status, found["value"], found["expires_in_s"]), (0, "v", None))
-        self.assertIn("is not known", err)
+        self.assertIn("cannot determine the remaining time to live", err)
 
     def test_the_index_of_a_listing_is_that_of_its_first_page(self):
         for key in ("a", "b", "c"):
@@ -195,7 +197,7 @@ class Stdin(KvCase):
         for word in ("put", "cas", "delete"):
             with mock.patch("sys.stdout", io.StringIO()) as out, self.assertRaises(SystemExit):
                 parsers.build_parser().parse_args(["kv", word, "--help"])
-            self.assertIn("with the newline at its end", " ".join(out.getvalue().split()))
+            self.assertIn("including any final newline", " ".join(out.getvalue().split()))
 
     def test_the_prompt_has_none_to_give(self):
         out, err = io.BytesIO(), io.StringIO()
@@ -204,7 +206,7 @@ class Stdin(KvCase):
             for line in ("kv put k -", "kv cas k a -", "kv cas k - a", "kv delete k --if-value -"):
                 with mock.patch("sys.stdin", None):
                     prompt.onecmd(line)
-        self.assertEqual(err.getvalue().count("- reads all of stdin"), 4)
+        self.assertEqual(err.getvalue().count("- (read from stdin) does not work"), 4)
         self.assertEqual((out.getvalue(), self.cluster.bodies), (b"", []))
 
 

@@ -28,11 +28,11 @@ class LinesTest(CommandLineCase):
         self.assertEqual((status, len(out)), (1, 2))
         self.assertEqual(self.cluster.messages(b"G"), [b"aaaa", b"c"])
         self.assertEqual(len(err), 1)
-        self.assertIn("line 2 is not enqueued: FULL", err[0])
+        self.assertIn("line 2 was not enqueued: FULL", err[0])
         status, out, err = self.enqueue(b"dddddd", b"e", b"ffffff", b"gggggg")
         self.assertEqual((status, len(out)), (1, 1))
-        self.assertIn("line 1 is not enqueued", err[0])
-        self.assertIn("lines 3 to 4 are not enqueued", err[1])
+        self.assertIn("line 1 was not enqueued", err[0])
+        self.assertIn("lines 3 to 4 were not enqueued", err[1])
         self.assertEqual(len(err), 2)
 
     def test_refusals_come_in_their_order_over_many_frames(self):
@@ -60,13 +60,13 @@ class LinesTest(CommandLineCase):
         self.leader.script += [fakenode.SILENT_AFTER] * 9
         status, out, err = self.run_words("--timeout", "0.2", "enqueue", "-", given=b"a\nb\n")
         self.assertEqual((status, out), (4, ""))
-        self.assertIn("lines 1 to 2 are possibly enqueued", err)
+        self.assertIn("lines 1 to 2 were possibly enqueued", err)
         self.assertNotIn("1 to 0", err)
         self.leader.script.clear()
         self.leader.script.append(Refuse(ErrorCode.SESSION_LIMIT))
         status, out, err = self.run_words("enqueue", "-", given=b"a\n")
         self.assertEqual((status, out), (1, ""))
-        self.assertIn("line 1 is not enqueued", err)
+        self.assertIn("line 1 was not enqueued", err)
 
     def test_what_is_known_when_no_answer_comes(self):
         self.run_words("configure", "-q", "G", "--max-bytes", "6")
@@ -74,7 +74,7 @@ class LinesTest(CommandLineCase):
         with self.stdin_with_a_pause(b"aaaaaaa\na\n", b"b\n"):
             status, out, err = self.run_words("--timeout", "0.3", "enqueue", "-q", "G", "-")
         self.assertEqual((status, out), (4, "1\n"))
-        self.assertIn("of the first 2 lines 1 are enqueued, 1 refused, line 3 is possibly", err)
+        self.assertIn("lines 1 to 2: 1 enqueued, 1 refused; line 3 was possibly", err)
 
     def test_stdin_that_breaks_off(self):
         real, given = os.read, iter((b"a\nb\nc", OSError(5, "Input/output error")))
@@ -89,7 +89,7 @@ class LinesTest(CommandLineCase):
         with mock.patch.object(lineinput.os, "read", read):
             status, out, err = self.run_words("enqueue", "-", given=b"x")
         self.assertEqual((status, out), (2, "1\n2\n"))
-        self.assertIn("Input/output error; lines 1 to 2 are enqueued", err)
+        self.assertIn("Input/output error; lines 1 to 2 were enqueued", err)
 
     def test_lines_longer_than_a_read(self):
         for pieces in ((b"a\n", LONG[:700_000], LONG, b"x\nb\n"), (LONG, LONG, b"\nb"),
@@ -110,7 +110,7 @@ class LinesTest(CommandLineCase):
             self.assertEqual(told, [number for number, line in enumerate(data.split(b"\n"), 1)
                                     if len(line) >= len(LONG)])
         with mock.patch.object(lineinput, "_read", lambda *_: LONG), open(os.devnull, "rb") as file:
-            with self.assertRaisesRegex(RefusedError, "line 1 is longer"):
+            with self.assertRaisesRegex(RefusedError, "line 1 exceeds the maximum"):
                 list(read_lines(file.fileno()))
 
     # --- words that begin with -
@@ -123,7 +123,7 @@ class LinesTest(CommandLineCase):
         self.assertEqual(self.run_words("kv", "get", "k")[1], "-\n")
         out, err = self.run_in_process('queue("-")', "enqueue -- -", "enqueue - x", "enqueue -")
         self.assertEqual(len(out.split()), 2)
-        self.assertEqual(err.count("- reads"), 2)
+        self.assertEqual(err.count("- (read from stdin) does not work"), 2)
         self.assertEqual(split_line('queue("-")'), [["enqueue", "--", "-"]])
 
     def test_a_dash_among_messages_is_wrong(self):
@@ -146,7 +146,7 @@ class LinesTest(CommandLineCase):
     def test_a_deduplication_id_is_not_empty(self):
         status, _, err = self.run_words("enqueue", "--dedup", "", "x")
         self.assertEqual((status, self.cluster.bodies), (2, []))
-        self.assertIn("not empty", err)
+        self.assertIn("must not be empty", err)
 
 
 if __name__ == "__main__":

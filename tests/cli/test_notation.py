@@ -77,7 +77,7 @@ class Commands(CommandLineCase):
         out, err = self.run_in_process("execute enqueue 2", "execute dequeue", 'execute queue("3")',
                                        "execute nonsense")
         self.assertEqual(out, "3\n2\n4\n")
-        self.assertIn("'nonsense': there is no such file, and no such command", err)
+        self.assertIn("'nonsense' is neither a file nor a command", err)
 
     def test_a_file_wins(self):
         with self.folder(size='[{"enqueue": "q", "messages": ["x"]}]', enqueue="[]"):
@@ -86,12 +86,12 @@ class Commands(CommandLineCase):
             for words in (["1"], ["-q", "a", "1"]):
                 status, _, err = self.run_words("execute", "enqueue", *words)
                 self.assertEqual(status, 2)
-                self.assertIn("a file here has the name enqueue", err)
+                self.assertIn("enqueue is both a command and a file", err)
 
     def test_neither_file_nor_command(self):
         status, _, err = self.run_words("execute", "nonsense")
         self.assertEqual((status, len(err.splitlines())), (2, 1))
-        self.assertIn("'nonsense': there is no such file, and no such command", err)
+        self.assertIn("'nonsense' is neither a file nor a command", err)
 
     def test_calls_one_after_the_other(self):
         self.assertEqual(self.run_words('queue("1") → queue("2") -> dequeue()'),
@@ -105,7 +105,7 @@ class Commands(CommandLineCase):
         self.leader.script += [None, Refuse(ErrorCode.SESSION_LIMIT)]
         status, out, err = self.run_words('queue("1") → queue("2") → queue("3")')
         self.assertEqual((status, out, self.cluster.messages()), (1, "1\n", [b"1"]))
-        self.assertIn("that was: enqueue -- 2; not begun: enqueue -- 3", err)
+        self.assertIn("failed command: enqueue -- 2; not run: enqueue -- 3", err)
 
     def test_remove_server_from_list(self):
         for words, member in (("h:9", "h:9"), ("h 9", "h:9"), ("::1 9", "[::1]:9"),
@@ -115,11 +115,17 @@ class Commands(CommandLineCase):
         for words in ([], ["127.0.0.1"], ["127.0.0.1", "x"], ["a:1", "b:2", "c:3"]):
             self.assertEqual(self.run_words("remove_server_from_list", *words)[0], 2)
 
-    def test_help_shows_them(self):
-        text = build_parser().format_help()
-        for word in ("execute enqueue 1", 'queue("1") -> queue("2")', "remove_server_from_list"):
+    def test_help_compat_shows_them(self):
+        first_screen = build_parser().format_help()
+        self.assertIn("help compat", first_screen)
+        text = self.run_words("help", "compat")[1]
+        for word in ("execute enqueue 1", 'queue("1") -> queue("2")', "remove_server_from_list",
+                     "zatt import"):
+            self.assertNotIn(word, first_screen)
             self.assertIn(word, text)
-            self.assertIn(word, self.run_in_process("help words")[1])
+        self.assertEqual(self.run_words("help", "words"), (0, text, ""))
+        for line in ("help compat", "help words"):
+            self.assertEqual(self.run_in_process(line)[1], text)
 
 
 if __name__ == "__main__":

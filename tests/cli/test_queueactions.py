@@ -143,7 +143,7 @@ class ActionsTest(unittest.TestCase):
         self.assertIn("configure", err)
         status, out, err = self.run_words("enqueue", "-q", "q", "-", given=b"a\nb\nc\nd\n")
         self.assertEqual((status, len(out.split())), (1, 2))
-        self.assertIn("lines 3 to 4 are not enqueued: FULL", err)
+        self.assertIn("lines 3 to 4 were not enqueued: FULL", err)
         self.assertEqual(len(err.splitlines()), 1)
 
     def test_purge_and_delete(self):
@@ -198,7 +198,7 @@ class ActionsTest(unittest.TestCase):
             with self.subTest(words):
                 self.assertEqual(self.run_words(*words)[0], 2)
         self.assertEqual(self.cluster.bodies, [])
-        self.assertIn("5 is a message's id", self.run_words("ack", "5")[2])
+        self.assertIn("5 is a message id, not a receipt", self.run_words("ack", "5")[2])
 
 
 class KeysTest(unittest.TestCase):
@@ -243,13 +243,13 @@ class KeysTest(unittest.TestCase):
         self.assertEqual(self.run_words("kv", "cas", "k", "1", "2"), (0, "2\n", ""))
         status, out, err = self.run_words("kv", "cas", "k", "1", "3")
         self.assertEqual((status, out), (1, "2\n"))
-        self.assertIn("CONFLICT: the key has version 2", err)
+        self.assertIn("CONFLICT: the condition is not met (the key has version 2)", err)
         status, out, _ = self.run_words("--json", "kv", "cas", "k", "1", "3")
         self.assertEqual((status, json.loads(out)),
                          (1, {"conflict": {"key": "k", "version": 2, "value": "2"}}))
         status, out, err = self.run_words("kv", "cas", "none", "1", "3")
         self.assertEqual((status, out), (1, ""))
-        self.assertIn("absent", err)
+        self.assertIn("the key does not exist", err)
 
     def test_list_in_pages(self):
         for key in ("a", "b1", "b2", "b3", "c"):
@@ -281,11 +281,11 @@ class KeysTest(unittest.TestCase):
                                  {"version": 1}, {"version": 1, "value": "1"}, {"absent": True}])
         status, found, err = self.execute(step)
         self.assertEqual((status, found), (1, []))
-        self.assertIn("condition 1 does not hold", err)
+        self.assertIn("condition 1 is not met", err)
         del step["when"]
         status, found, err = self.execute(step)
         self.assertEqual((status, found), (1, []))
-        self.assertIn("operation 1: STALE", err)
+        self.assertIn("operation 1 failed, so the transaction changed nothing: STALE", err)
         self.assertEqual(self.run_words("size", "-q", "b")[1], "1\n")
         status, _, err = self.execute({"when": [{"kv": "sum"}], "do": [{"size": "a"}]})
         self.assertEqual(status, 2)
@@ -381,7 +381,8 @@ class LibraryTest(unittest.TestCase):
         settings = queue.describe().settings
         self.assertEqual([settings[number] for number in (3, 4, 5, 6, 8, 10)],
                          [60_000, 9, 1024, 1, 2_000, 1])
-        with self.assertRaisesRegex(MalformedError, "there are dead_letter, delivery_limit, ttl, "):
+        with self.assertRaisesRegex(MalformedError,
+                                    "the settings are dead_letter, delivery_limit, ttl, "):
             queue.configure(size=1)
         for wrong in ({"overflow": "x"}, {"overflow": []}, {"expired": 2}, {"ttl": "1x"},
                       {"max_messages": 1, "messages_max": 1}, {"delivery_limit": "5"},

@@ -57,7 +57,8 @@ class WordsTest(unittest.TestCase):
     def test_looking_without_an_answer_may_be_repeated(self):
         self.leader.script.append(fakenode.SILENT_AFTER)
         with Client([self.leader.address], timeout_s=0.2) as client:
-            with self.assertRaisesRegex(NoAnswerError, "nothing was changed: ask again") as caught:
+            with self.assertRaisesRegex(NoAnswerError,
+                                        "only reads, so it is safe to retry") as caught:
                 client.queue().leases()
         self.assertEqual((caught.exception.known, caught.exception.resume), (True, None))
 
@@ -79,7 +80,7 @@ class WordsTest(unittest.TestCase):
         self.assertEqual((status, json.loads(out)), (0, {"moved": 2, "left": 11_001}))
         status, out, err = self.run_words("redrive", "-q", "dead")
         self.assertEqual((status, out), (0, "1\n"))
-        self.assertIn("the messages that are left (11000) came from no other queue", err)
+        self.assertIn("the remaining messages (11000) are not dead letters", err)
 
     # Of older nodes, which look at ten messages for each that they may move.
 
@@ -88,8 +89,8 @@ class WordsTest(unittest.TestCase):
         self.dead_letters_behind(plain=10, dead=3)
         status, out, err = self.run_words("redrive", "-q", "dead", "-n", "1")
         self.assertEqual((status, out), (3, "0\n"))
-        self.assertRegex(err, r"^mqclient: there is no dead letter among the first 10 of 13 "
-                         r"messages, .*-n.*--to QUEUE.*\n$")
+        self.assertRegex(err, r"^mqclient: the first 10 of 13 messages are not dead "
+                         r"letters, .*increase -n.*--to QUEUE.*\n$")
         status, out, err = self.run_words("--json", "redrive", "-q", "dead", "-n", "2")
         self.assertEqual((status, json.loads(out), err), (0, {"moved": 2, "left": 11}, ""))
         self.assertEqual(self.run_words("redrive", "-q", "dead", "-n", "20")[:2], (0, "1\n"))
@@ -99,15 +100,15 @@ class WordsTest(unittest.TestCase):
         self.dead_letters_behind(plain=11_000, dead=1)
         status, out, err = self.run_words("redrive", "-q", "dead")
         self.assertEqual((status, out), (3, "0\n"))
-        self.assertIn("no dead letter among the first 10000 of 11001 messages", err)
+        self.assertIn("the first 10000 of 11001 messages are not dead letters", err)
         self.assertIn("--to QUEUE", err)
-        self.assertNotIn("-n,", err)
+        self.assertNotIn("increase -n", err)
 
     def test_a_redrive_of_what_came_from_nowhere(self):
         self.dead_letters_behind(plain=3, dead=2)
         status, out, err = self.run_words("redrive", "-q", "dead")
         self.assertEqual((status, out), (0, "2\n"))
-        self.assertIn("the messages that are left (3) came from no other queue", err)
+        self.assertIn("the remaining messages (3) are not dead letters", err)
         self.assertIn("--to QUEUE", err)
         self.assertEqual(self.run_words("redrive", "-q", "dead", "--to", "q"), (0, "3\n", ""))
         self.assertEqual(self.run_words("redrive", "-q", "dead"), (3, "0\n", ""))
@@ -134,9 +135,10 @@ class WordsTest(unittest.TestCase):
     def test_a_delivery_limit_without_a_dead_letter_queue(self):
         for name in ("n" * 251, "q.dead"):
             configure = ["configure", "-q", name]
-            for words, named in ((["--delivery-limit", "3"], "--delivery-limit without effect"),
+            for words, named in ((["--delivery-limit", "3"],
+                                  "--delivery-limit will have no effect"),
                                  (["--overflow", "dead-letter", "--dead-letter", ""],
-                                  "--overflow without effect")):
+                                  "--overflow will have no effect")):
                 with self.subTest(words):
                     status, _, err = self.run_words(*configure, *words)
                     self.assertEqual((status, len(err.splitlines())), (0, 1))
@@ -155,19 +157,20 @@ class WordsTest(unittest.TestCase):
         self.run_words("enqueue", "x")
         self.run_words("dequeue", "--lease", "60")
         self.run_words("ack", "1:1")
-        meaning = "that lease has ended, and the message was given back or acknowledged meanwhile"
+        meaning = "the lease has expired, or the message was already acknowledged or returned"
         self.assertIn(meaning, self.run_words("ack", "1:1")[2])
         status, _, err = self.execute([{"ack": "1:1"}])
         self.assertEqual(status, 1)
-        self.assertIn(f"operation 1: STALE: {meaning}", err)
+        self.assertIn(f"operation 1 failed, so the transaction changed nothing: STALE: {meaning}",
+                      err)
 
     def test_version_0_is_an_absent_key(self):
         when = {"when": [{"kv": "k", "version": 0}], "do": [{"put": "k", "value": "v"}]}
         self.assertEqual(self.execute(when)[:2], (0, [{"version": 1}]))
         status, _, err = self.execute(when)
         self.assertEqual(status, 1)
-        self.assertIn("condition 1 does not hold", err)
-        self.assertIn("(0: it is absent)", self.help_of("execute"))
+        self.assertIn("condition 1 is not met", err)
+        self.assertIn("(0: no such key)", self.help_of("execute"))
 
     def test_a_purge_in_a_list_tells_what_is_left(self):
         with Client([self.leader.address]) as client:
@@ -176,7 +179,7 @@ class WordsTest(unittest.TestCase):
             self.assertEqual((purged, purged.left), (10_000, 2_000))
             (purged,) = client.execute([{"purge": "none"}])
             self.assertEqual((purged, purged.left), (0, 0))
-        self.assertRegex(self.help_of("execute"), '"limit": .*at most 10000')
+        self.assertRegex(self.help_of("execute"), '"limit" .*at most 10000 messages')
 
     def test_purges_that_are_too_much_for_one_list(self):
         with Client([self.leader.address]) as client:
@@ -184,17 +187,18 @@ class WordsTest(unittest.TestCase):
             client.queue("b").enqueue_batch(["x"])
         status, _, err = self.execute([{"purge": "a"}, {"purge": "b"}])
         self.assertEqual(status, 1)
-        self.assertRegex(err, "REPLY_FULL: nothing of the list was done: .*more than 10000 messag")
+        self.assertRegex(err,
+                         "REPLY_FULL: the transaction was not executed, .*more than 10000 messag")
         self.assertEqual(self.execute([{"purge": "a", "limit": 9_999}, {"purge": "b"}])[0], 0)
-        self.assertIn("ask for less at once", str(self.refusal(Status.REPLY_FULL, b"")))
+        self.assertIn("request fewer items at once", str(self.refusal(Status.REPLY_FULL, b"")))
 
     def test_a_key_that_stands_twice_in_an_object(self):
         for given, text in (
                 (b'[{"size": "q"}, {"enqueue": "b", "enqueue": "c", "messages": ["x"]}]',
-                 'operation 2: "enqueue" is given twice'),
+                 'operation 2: "enqueue" appears twice'),
                 (b'{"when": [{"kv": "k", "version": 1, "version": 2}], "do": [{"size": "q"}]}',
-                 'condition 1: "version" is given twice'),
-                (b'{"do": [{"size": "q"}], "do": []}', '"do" is given twice')):
+                 'condition 1: "version" appears twice'),
+                (b'{"do": [{"size": "q"}], "do": []}', '"do" appears twice')):
             with self.subTest(given):
                 status, _, err = self.execute(given)
                 self.assertEqual(status, 2)
@@ -203,14 +207,14 @@ class WordsTest(unittest.TestCase):
 
     def test_what_type_is_wanted(self):
         for operation, text in (
-                ({"enqueue": 5, "messages": ["x"]}, "a queue's name is a text, not 5"),
-                ({"size": None}, "a queue's name is a text, not None"),
-                ({"get": 5}, "a key is a text, not 5"),
-                ({"ack": 5}, 'a receipt "ID:DELIVERY", or a list of receipts, is needed, not 5'),
-                ({"nack": None}, 'a receipt "ID:DELIVERY", or a list of receipts, is needed'),
-                ({"extend": {}, "seconds": 1}, 'a receipt "ID:DELIVERY", or a list of receipts'),
-                ({"ack": []}, "at least one receipt is needed"),
-                ({"nack": "1:1", "reason": 5}, "a reason is a text, not 5")):
+                ({"enqueue": 5, "messages": ["x"]}, "a queue name must be a string, not 5"),
+                ({"size": None}, "a queue name must be a string, not None"),
+                ({"get": 5}, "a key must be a string, not 5"),
+                ({"ack": 5}, 'expected a receipt "ID:DELIVERY" or a list of receipts, got 5'),
+                ({"nack": None}, 'expected a receipt "ID:DELIVERY" or a list of receipts, got'),
+                ({"extend": {}, "seconds": 1}, 'expected a receipt "ID:DELIVERY" or a list'),
+                ({"ack": []}, "expected at least one receipt"),
+                ({"nack": "1:1", "reason": 5}, "reason must be a string, not 5")):
             with self.subTest(operation):
                 status, _, err = self.execute([operation])
                 self.assertEqual(status, 2)
@@ -237,14 +241,14 @@ class WordsTest(unittest.TestCase):
 
     def test_help_says_what_is_true(self):
         for words, text in (
-                (["nack"], "at once to their old place, or later to the tail"),
-                (["enqueue"], "within this time of being ready"),
-                (["enqueue"], "Default: 0, which means the queue's setting"),
-                (["queues"], "(ready, delayed or leased) or were configured"),
-                (["peek"], "messages of a queue that are ready"),
-                (["inspect"], "first messages that are ready"),
-                (["redrive"], "came from no other queue stay"),
-                (["leases"], "stands still while nothing is written")):
+                (["nack"], "returns to its original position immediately"),
+                (["enqueue"], "counted from the end of any --delay"),
+                (["enqueue"], "default: 0, which uses the queue's ttl setting"),
+                (["queues"], "configured or contains messages (ready, delayed or leased)"),
+                (["peek"], "first ready messages of a queue"),
+                (["inspect"], "first ready messages of a queue"),
+                (["redrive"], "did not come from another queue are not moved"),
+                (["leases"], "do not advance while nothing is written")):
             with self.subTest(words):
                 self.assertIn(text, self.help_of(*words))
 
@@ -270,32 +274,34 @@ class WordsTest(unittest.TestCase):
         self.run_words("enqueue", "-q", "q", "a", "b")
         status, _, err = self.run_words("enqueue", "-q", "q", "12345")
         self.assertEqual(status, 1)
-        self.assertIn("--max-messages", err)
-        self.assertRegex(err, "an enqueue that alone is more than .*--max-bytes never fits")
+        self.assertIn("(limit: max-messages)", err)
+        self.assertRegex(err, "a single enqueue that exceeds .*max-bytes never fits")
         self.assertEqual(self.run_words("enqueue", "-q", "q", "1234")[0], 0)
-        self.assertIn("(bytes_max, configure --max-bytes)",
+        self.assertIn("(limit: max-bytes)",
                       self.run_words("enqueue", "-q", "q", "12345")[2])
-        self.assertIn("(newer_max)", str(self.refusal(Status.FULL, b"newer_max")))
+        self.assertIn("(limit: newer_max)", str(self.refusal(Status.FULL, b"newer_max")))
 
     # --- limits
 
     def test_a_limit_is_named_by_option_number_and_unit(self):
         for words, number in (
-                (["enqueue", "--delay", "2592000.001", "x"], "--delay.* at most 2592000 s"),
-                (["enqueue", "--ttl", "31536001", "x"], "--ttl.* at most 31536000 s"),
-                (["dequeue", "--lease", "43201"], "--lease: '43201'.* 0.001 to 43200 s.*extend"),
-                (["extend", "--lease", "43201", "1:1"], "--lease.* 0.001 to 43200 s"),
-                (["nack", "--delay", "2592001", "1:1"], "--delay.* at most 2592000 s"),
-                (["kv", "put", "--ttl", "31536001", "k", "v"], "--ttl.* at most 31536000 s"),
-                (["kv", "cas", "--ttl", "31536001", "k", "v", "w"], "--ttl.* at most 31536000 s"),
-                (["configure", "-q", "q", "--ttl", "31536001"], "--ttl.* at most 31536000 s"),
+                (["enqueue", "--delay", "2592000.001", "x"], "--delay.*maximum .* is 30d"),
+                (["enqueue", "--ttl", "31536001", "x"], "--ttl.*maximum .* is 365d"),
+                (["dequeue", "--lease", "43201"], "--lease: '43201'.* between 1ms and 12h.*extend"),
+                (["extend", "--lease", "43201", "1:1"], "--lease.* between 1ms and 12h"),
+                (["nack", "--delay", "2592001", "1:1"], "--delay.*maximum .* is 30d"),
+                (["kv", "put", "--ttl", "31536001", "k", "v"], "--ttl.*maximum .* is 365d"),
+                (["kv", "cas", "--ttl", "31536001", "k", "v", "w"], "--ttl.*maximum .* is 365d"),
+                (["configure", "-q", "q", "--ttl", "31536001"], "--ttl.*maximum .* is 365d"),
                 (["configure", "-q", "q", "--dedup-window", "31536001"],
-                 "--dedup-window.* at most 31536000 s"),
-                (["configure", "-q", "q", "--backoff", "2592001"], "--backoff.* 2592000 s"),
-                (["configure", "-q", "q", "--backoff-max", "2592001"], "--backoff-max.* 2592000 s"),
-                (["ack"] + ["1:1"] * 10_001, "10001 receipts: at most 10000"),
-                (["nack"] + ["1:1"] * 10_001, "10001 receipts: at most 10000"),
-                (["extend", "--lease", "1"] + ["1:1"] * 10_001, "10001 receipts: at most 10000")):
+                 "--dedup-window.*maximum .* is 365d"),
+                (["configure", "-q", "q", "--backoff", "2592001"], "--backoff.*maximum .* is 30d"),
+                (["configure", "-q", "q", "--backoff-max", "2592001"],
+                 "--backoff-max.*maximum .* is 30d"),
+                (["ack"] + ["1:1"] * 10_001, "10001 receipts: .* at most 10000"),
+                (["nack"] + ["1:1"] * 10_001, "10001 receipts: .* at most 10000"),
+                (["extend", "--lease", "1"] + ["1:1"] * 10_001,
+                 "10001 receipts: .* at most 10000")):
             with self.subTest(words[:4]):
                 status, _, err = self.run_words(*words)
                 self.assertEqual(status, 2)
@@ -308,21 +314,22 @@ class WordsTest(unittest.TestCase):
     def test_a_limit_in_a_list_is_named_with_its_place(self):
         fine = {"size": "q"}
         for status, operation, text in (
-                (2, {"enqueue": "q", "messages": ["a"], "delay": 2_592_001}, "delay 2592001: .* s"),
-                (2, {"enqueue": "q", "messages": ["a"], "ttl": 4e7}, "ttl 40000000: .* 31536000 s"),
-                (2, {"lease": "q", "seconds": 43_201}, "seconds 43201: .* 43200 s"),
-                (2, {"lease": "q", "seconds": 0}, "seconds 0: a lease lasts 0.001"),
-                (2, {"lease": "q", "seconds": 1, "count": 10_001}, "10001: 1 to 10000 messages"),
-                (2, {"dequeue": "q", "count": 10_001}, "10001: 1 to 10000 messages"),
-                (2, {"peek": "q", "count": 10_001}, "10001: 1 to 10000 messages"),
-                (2, {"purge": "q", "limit": 10_001}, "10001: 1 to 10000 messages"),
-                (2, {"ack": ["1:1"] * 10_001}, "10001 receipts: at most 10000"),
+                (2, {"enqueue": "q", "messages": ["a"], "delay": 2_592_001},
+                 "delay 2592001: .* 30d"),
+                (2, {"enqueue": "q", "messages": ["a"], "ttl": 4e7}, "ttl 40000000: .* 365d"),
+                (2, {"lease": "q", "seconds": 43_201}, "seconds 43201: .* 12h"),
+                (2, {"lease": "q", "seconds": 0}, "seconds 0: a lease must be between 1ms"),
+                (2, {"lease": "q", "seconds": 1, "count": 10_001}, "10001: .*1 to 10000 messages"),
+                (2, {"dequeue": "q", "count": 10_001}, "10001: .*1 to 10000 messages"),
+                (2, {"peek": "q", "count": 10_001}, "10001: .*1 to 10000 messages"),
+                (2, {"purge": "q", "limit": 10_001}, "10001: .*1 to 10000 messages"),
+                (2, {"ack": ["1:1"] * 10_001}, "10001 receipts: .* at most 10000"),
                 (2, {"nack": "1:1", "delay": 2_592_001}, "delay 2592001: "),
                 (2, {"nack": ["1:1"] * 10_001}, "10001 receipts"),
                 (2, {"extend": "1:1", "seconds": 43_201}, "seconds 43201: "),
                 (2, {"extend": ["1:1"] * 10_001, "seconds": 1}, "10001 receipts"),
                 (2, {"put": "k", "value": "v", "ttl": 31_536_001}, "ttl 31536001: "),
-                (1, {"put": "k", "value": "v" * (2 ** 20 + 1)}, "1048577 bytes: at most 1048576")):
+                (1, {"put": "k", "value": "v" * (2 ** 20 + 1)}, "1048577 bytes .maximum: 1048576")):
             with self.subTest(text):
                 found, _, err = self.execute([fine, operation])
                 self.assertEqual(found, status)
@@ -334,12 +341,13 @@ class WordsTest(unittest.TestCase):
             queue = client.queue("q")
             for do, text in (
                     (lambda: queue.enqueue("m", delay_s=2_592_001),
-                     r"LIMIT: a delay or back-off is at most 2592000 s: .* \(delay_ms_max\)"),
-                    (lambda: queue.lease(43_201), r"43200 s: .* \(lease_ms_max\)"),
-                    (lambda: queue.configure(ttl_s=4e7), r"31536000 s: .* \(ttl_ms_max\)"),
-                    (lambda: queue.dequeue_many(10_001), r"10000 messages .*\(dequeue_count_max\)"),
+                     r"LIMIT: the maximum delay or backoff is 30d \(delay_ms_max\)"),
+                    (lambda: queue.lease(43_201), r"12h; .* \(lease_ms_max\)"),
+                    (lambda: queue.configure(ttl_s=4e7), r"365d \(ttl_ms_max\)"),
+                    (lambda: queue.dequeue_many(10_001),
+                     r"10000 messages; .*\(dequeue_count_max\)"),
                     (lambda: client.ack([(1, 1)] * 10_001), "at most 10000 receipts"),
-                    (lambda: queue.inspect(1_001), r"1000 are shown .*\(shown_count_max\)"),
+                    (lambda: queue.inspect(1_001), r"1 to 1000 items \(shown_count_max\)"),
                     (lambda: client.execute([{"get": "k"}] * 1_001), "at most 1000 operations"),
                     (lambda: queue.configure(dead_letter="q"), "LIMIT: a queue is not its own")):
                 with self.subTest(text), self.assertRaisesRegex(RefusedError, text):
@@ -356,7 +364,7 @@ class WordsTest(unittest.TestCase):
                     self.assertNotIn("such", text)
         self.assertEqual(str(self.refusal(Status.LIMIT, b"of a newer_max")),
                          "LIMIT: of a newer_max")
-        self.assertEqual(str(self.refusal(Status.LIMIT, b"")), "LIMIT: over a limit")
+        self.assertEqual(str(self.refusal(Status.LIMIT, b"")), "LIMIT: the request exceeds a limit")
 
     def refusal(self, status: int, payload: bytes, operation: int | None = None) -> RefusedError:
         """What check_status makes of a status."""

@@ -22,16 +22,33 @@ class Terminal(CommandLineCase):
     """One command each."""
 
     def test_a_redirect_and_an_empty_queue_are_told(self):
-        going = f"mqclient: {self.follower.address} does not lead: going to {self.leader.address}\n"
+        going = (f"mqclient: {self.follower.address} is not the leader; redirecting to "
+                 f"{self.leader.address}\n")
         self.assertEqual(self.run_on_terminal("enqueue", "1"), (0, f"{going}1\n"))
         self.assertEqual(self.run_on_terminal("dequeue", "-q", "a b"),
-                         (3, f'{going}mqclient: nothing in queue "a b"\n'))
+                         (3, f'{going}mqclient: no ready messages in queue "a b"\n'))
         self.assertEqual(self.run_on_terminal("--json", "dequeue", "-q", "x"), (3, "[]\n"))
         self.assertEqual(self.run_words("dequeue", "-q", "x"), (3, "", ""))
 
+    def test_settings_have_units_on_a_terminal_only(self):
+        configure = ("configure", "-q", "q", "--ttl", "90m", "--max-messages", "0", "--max-bytes",
+                     "64M", "--dedup-window", "0")
+        piped = ["ttl\t5400", "max-messages\t0", "max-bytes\t67108864", "dedup-window\t0"]
+        shown = ["ttl 1h30m", "max-messages 0 (unlimited)", "max-bytes 64M",
+                 "dedup-window 0 (no deduplication)"]
+        self.assertEqual(self.run_words(*configure)[1].splitlines(), piped)
+        self.run_words("enqueue", "-q", "q", "x" * 2048)
+        described = self.run_words("describe", "-q", "q")[1].splitlines()
+        self.assertLessEqual({*piped, "ready-bytes\t2048", "backoff-max\t600"}, set(described))
+        for words, more in ((configure, []), (("configure", "-q", "q"), ["backoff-max 10m"]),
+                            (("describe", "-q", "q"), ["ready-bytes 2K", "delayed 0"])):
+            with self.subTest(words):
+                lines = self.run_on_terminal(*words)[1].splitlines()
+                self.assertLessEqual({*shown, *more}, {" ".join(line.split()) for line in lines})
+
     def test_control_characters_stay_text(self):
         _, text = self.run_on_terminal("dequeue", "-q", "\x1b[31m")
-        self.assertIn('nothing in queue "\\u001b[31m"', text)
+        self.assertIn('no ready messages in queue "\\u001b[31m"', text)
         self.assertEqual(self.run_on_terminal("execute", "a\x1b[31m\nb")[1].count("\n"), 1)
 
     def test_what_is_awaited_is_told_and_gone_before_the_result(self):
@@ -40,7 +57,7 @@ class Terminal(CommandLineCase):
 
         def note(line: WaitingLine, text: str) -> None:
             write(line, text)
-            if f"an answer from {self.leader.address}" in text:
+            if f"a reply from {self.leader.address}" in text:
                 shown.set()
 
         def answer(_: bytes) -> tuple[int, bytes]:
@@ -52,7 +69,7 @@ class Terminal(CommandLineCase):
               mock.patch.object(WaitingLine, "_write", note)):
             status, text = self.run_on_terminal("size")
             self.assertEqual(status, 0)
-            self.assertIn(f"still waiting for an answer from {self.leader.address}", text)
+            self.assertIn(f"still waiting for a reply from {self.leader.address}", text)
             self.assertTrue(text.endswith(" \r0\n"), "a line of blanks, and the result over it")
             shown.clear()
             status, text = self.run_on_terminal("--json", "--timeout", "0.2", "size")
@@ -74,7 +91,7 @@ class Terminal(CommandLineCase):
               mock.patch.object(progress, "_LOOK_S", 0.01)):
             status, text = self.run_on_terminal("--timeout", "0.5", "size")
         self.assertEqual(status, 4)
-        self.assertIn(f"still waiting for a leader ({self.follower.address} knows none), ", text)
+        self.assertIn(f"still waiting for a leader ({self.follower.address} has no leader), ", text)
 
 
 class AtThePrompt(CommandLineCase):

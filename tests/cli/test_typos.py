@@ -23,23 +23,23 @@ class SlipsTest(CommandLineCase):
         for words, *typed in (
                 ("type -q", "enqueue", "–q", "jobs", "x"),
                 ("type --delay", "enqueue", "—delay", "5", "x"),
-                ("came as 2 texts", "enqueue", "“hello", "world”"),
-                ("came as 3 texts", "enqueue", "a", "„so", "was", "hier“"),
+                ("split into 2 arguments", "enqueue", "“hello", "world”"),
+                ("split into 3 arguments", "enqueue", "a", "„so", "was", "hier“"),
                 ("quotes", "enqueue", "-q", "“jobs”", "x"),
-                ("Windows line ends", "enqueue", "-q", "jobs\r", "x"),
-                ("cannot be seen", "kv", "put", "k\u200b", "v"),
-                ("one word, 10s", "enqueue", "--delay", "10", "s", "x"),
-                ("may be 1 or 1000", "dequeue", "-n", "1.000"),
+                ("Windows line endings", "enqueue", "-q", "jobs\r", "x"),
+                ("an invisible character", "kv", "put", "k\u200b", "v"),
+                ("without a space, as 10s", "enqueue", "--delay", "10", "s", "x"),
+                ("either 1 or 1000", "dequeue", "-n", "1.000"),
                 ("10s, 5m, 1h30m or 250ms", "dequeue", "--wait", "10x"),
                 ("64M or 1.5G", "configure", "-q", "q", "--max-bytes", "64X"),
-                ("no https", "-s", "https://127.0.0.1:5001", "size"),
+                ("do not support https", "-s", "https://127.0.0.1:5001", "size"),
                 ("--local 127.0.0.1:5001", "backup", "127.0.0.1:5001"),
                 ("-q jobs", "dequeue", "jobs"),
                 ("-n 5", "dequeue", "5"),
-                ("messages stand together", "enqueue", "a", "-q", "jobs", "b"),
-                ("- reads", "enqueue", "-q", "jobs"),
+                ("before or after the messages", "enqueue", "a", "-q", "jobs", "b"),
+                ("use - to read", "enqueue", "-q", "jobs"),
                 ("watch queue jobs", "watch", "jobs", "queue"),
-                ("two words", "kv", "put", "k=v"),
+                ("with a space, not =", "kv", "put", "k=v"),
                 ("commas", "-s", "a:1", "b:2", "size"),
                 ("not “", "execute", '[{“size”: "q"}]')):
             self.refuse(words, *typed)
@@ -64,9 +64,10 @@ class SlipsTest(CommandLineCase):
     def test_what_may_be_meant_is_done_and_said(self):
         for words, *typed in (
                 ("quotes", "enqueue", "“hello”"), ("carriage return", "enqueue", "hello\r"),
-                ("1.500 is 1.5 s", "enqueue", "--ttl", "1.500", "x"),
-                ("blanks around", "enqueue", "-q", " jobs", "x"),
-                ("blanks around", "execute", '[{"enqueue": " jobs", "messages": ["x"]}]')):
+                ("1.500 is read as 1.5 s", "enqueue", "--ttl", "1.500", "x"),
+                ("leading or trailing spaces", "enqueue", "-q", " jobs", "x"),
+                ("leading or trailing spaces", "execute",
+                 '[{"enqueue": " jobs", "messages": ["x"]}]')):
             with self.subTest(typed):
                 status, out, err = self.run_words(*typed)
                 self.assertEqual((status, bool(out), len(err.splitlines())), (0, True, 1))
@@ -92,7 +93,7 @@ class SlipsTest(CommandLineCase):
         given = [{"put": "k", "value": "v", "ttl": "soon"}]
         status, _, err = self.run_words("execute", "-", given=json.dumps(given).encode())
         self.assertEqual(status, 2)
-        self.assertIn("operation 1: ttl: 'soon' is not a time: write 10s", err)
+        self.assertIn("operation 1: ttl: 'soon' is not a duration: use a form such as 10s", err)
 
     def test_a_token_with_blanks(self):
         self.run_words("enqueue", "a")
@@ -101,10 +102,10 @@ class SlipsTest(CommandLineCase):
                        token.upper()):
             status, _, err = self.run_words("enqueue", "--resume", pasted, "a")
             self.assertEqual(status, 2)
-            self.assertIn("none of the 1 requests", err)
+            self.assertIn("the token does not match these messages", err)
         status, _, err = self.run_words("enqueue", "--resume", token[:34], token[34:], "a", "b")
         self.assertEqual(status, 2)
-        self.assertIn("none of the 1 requests", err)
+        self.assertIn("the token does not match these messages", err)
 
     def test_at_the_prompt(self):
         out, err = self.run_in_process("enqueue –q jobs x", "enqueue “hello world”",

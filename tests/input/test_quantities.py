@@ -33,14 +33,16 @@ class TimesTest(unittest.TestCase):
 
     def test_a_number_that_may_be_two(self):
         for text in ("1.500s", "1,500", "12.000m", "1.000"):
-            with self.subTest(text), self.assertRaisesRegex(MalformedError, "write one of these"):
+            with self.subTest(text), self.assertRaisesRegex(MalformedError, "is ambiguous"):
                 read_time(text)
-        with self.assertRaisesRegex(MalformedError, "'1.500' may be 1.5 or 1500"):
+        with self.assertRaisesRegex(MalformedError,
+                                    "'1.500' is ambiguous: write either 1.5 or 1500"):
             read_time("1.500")
         said: list[str] = []
         self.assertEqual((read_time("1.500", said.append), read_time("0.500", said.append)),
                          (1.5, 0.5))
-        self.assertEqual(said, ["1.500 is 1.5 s: without the point it is a thousand times as long"])
+        self.assertEqual(said,
+                         ["1.500 is read as 1.5 s; if the point is a thousands separator, omit it"])
 
 
 class SizesTest(unittest.TestCase):
@@ -57,7 +59,7 @@ class SizesTest(unittest.TestCase):
         for text in ("", "M", "64X", "-1", "1.5", "64M64", "1e9", "0x10"):
             with self.subTest(text), self.assertRaisesRegex(MalformedError, "64M or 1.5G"):
                 read_size(text)
-        with self.assertRaisesRegex(MalformedError, "may be 1.5 or 1500"):
+        with self.assertRaisesRegex(MalformedError, "either 1.5 or 1500"):
             read_size("1.500M")
 
     def test_whole_numbers(self):
@@ -66,7 +68,7 @@ class SizesTest(unittest.TestCase):
             self.assertEqual(read_whole(text), number, text)
         for text in ("", "-1", "1.5", "x", "1,00,000", "1,000,0000", "٣"):
             self.assertIsNone(read_whole(text), text)
-        with self.assertRaisesRegex(MalformedError, "may be 1 or 1000"):
+        with self.assertRaisesRegex(MalformedError, "either 1 or 1000"):
             read_whole("1.000")
 
 

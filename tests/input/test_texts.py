@@ -32,7 +32,7 @@ class LinesTest(unittest.TestCase):
                     found, said = self.clean(data, size)
                     self.assertEqual(found.decode(), text)
                     self.assertEqual(len(said), encoding != "utf-8" or windows)
-                    self.assertEqual("Windows line ends" in "".join(said), windows)
+                    self.assertEqual("Windows line endings" in "".join(said), windows)
 
     def test_the_first_line_decides(self):
         self.assertEqual(self.clean(b"a\nb\r\nc\r\n"), (b"a\nb\r\nc\r\n", []))
@@ -43,7 +43,8 @@ class LinesTest(unittest.TestCase):
             data = "a\nb\nwörld\nwörld\n".encode("latin-1")
             found, said = self.clean(data, size)
             self.assertEqual((found, len(said)), (data, 1))
-            self.assertIn(r"\xf6rld' is no UTF-8" if size > 4 else "is no UTF-8", said[0])
+            self.assertIn(r"\xf6rld' is not valid UTF-8" if size > 4 else "is not valid UTF-8",
+                          said[0])
         data = "ab\ncd\n".encode("utf-16-le")
         found, said = self.clean(data)
         self.assertEqual((found, len(said)), (data, 1))
@@ -56,7 +57,7 @@ class LinesTest(unittest.TestCase):
         self.assertEqual(self.clean(b""), (b"", []))
 
     def test_an_encoding_that_breaks_off(self):
-        with self.assertRaisesRegex(MalformedError, "behind line 2"):
+        with self.assertRaisesRegex(MalformedError, "after line 2"):
             self.clean("a\nb\n".encode("utf-16") + b"c\n\n", 10)
 
 
@@ -69,16 +70,17 @@ class JsonTest(unittest.TestCase):
             self.assertEqual(read_json('["wörld"]\r\n'.encode(encoding), said.append), ["wörld"])
             self.assertEqual(said, [])
         self.assertEqual(read_json('[1,\n"ö"]'.encode("latin-1"), said.append), [1, "\udcf6"])
-        self.assertIn(r"""'"\xf6"]' is no UTF-8""", said[0])
+        self.assertIn(r"""'"\xf6"]' is not valid UTF-8""", said[0])
         with self.assertRaisesRegex(MalformedError, "save it as UTF-8"):
             read_json(b"\xff\xfe[\x00\x00\xd8]\x00", said.append)
 
     def test_reasons(self):
-        for text, words in (('{“a”: 1}', "not “"), ("{'a': 1}", "not '"), ("[1,]", "no comma"),
-                            ('{"a": 1,\n}', "no comma"), ("[1] // one", "one list"),
-                            ("{} {}", "one list"), ("[// x\n1]", "no comments"),
-                            ('["C:\\data"]', r"backslash is written \\\\"), ("[True]", "true"),
-                            ("[1", "Expecting"), ("[" * 100_000, "not JSON")):
+        for text, words in (('{“a”: 1}', "not “"), ("{'a': 1}", "not '"), ("[1,]",
+                                                                           "remove the comma"),
+                            ('{"a": 1,\n}', "remove the comma"), ("[1] // one", "one list"),
+                            ("{} {}", "one list"), ("[// x\n1]", "not allow comments"),
+                            ('["C:\\data"]', r"write a backslash as \\\\"), ("[True]", "true"),
+                            ("[1", "Expecting"), ("[" * 100_000, "invalid JSON")):
             with self.subTest(text[:9]), self.assertRaisesRegex(MalformedError, words):
                 read_json(text.encode(), self.fail)
 

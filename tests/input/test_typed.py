@@ -23,10 +23,11 @@ class AddressesTest(unittest.TestCase):
         self.assertEqual(read_address("'[::1]:5001'"), "[::1]:5001")
 
     def test_what_is_more_than_an_address(self):
-        for text, words in (("https://h:1", "no https.*write h:1"), ("http://h:1/v2", "write h:1"),
+        for text, words in (("https://h:1", "not support https.*write h:1"), ("http://h:1/v2",
+                                                                              "write h:1"),
                             ("http://me:secret@h:1/", "write h:1$"), ("http://h", "host:port"),
                             ("", "host:port"), ("5001", "host:port"),
-                            ("a:1,b:2", "several addresses, where one is needed")):
+                            ("a:1,b:2", "expected one address, got 'a:1,b:2'")):
             with self.subTest(text), self.assertRaisesRegex(MalformedError, words):
                 read_address(text)
 
@@ -51,7 +52,8 @@ class PathsTest(unittest.TestCase):
             self.assertEqual(read_path("~/x"), "~/x", "an earlier version made it")
             self.assertEqual(read_path("a~/x"), "a~/x")
             for text in ("$HOME/x", "${HOME}/x", "%APPDATA%/x"):
-                with self.subTest(text), self.assertRaisesRegex(MalformedError, "write the path"):
+                with self.subTest(text), self.assertRaisesRegex(MalformedError,
+                                                                "write the actual path"):
                     read_path(text)
 
 
@@ -91,7 +93,7 @@ class WordsTest(unittest.TestCase):
             self.assertEqual(self.meant(*words), words)
 
     def test_where_texts_are_taken(self):
-        with self.assertRaisesRegex(MalformedError, "–q begins with a long dash.*type -q"):
+        with self.assertRaisesRegex(MalformedError, "–q starts with a long dash.*type -q"):
             self.meant("send", "–q", "jobs", "x", takes_text=True)
         for words in (["send", "–hello", "—", "– q"], ["send", "--wait", "10", "s"]):
             self.assertEqual(self.meant(*words, takes_text=True), words)

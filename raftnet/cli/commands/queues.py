@@ -17,13 +17,15 @@ from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError
 from raftnet.report.jsonforms import (default_dead_letter, description_object, inspected_object,
                                       lease_object, listed_object, reason_name, settings_object)
-from raftnet.report.textrows import description_rows, setting_rows
+from raftnet.report.textrows import Row, description_rows, setting_rows
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Event, Inspected
 
 COMMANDS = Commands()
 # The options of `configure`, by the names that Queue.configure has for them.
 SETTING_OPTIONS = {name: name.replace("_", "-") for name in NAMES}
+_ZERO_MEANS = {"delivery-limit": "unlimited", "ttl": "never expire", "max-messages": "unlimited",
+               "max-bytes": "unlimited", "dedup-window": "no deduplication"}
 # A command that changes or removes a whole queue has no default queue.
 _QUEUE_NEEDED = argument("-q", "--queue", metavar="QUEUE", type=kinds.queue, required=True,
                          help="queue name")
@@ -35,6 +37,13 @@ _LOCAL_WITH_TIME = local_option(
 def _shown_count(noun: str, default: int) -> Argument:
     return argument("-n", dest="count", metavar="COUNT", type=kinds.shown_count, default=default,
                     help=f"maximum number of {noun} (default: {default})")
+
+
+def _print_rows(rows: list[Row], output: Output) -> None:
+    """Print counts and settings; on a terminal, explain each setting that is 0."""
+    explained = _ZERO_MEANS if output.for_people else {}
+    output.rows([(name, f"0 ({explained[name]})" if name in explained and value in ("0", "0s")
+                  else value) for name, value in rows])
 
 
 @COMMANDS.add(
@@ -84,7 +93,7 @@ def describe(client: Client, arguments: argparse.Namespace, output: Output) -> i
     if output.as_json:
         output.document(description_object(arguments.queue, found))
         return DONE
-    output.rows(description_rows(arguments.queue, found, readable=output.for_people))
+    _print_rows(description_rows(arguments.queue, found, readable=output.for_people), output)
     return DONE
 
 
@@ -202,7 +211,7 @@ def configure(client: Client, arguments: argparse.Namespace, output: Output) -> 
     if output.as_json:
         output.document(settings_object(found, arguments.queue))
     else:
-        output.rows(setting_rows(found, arguments.queue, readable=output.for_people))
+        _print_rows(setting_rows(found, arguments.queue, readable=output.for_people), output)
     return DONE
 
 

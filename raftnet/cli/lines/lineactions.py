@@ -285,12 +285,9 @@ class _Lines:
         """What became of the lines."""
         known, refused = self._known, self._refused
         last = max(known, self._read, place.line + place.count - 1)
-        if refused and self._begin == 1:
-            text = (f"of the first {known} lines, {known - refused} were enqueued and {refused} "
-                    "refused")
-        elif refused:
-            text = (f"of lines {self._begin} to {known}, {known + 1 - self._begin - refused} were "
-                    f"enqueued and {refused} refused")
+        if refused:
+            lines = f"lines {self._begin} to {known}" if known > self._begin else f"line {known}"
+            text = f"{lines}: {known + 1 - self._begin - refused} enqueued, {refused} refused"
         elif known >= self._begin:
             text = f"{_lines(self._begin, known)} enqueued"
         else:
@@ -298,7 +295,7 @@ class _Lines:
         if last == known or self._nobody_knows:
             return text or f"no {'' if self._begin == 1 else 'further '}lines were enqueued"
         rest = f"{_lines(known + 1, last)} {'possibly' if place.session else 'not'} enqueued"
-        return f"{text}, {rest}" if text else rest
+        return f"{text}; {rest}" if text else rest
 
     def _tell_all(self) -> None:
         """The ids, and the refusals behind them."""
