@@ -119,8 +119,10 @@ def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> i
 
 
 def _forbidden_text(client: Client, command: str, error: RefusedError) -> str:
-    """Return the refusal with the command's name, because a node knows only frames."""
-    text = str(error).replace("FORBIDDEN: ", f"FORBIDDEN: cannot run `{command}`: ", 1)
+    """Return the refusal with the command's name, unless the node has named it already."""
+    text = str(error)
+    if f"`{command}`" not in text:
+        text = text.replace("FORBIDDEN: ", f"FORBIDDEN: cannot run `{command}`: ", 1)
     if error.status != Status.FORBIDDEN:
         return text
     role, _, prefix = client.rights()       # the status alone names neither

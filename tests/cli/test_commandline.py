@@ -145,7 +145,7 @@ class CommandLineTest(CommandLineCase):
     def test_members(self):
         status, out, _ = self.run_words("members")
         self.assertEqual((status, len(out.splitlines())), (0, 4))
-        self.assertEqual(out.splitlines()[-1], "2 of 2 must acknowledge (majority)")
+        self.assertEqual(out.splitlines()[-1], "quorum: 2 of 2 voters (majority)")
         found = json.loads(self.run_words("--json", "members")[1])
         self.assertEqual([member["address"] for member in found],
                          [self.leader.address, self.follower.address])
@@ -182,7 +182,7 @@ class CommandLineTest(CommandLineCase):
             self.cluster.leader = ""
             status, _, err = self.run_words("--timeout", "0.1", "backup", path + "2")
             self.assertEqual((status, os.listdir(folder)), (4, ["saved"]))
-            self.assertIn("no backup was made", err)
+            self.assertIn("no backup was written", err)
             self.assertIn("--local", err)
             self.assertEqual(self.run_words("backup", "-")[0], 2)
 
