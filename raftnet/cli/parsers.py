@@ -4,9 +4,10 @@ import argparse
 import functools
 
 from raftnet import CLIENT_COMMAND, CLIENT_NAME, IS_CHECKOUT, VERSION
-from raftnet.cli import arguments as kinds, helpformat
+from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import catalog
 from raftnet.cli.commands.helptopics import INSTALLED_PROGRAMS
+from raftnet.cli.display import helpformat
 from raftnet.cli.editing import completion, typos
 from raftnet.cli.exitstatus import WRONG_ARGUMENTS
 from raftnet.cli.nextcommand import PROGRAM
