@@ -66,8 +66,8 @@ class Command(unittest.TestCase):
             place = f"{HOST}:{sock.getsockname()[1]}"
             process = self.start("--listen", place)
             out, line = process.communicate(timeout=LIMIT_S)
-            self.assertEqual(line, f"dashboard.py: something listens at {place} already: stop it, "
-                             "or choose another port with --listen\n")
+            self.assertEqual(line, f"dashboard.py: {place} is already in use: stop the process "
+                             "that listens there, or choose another port with --listen\n")
             self.assertEqual(out, "")
             self.assertEqual(process.returncode, 1)
 
@@ -93,11 +93,11 @@ class Command(unittest.TestCase):
     def test_arguments(self):
         """None of these listens anywhere."""
         for words, said in (
-                (["--listen", "0.0.0.0:0"], "add --insecure if you trust everybody"),
+                (["--listen", "0.0.0.0:0"], "add --insecure if you trust everyone"),
                 (["--listen", "queue.example.com:0"], "add --insecure"),
                 (["--listen", "127.0.0.1"], "host:port"), (["--listen", "127.0.0.1:x"], "port"),
                 (["--lisen", "0"], "did you mean --listen?"),
-                (["-s", "https://10.0.0.1:5001"], "no encryption"),
+                (["-s", "https://10.0.0.1:5001"], "would not enable encryption"),
                 (["--listen", "0.0.0.0:0", "--https", "folder"], "add --insecure"),
                 (["--s", "a"], "argument -s/--servers"), (["--se", "a"], "argument -s/--servers"),
                 (["--sec", "/missing"], "cannot read the secret file"),

@@ -19,7 +19,7 @@ class Guards(unittest.TestCase):
             guard.check(Request(method, "/", "", names))
         except Problem as problem:
             self.assertEqual(problem.status, 403)
-            self.assertRegex(str(problem), "ask for|--allowed-host|open it|follow")
+            self.assertRegex(str(problem), "--allowed-host|load the page from|follow a link")
             return False
         return True
 

@@ -127,7 +127,7 @@ class Layer(unittest.IsolatedAsyncioTestCase):
         await self.serve()
         status, _, body = await self.served.ask(GET)
         self.assertEqual(status, 400)
-        self.assertIn(b"write https:// instead of http://", body)
+        self.assertIn(b"use https:// instead of http://", body)
 
     async def test_an_old_client_gets_an_alert(self):
         await self.serve()
@@ -249,10 +249,10 @@ class Files(unittest.TestCase):
                 self.load()
 
     def test_nothing_is_left_if_no_pair_can_be_made(self):
-        with self.assertRaisesRegex(RaftnetError, "cannot be put into a certificate"):
+        with self.assertRaisesRegex(RaftnetError, "cannot be used in a certificate"):
             self.load(HOST, "a\n[req]")
         with (mock.patch.dict(os.environ, PATH=str(self.folder)),
-              self.assertRaisesRegex(RaftnetError, "install the package openssl")):
+              self.assertRaisesRegex(RaftnetError, "`openssl`: install it")):
             self.load()
         self.assertEqual(list(self.folder.iterdir()), [])
 

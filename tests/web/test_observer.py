@@ -97,7 +97,7 @@ class ObserverTest(ApiCase):
             node = (await self.observer.look()).status["nodes"][2]
         self.assertEqual((node["reachable"], node["numbers"], node["answered"]),
                          (False, {}, answered))
-        self.assertIn("no answer within 0.05 s", node["error"])
+        self.assertIn("no reply within 0.05 s", node["error"])
 
     async def test_health(self) -> None:
         answer = await self.get("/healthz")
@@ -114,7 +114,7 @@ class ObserverTest(ApiCase):
         with mock.patch.object(observer, "_HEALTH_S", 0.05):
             answer = await self.get("/healthz")
         self.assertEqual((answer.status, answer.body.count(b"\n")), (503, 1))
-        self.assertIn(b"no answer yet", answer.body)
+        self.assertIn(b"no reply yet", answer.body)
 
     async def test_a_scrape_without_nodes(self) -> None:
         for node in self.cluster.nodes:

@@ -262,7 +262,7 @@ class KeyTest(OnceCase):
             self.assertEqual(once.read_key(text), key)
         for text in ("", '""', '"', "a b", '"a" "b"', "a, b", '"a", "b"', '"a', "\xe4", '"\t"',
                      "x" * 256, f'"{"x" * 256}"', r'"\a"'):
-            with self.subTest(text=text), self.assertRaisesRegex(Problem, "Idempotency-Key: 1 to"):
+            with self.subTest(text=text), self.assertRaisesRegex(Problem, "single key of 1 to"):
                 once.read_key(text)
 
     def test_the_session_is_the_same_in_every_version(self) -> None:
@@ -279,7 +279,7 @@ class KeyTest(OnceCase):
         await self.put("a")
         answer = await self.web.ask("DELETE", "/queues/default/messages", "1")
         self.assertEqual(answer.status, 400)
-        self.assertIn("leave out the key", _problem(answer)["detail"])
+        self.assertIn("omit the key", _problem(answer)["detail"])
         self.assertEqual(self.left(), ["a"])
         self.assertEqual((await self.web.ask("POST", "/twice/default", "1")).status, 500)
 

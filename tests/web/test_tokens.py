@@ -190,7 +190,7 @@ class Routes(unittest.TestCase):
         self.assertEqual(curl("/queues/curl/take", "-u", f"me:{token}", "-X", "POST"), "hello")
         wait_until(lambda: not WEB.root.queue("curl").describe().leased, LIMIT_S, "the ack")
         self.assertEqual(WEB.root.queue("curl").size().messages, 0)
-        self.assertIn("a token is needed", curl("/status"))
+        self.assertIn("a token is required", curl("/status"))
 
     def streams(self, token):
         found = [WEB.send(token, "GET", path).getresponse()
@@ -264,7 +264,7 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
         (await found.check(tokens[2])).requests.add(None)
         self.assertEqual((busy.is_valid, idle.is_valid), (True, False))
         await self.until(lambda: idle.service.client._cancelled is None)
-        await self.assert_unavailable(found, tokens[1], "2 other tokens")
+        await self.assert_unavailable(found, tokens[1], "limit of 2 tokens")
 
     async def test_unknown_tokens_do_not_hold_up_known_ones(self):
         found = await self.callers(WEB.cluster.endpoint)
@@ -304,12 +304,12 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
 
     async def test_an_unreachable_cluster_or_a_wrong_pin_is_not_the_callers_fault(self):
         found = await self.callers(WEB.cluster.endpoint.at([f"127.0.0.1:{free_ports(1)[0]}"]))
-        await self.assert_unavailable(found, WEB.tokens[0], "no node can check")
+        await self.assert_unavailable(found, WEB.tokens[0], "no node is reachable")
         with self.assertLogs("raftnet.web.callers"):
             found = await self.callers(dataclasses.replace(
                 WEB.cluster.endpoint, credentials=(secret("new").credential(),)))
-            await self.assert_unavailable(found, WEB.tokens[0], "do not have the secret")
-            await self.until(lambda: "another secret" in found.own_fault)
+            await self.assert_unavailable(found, WEB.tokens[0], "do not use the same secret")
+            await self.until(lambda: "a different secret" in found.own_fault)
 
     async def test_with_two_secrets_tokens_of_either_work_until_the_old_one_goes(self):
         new, old = secret_file("new"), secret_file()

@@ -89,7 +89,7 @@ def _priority(text: str) -> int:
 
 def short(text: str) -> bytes:
     """Encode a text of at most 255 bytes."""
-    return short_text(text, "the value")
+    return short_text(text, "too long")
 
 
 SHORT: dict[str, Any] = {"type": "string", "maxLength": _TEXT_MAX}

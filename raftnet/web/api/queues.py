@@ -64,8 +64,8 @@ async def configure_queue(call: Call) -> Response:
     try:
         document = await read_document(call)
     except MalformedError as error:         # perhaps from `curl -T FILE`, which sends a PUT
-        raise MalformedError(f"{error}; PUT changes the queue's settings; to enqueue a message, "
-                             "use POST") from error
+        raise MalformedError(f"{error} (PUT changes the queue's settings; to enqueue a message, "
+                             "use POST)") from error
     settings = _settings(document)
     await _unescape_dead_letter(call, settings)
     check_another(call, settings.get("dead_letter"))

@@ -165,7 +165,7 @@ METRICS = (
     _queue("delivered_total", COUNTER, "delivered",
            "Messages dequeued or leased, including redeliveries."),
     _queue("acknowledged_total", COUNTER, "acknowledged",
-           "Messages acknowledged by consumers."),
+           "Messages acknowledged or dequeued."),
     _queue("returned_total", COUNTER, _by_reason("returned", "nack", "lease_expired"),
            "Leased messages that were nacked or whose lease expired."),
     _queue("dead_lettered_total", COUNTER,

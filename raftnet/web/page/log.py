@@ -9,7 +9,7 @@ from collections import Counter
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.errors import RaftnetError
-from raftnet.raft.entry import Entry, EntryKind
+from raftnet.raft.entry import Entry
 from raftnet.report.entries import entry_commands
 from raftnet.report.jsonforms import Object
 from raftnet.web.http.messages import Problem
@@ -78,7 +78,7 @@ def _compare(logs: Logs, first: int, end: int, find: str) -> list[Object]:
             continue
         (usual, _), *others = Counter(entry.data for entry in entries.values()).most_common()
         entry = next(entry for entry in entries.values() if entry.data == usual)
-        lines = _lines(entry)
+        lines = entry_commands(entry, readable=True)
         if find and not any(find.casefold() in line.casefold() for line in lines):
             continue
         found.append({
@@ -92,14 +92,8 @@ def _other(data: bytes, entries: dict[str, Entry]) -> Object:
     """Describe an entry that some nodes have instead of the most common one."""
     nodes = sorted(address for address, entry in entries.items() if entry.data == data)
     entry = entries[nodes[0]]
-    return {"nodes": nodes, "term": entry.term, "lines": _some(_lines(entry))}
-
-
-def _lines(entry: Entry) -> list[str]:
-    """Describe the entry's commands for people, one per line."""
-    if entry.kind == EntryKind.EMPTY:
-        return [f"new leader starts term {entry.term}"]
-    return entry_commands(entry, readable=True)
+    return {"nodes": nodes, "term": entry.term,
+            "lines": _some(entry_commands(entry, readable=True))}
 
 
 def _some(lines: list[str]) -> list[str]:

@@ -3,7 +3,7 @@ names, numbers and short texts; each view requests any further data itself."""
 
 from raftnet.client.values.advice import NEW_ADDRESS, new_node_command
 from raftnet.report.clusterview import Finding
-from raftnet.report.findings import may_fail
+from raftnet.report.findings import reachable_text
 from raftnet.report.jsonforms import Object
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.page.events import Events
@@ -37,8 +37,7 @@ def _finding(report: ClusterReport, finding: Finding) -> Object:
     view = report.view
     if finding.kind == "all_well" and view.leader is not None:
         text = f"{view.leader.address} is the leader" + (
-            f". The cluster has {len(view.voters)} voters; {may_fail(view)}."
-            if len(view.voters) > 1 else " and the only voter.")
+            f". {reachable_text(view)}." if len(view.voters) > 1 else " and the only voter.")
         found["steps"] = [(text, None)]
     return found
 

@@ -71,7 +71,7 @@ class AcksTest(ApiCase):
         with self.assertLogs("raftnet") as logged:
             acks.add(taken)
             await acks.settled(LIMIT_S)
-        self.assertIn("may come again", logged.output[0])
+        self.assertIn("may be redelivered", logged.output[0])
 
     async def test_who_looks_at_queues_does_not_wait_for_it_long(self) -> None:
         await self.post("/queues/jobs", "a")

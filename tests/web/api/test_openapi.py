@@ -58,7 +58,7 @@ class DocumentTest(unittest.TestCase):
         self.assertEqual(manual.tables(routes).splitlines()[2:], [
             "| `GET /a/KEY` | does | `wait`, `If-Match` | 200 x |",
             "| `PUT /a/KEY` | does | `wait`, `If-Match` | 200 x |", "",
-            "| parameter | of | meaning |", "|---|---|---|",
+            "| parameter | routes | meaning |", "|---|---|---|",
             "| `wait` | `GET /a/KEY`, `PUT /a/KEY` | so long |"])
 
 

@@ -55,7 +55,7 @@ class ProblemsTest(unittest.TestCase):
 
     def test_the_others(self) -> None:
         for error, status, word in (
-                (NoAnswerError("no answer", True), 503, "try again"),
+                (NoAnswerError("no answer", True), 503, "retry later"),
                 (NoAnswerError("no answer", False), 504, "Idempotency-Key"),
                 (MalformedError("x"), 400, "x"), (RaftnetError("x"), 500, "x")):
             problem = problem_of(error)

@@ -110,7 +110,7 @@ class MessagesTest(ApiCase):
         self.node.script += [Refuse(ErrorCode.SESSION_LIMIT)]
         answer = await self.post("/queues/jobs?lines", "a\nb\n")
         self.assertEqual((answer.status, answer.json["ids"]), (503, []))
-        self.assertIn("0 lines are enqueued", answer.detail)
+        self.assertIn("0 lines were enqueued", answer.detail)
 
     async def test_a_slow_client_keeps_what_it_takes(self) -> None:
         await self.post("/queues/jobs", "a")
@@ -195,7 +195,7 @@ class ErrorsTest(ApiCase):
             self.node.script.append(SILENT_AFTER)
             answer = await self.post(f"/queues/jobs/{how}")
             self.assertEqual((answer.status, answer.headers["Retry-After"]), (503, "1"))
-            self.assertIn("comes back by itself", answer.detail)
+            self.assertIn("is redelivered when the lease expires", answer.detail)
 
     async def test_the_leader_is_lost_in_the_middle_of_a_list(self) -> None:
         async def pieces() -> AsyncGenerator[bytes, None]:

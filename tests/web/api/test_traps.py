@@ -22,13 +22,13 @@ class TrapsTest(ApiCase):
 
     async def test_bodies(self) -> None:
         await self.refused(400, "POST /queues/jobs/take", "POST", "/queues/jobs")
-        await self.refused(400, "the value is missing", "PUT", "/kv/k")
-        await self.refused(400, "it is empty", "PUT", "/queues/jobs")
-        await self.refused(400, "stands behind a question mark", "POST", "/queues/jobs/take",
+        await self.refused(400, "send the value", "PUT", "/kv/k")
+        await self.refused(400, "input is empty", "PUT", "/queues/jobs")
+        await self.refused(400, "parameters in the query string", "POST", "/queues/jobs/take",
                            "wait=10", content_type=FORM)
         await self.refused(400, "--data-binary", "POST", "/queues/jobs?lines", "abc",
                            content_type=FORM)
-        await self.refused(400, "the messages are missing", "POST", "/queues/jobs?lines")
+        await self.refused(400, "one message per line", "POST", "/queues/jobs?lines")
         self.assertEqual((await self.post("/queues/jobs", "", content_type=FORM)).status, 201)
         self.assertEqual((await self.post("/queues/jobs", "a=b%20c", content_type=FORM)).status,
                          201)
@@ -58,10 +58,11 @@ class TrapsTest(ApiCase):
                 ("POST", "/queues/", "a name is missing"),
                 ("POST", "/queues/jobs/", "did you mean /queues/jobs?"),
                 ("GET", "/kv", "did you mean /kv/?"), ("GET", "/queue/jobs", "/queues/jobs?"),
-                ("POST", "/queues/jobs/taek", "/queues/jobs/take?"), ("GET", "/%2e%2e", "nothing"),
-                ("GET", "*", "nothing"), ("GET", "//", "nothing")):
+                ("POST", "/queues/jobs/taek", "/queues/jobs/take?"),
+                ("GET", "/%2e%2e", "unknown path"),
+                ("GET", "*", "unknown path"), ("GET", "//", "unknown path")):
             await self.refused(404, words, method, path)
-        await self.refused(405, "takes POST", "GET", "/queues/jobs/take")
+        await self.refused(405, "accepts POST", "GET", "/queues/jobs/take")
         await self.refused(405, "a name is missing", "PUT", "/kv/", "a")
         answer = await self.ask("TRACE", "/kv/k")
         self.assertEqual(answer.headers["Allow"], "DELETE, GET, HEAD, PUT")
@@ -72,14 +73,14 @@ class TrapsTest(ApiCase):
         self.assertEqual((await self.get("/queues/jobs?utm_source=x")).status, 200)
         for query, words in (
                 ("priority=8", "0 to 7"), ("priority=x", "0 to 7"), ("delay=soon", "10s, 5m"),
-                ("delay=31d", "at most 2592000 s"), ("delay=1&delay=2", "twice"),
+                ("delay=31d", "backoff is 30d"), ("delay=1&delay=2", "twice"),
                 ("lines=maybe", "true"), ("dedup=", "dedup=order-17"),
                 ("dedup=" + "x" * 256, "255")):
             await self.refused(400, words, "POST", f"/queues/jobs?{query}", "a")
         for target, words in (
-                ("/queues/jobs/take?wait=2h", "at most 3600 s"),
-                ("/queues/jobs/lease?seconds=0", "0.001 to 43200 s"),
-                ("/extend/1:1?seconds=43200.0001", "0.001 to 43200 s"),
+                ("/queues/jobs/take?wait=2h", "per request is 1h"),
+                ("/queues/jobs/lease?seconds=0", "between 1ms and 12h"),
+                ("/extend/1:1?seconds=43200.0001", "between 1ms and 12h"),
                 ("/queues/jobs/take?count=0", "1 to 10000"),
                 ("/queues/jobs/take?count=1.5", "whole number"), ("/ack/1", "ID:DELIVERY"),
                 ("/ack/x:y", "ID:DELIVERY"), ("/nack/1:1?delay=never", "10s, 5m")):
@@ -91,31 +92,33 @@ class TrapsTest(ApiCase):
 
     async def test_settings(self) -> None:
         for document, words in (
-                ("[]", "an object"), ("{}", "an object"), ('{"tll": 1}', "is not a setting"),
+                ("[]", "a JSON object"), ("{}", "a JSON object"), ('{"tll": 1}', "unknown setting"),
                 ('{"ttl": 1, "ttl": 2}', "twice"), ('{"ttl": 1, "ttl_ms": 2}', "twice"),
-                ('{"max_messages": -1}', "whole number"), ('{"overflow": "drop"}', "'refuse'"),
-                ('{"dead_letter": {}}', "is a text"), ('{"max_messages": 1,}', "no comma"),
-                ('{"ttl_ms": false}', "is not a setting"),
-                ("mail ada", "POST puts a message into it")):       # curl -T sends a PUT
+                ('{"max_messages": -1}', "non-negative integer"),
+                ('{"overflow": "drop"}', "'refuse'"),
+                ('{"dead_letter": {}}', "must be a string"),
+                ('{"max_messages": 1,}', "remove the comma"),
+                ('{"ttl_ms": false}', "number of milliseconds"),
+                ("mail ada", "to enqueue a message, use POST")):       # curl -T sends a PUT
             await self.refused(400, words, "PUT", "/queues/jobs", document)
 
     async def test_dead_letters_go_elsewhere(self) -> None:
-        await self.refused(422, "another queue", "PUT", "/queues/a", '{"dead_letter": "a"}')
-        await self.refused(422, "another queue", "POST", "/queues/a/redrive?to=a")
+        await self.refused(422, "a different queue", "PUT", "/queues/a", '{"dead_letter": "a"}')
+        await self.refused(422, "a different queue", "POST", "/queues/a/redrive?to=a")
 
     async def test_sizes(self) -> None:
         most = WireConfig().message_bytes_max
         for target in ("/queues/jobs", "/kv/k"):
             answer = await self.ask("POST" if "q" in target else "PUT", target, b"x" * (most + 1))
             self.assertEqual((answer.status, answer.json["limit"]), (413, "message_bytes_max"))
-        await self.refused(413, "line 2 has more", "POST", "/queues/jobs?lines",
+        await self.refused(413, "line 2 is longer", "POST", "/queues/jobs?lines",
                            b"a\n" + b"x" * (most + 1))
         await self.refused(400, "1 to 255 bytes", "POST", f"/queues/{'x' * 256}", "a")
         self.assertEqual((await self.post("/queues/jobs?lines", b"x" * most + b"\ny")).status, 201)
-        await self.refused(413, "at once", "POST", "/queues/jobs?lines", b"\n" * (most // 2 + 1),
-                           idempotency_key="x")
+        await self.refused(413, "request is too large", "POST", "/queues/jobs?lines",
+                           b"\n" * (most // 2 + 1), idempotency_key="x")
         receipts = ",".join(["1:1"] * (MachineConfig().receipts_per_command_max + 1))
-        await self.refused(400, "receipts at once", "POST", f"/ack/{receipts}")
+        await self.refused(400, "at most 10000 receipts", "POST", f"/ack/{receipts}")
 
 
 if __name__ == "__main__":

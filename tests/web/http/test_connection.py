@@ -130,7 +130,7 @@ class Exchanges(unittest.IsolatedAsyncioTestCase):
                 peer = await served.connect()
                 peer.writer.write(data)
                 peer.writer.write_eof()
-                self.assertIn(b"ends in its middle", await peer.rest())
+                self.assertIn(b"incomplete request", await peer.rest())
 
 
 class Faults(unittest.IsolatedAsyncioTestCase):

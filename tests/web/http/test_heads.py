@@ -63,12 +63,13 @@ class Heads(unittest.TestCase):
 
     def test_two_readers_could_differ(self):
         for lines, words in (
-                (b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n", "leave one out"),
+                (b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n", "send only one"),
                 (b"Content-Length: 1\r\nContent-Length: 1\r\n", "twice"),
                 (b"Host: b\r\n", "twice"),
-                (b"Content-Length: +1\r\n", "no number"),
-                (b"Content-Length: 1, 1\r\n", "no number"),
-                (b"Content-Length: \r\n", "no number"), (b"Content-Length: \xb2\r\n", "no number"),
+                (b"Content-Length: +1\r\n", "must be a number"),
+                (b"Content-Length: 1, 1\r\n", "must be a number"),
+                (b"Content-Length: \r\n", "must be a number"),
+                (b"Content-Length: \xb2\r\n", "must be a number"),
                 (b"Content-Length : 1\r\n", "colon"), (b" Content-Length: 1\r\n", "colon"),
                 (b"X: a\r\n folded\r\n", "colon"), (b"X\r\n", "colon"), (b": x\r\n", "colon"),
                 (b"X: a\rY: b\r\n", "CR LF"), (b"X: a\nY: b\r\n", "CR LF"),
@@ -83,11 +84,13 @@ class Heads(unittest.TestCase):
     def test_no_request_of_http(self):
         frame = b"\0\0\0\x0c" + bytes(12)
         for data, status, words in (
-                (b"\x16\x03\x01\x02", 400, "without encryption"), (frame, 400, "speaks HTTP"),
-                (b"hello world\r\n\r\n", 400, "speaks HTTP"), (b"SSH-2.0-x\r\n\r\n", 400, "HTTP"),
+                (b"\x16\x03\x01\x02", 400, "serves plain HTTP"),
+                (frame, 400, "not an HTTP request"),
+                (b"hello world\r\n\r\n", 400, "not an HTTP request"),
+                (b"SSH-2.0-x\r\n\r\n", 400, "HTTP"),
                 (b"GET /\r\n\r\n", 400, "first line"), (b"GET / HTTP\r\n\r\n", 400, "first line"),
                 (b"GET  / HTTP/1.1\r\n\r\n", 400, "first line"),
-                (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 505, "not HTTP/2.0")):
+                (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 505, "HTTP/2.0 is not supported")):
             self.assert_refused(data, status, words)
         for data in (b"G", b"GET", b"GET /", GET, b"PRI * HTTP/2.0\r\n"):
             self.assertIsNone(read_head(data, LIMITS))

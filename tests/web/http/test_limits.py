@@ -35,7 +35,7 @@ class Sizes(unittest.IsolatedAsyncioTestCase):
             await peer.writer.drain()
             answer = await peer.rest()
             self.assertIn(b" 413 ", answer)
-            self.assertIn(b"at most 1000 bytes", answer)
+            self.assertIn(b"for this request is 1000 bytes", answer)
             status, _, body = await served.ask(
                 b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3e8\r\n"
                 + bytes(1000) + b"\r\n1\r\n")
@@ -51,7 +51,7 @@ class Sizes(unittest.IsolatedAsyncioTestCase):
             self.assertEqual((await served.ask(POST % 10 + bytes(10)))[0], 200)
             status, headers, body = await served.ask(POST % 11 + bytes(11))
             self.assertEqual((status, headers["retry-after"]), (503, "1"))
-            self.assertIn(b"hold 90 bytes", body)
+            self.assertIn(b"90 bytes in use", body)
             self.assertEqual((await first.ask(b"x"))[0], 200)
             self.assertEqual((await served.ask(POST % 100 + bytes(100)))[0], 200)
 
@@ -68,7 +68,7 @@ class Sizes(unittest.IsolatedAsyncioTestCase):
             for peer in (busy, third):
                 peer.writer.write(GET % b"/")
             fourth = await served.connect()
-            self.assertIn(b"2 connections are open", await fourth.rest())
+            self.assertIn(b"all 2 connection slots are busy", await fourth.rest())
             fifth = await served.connect()                  # the fourth has not closed its side
             self.assertEqual(await fifth.rest(), b"")
             release.set()
@@ -81,8 +81,8 @@ class Times(unittest.IsolatedAsyncioTestCase):
     async def test_what_dribbles_in(self):
         limits = Limits(head_s=SOON_S, body_s=SOON_S, look_s=SOON_S / 4)
         async with serving(limits=limits) as served:
-            for data, words in ((b"GET / HTTP/1.1\r\n", b"rest of a head"),
-                                (POST % 2 + b"x", b"rest of a body")):
+            for data, words in ((b"GET / HTTP/1.1\r\n", b"rest of the headers"),
+                                (POST % 2 + b"x", b"rest of the body")):
                 peer = await served.connect()
                 peer.writer.write(data)
                 answer = await peer.rest()

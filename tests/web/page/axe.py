@@ -36,14 +36,14 @@ def main() -> int:
         page = browser.open()
         page.resize(1440, 900, calm=True)       # an animation would change the contrast
         page.go(whole.url)
-        page.sees("does not answer")
+        page.sees("is unreachable")
         page.run(f"{script}; 0")
         for view in _VIEWS:
             # The page's own listener runs first, so the previous view is gone afterwards.
             page.run("new Promise(done => { addEventListener('hashchange', () => done()); "
                      f"location.hash = '#/{view}'; }})")
             page.wait("document.querySelector('main h1')")
-            page.wait("!document.body.innerText.includes('Asking')")
+            page.wait("!document.body.innerText.includes('Loading')")
             for width in (390, 1440):
                 for scheme in ("light", "dark"):
                     page.resize(width, 900, scheme, calm=True)

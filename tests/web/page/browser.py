@@ -6,7 +6,7 @@ temporary folder, and is always reaped: use it as a context manager.
     with Browser() as browser:
         page = browser.open("http://127.0.0.1:8080/")
         page.wait("document.querySelector('h1')")
-        page.click("text=Send")
+        page.click("text=Enqueue")
 """
 
 import base64

@@ -73,28 +73,28 @@ class PageTest(unittest.TestCase):
         page.type("form input[name=queue]", "bills")
         page.press("Enter")
         page.type("textarea[name=message]", f"pay {MARKUP}")
-        page.click("text=Send")
-        page.sees("Sent: message")
+        page.click("text=Enqueue")
+        page.sees("Enqueued message")
         page.wait("document.querySelector('.figures .name, .figures dd').innerText === '1'")
         (message,) = client.queue("bills").lease(3_600)
         message.nack(reason=f"ValueError: {MARKUP}")
         page.sees(f"ValueError: {MARKUP}")
         page.sees(f"pay {MARKUP}")
         self.assertEqual(client.queue("bills").size().messages, 0)
-        page.click("text=Send back")
-        page.sees("was sent back")
-        page.sees("None. Messages that fail too often come here.")
+        page.click("text=Retry")
+        page.sees("back to its queue.")
+        page.sees("No dead letters. Messages that fail too often appear here.")
         self.assertEqual(client.queue("bills").peek()[0].text, f"pay {MARKUP}")
 
-        page.click("text=Remove all messages")
+        page.click("text=Purge messages")
         page.wait("document.querySelector('dialog[open] input')")
         self.assertTrue(page.run("document.querySelector('dialog button.danger').disabled"))
         page.type("dialog input", "bill")
         page.press("Enter")
         self.assertEqual(client.queue("bills").size().messages, 1)
         page.type("dialog input", "bills")
-        page.click("text=Remove them")
-        page.sees("The messages were removed.")
+        page.click("text=Purge")
+        page.sees("The queue was purged.")
         self.assertEqual(client.queue("bills").size().messages, 0)
 
     def test_odd_names(self):
@@ -104,7 +104,7 @@ class PageTest(unittest.TestCase):
             self.go("queues/" + quote(os.fsencode(name), ""))
             page.wait("document.querySelector('.figures dd')?.innerText === '1'")
             page.run("[...document.querySelectorAll('button')].find("
-                     "each => each.innerText === 'Remove all messages').click()")
+                     "each => each.innerText === 'Purge messages').click()")
             shown = page.wait("document.querySelector('dialog .exact')?.innerText")
             self.assertEqual(shown, page.run("document.querySelector('h1').textContent"))
             page.type("dialog input", shown)
@@ -112,14 +112,14 @@ class PageTest(unittest.TestCase):
             page.wait("document.querySelector('.figures dd')?.innerText === '0'")
             self.assertEqual(client.queue(name).size().messages, 0)
         self.go("queues/..")
-        page.sees('No browser can ask for the name ".."')
+        page.sees('Browsers cannot request the name ".."')
 
     def test_pressed_twice_it_is_sent_once(self):
         self.go("queues/twice")
         self.page.type("textarea[name=message]", "x")
         self.page.wait("document.querySelector('button.main:enabled')")
         self.page.run("for (const _ of '12') document.querySelector('button.main').click()")
-        self.page.sees("Sent: message")
+        self.page.sees("Enqueued message")
         self.assertEqual(self.whole.client.queue("twice").size().messages, 1)
 
     def test_what_comes_beside_it_leaves_a_field_alone(self):
@@ -192,7 +192,7 @@ class PageTest(unittest.TestCase):
         time.sleep(LOOKED_S)
         for page in pages:
             self.assertFalse(page.run("document.hidden"), "a hidden page asks nothing")
-            page.wait("!document.body.innerText.includes('Asking')")
+            page.wait("!document.body.innerText.includes('Loading')")
         after = client.leader_status()
         # Each new leader appends one entry.
         self.assertLessEqual(after.last_index - before.last_index, after.term - before.term)
@@ -212,11 +212,11 @@ class PageTest(unittest.TestCase):
         old.kill()
         began = time.monotonic()
         try:
-            page.wait(f"{HEADLINE} === '{old.address} does not answer.' && "
+            page.wait(f"{HEADLINE} === '{old.address} is unreachable.' && "
                       "document.querySelector('.tile.leads') && "
                       f"!document.querySelector('.tile.leads').innerText.includes('{old.address}')")
             took = time.monotonic() - began
-            page.sees(" leads in term ")
+            page.sees(" became leader in term ")
             page.wait("document.title.startsWith('(1) ')")
         finally:
             old.start()
@@ -225,16 +225,16 @@ class PageTest(unittest.TestCase):
         page.wait(f"{HEADLINE} === 'All is well.'")
         self.go("cluster")
         page.sees("without a leader")
-        page.sees(f"{old.address} is back, after ")
+        page.sees(f"{old.address} is back after ")
 
     def test_the_web_process_is_away(self):
         page, whole = self.page, self.whole
         self.go("queues/away")
         page.wait("document.querySelector('button.main:enabled')")
         whole.web.kill()
-        page.sees("Stale: as of")
-        page.sees("No news since")
-        page.sees("trying again")
+        page.sees("Stale since")
+        page.sees("No updates since")
+        page.sees("reconnecting")
         self.assertTrue(page.run("document.documentElement.classList.contains('stale')"))
         self.assertTrue(page.run("document.querySelector('button.main').disabled"))
         whole.start()
@@ -252,12 +252,12 @@ class MembersTest(unittest.TestCase):
         with Whole(3) as whole, Browser() as browser:
             page = browser.open(f"{whole.url}#/cluster")
             term = whole.client.leader_status().term
-            page.click("text=Let it lead")
-            page.sees("leads now.")
-            page.wait("[...document.body.innerText.matchAll(/leads in term (\\d+)/g)].some("
+            page.click("text=Make leader")
+            page.sees("is now the leader.")
+            page.wait("[...document.body.innerText.matchAll(/became leader in term (\\d+)/g)].some("
                       f"found => Number(found[1]) > {term})")
-            page.click("text=Make a snapshot")
-            page.sees("has made a snapshot.")
+            page.click("text=Take snapshot")
+            page.sees("has taken a snapshot.")
             (port,) = free_ports(1)
             new = f"127.0.0.1:{port}"
             whole.cluster.add(new, [new]).start().wait_ready()
@@ -312,8 +312,8 @@ class ReadOnlyTest(unittest.TestCase):
         with Whole(1, "--read-only") as whole, Browser() as browser:
             whole.client.queue("jobs").enqueue("x")
             page = browser.open(f"{whole.url}#/queues/jobs")
-            page.sees("Read only")
-            page.sees("First messages")
+            page.sees("This dashboard is read-only.")
+            page.sees("Next messages")
             self.assertEqual(page.run("document.querySelectorAll("
                                       "'.danger:enabled, .main:enabled, textarea:enabled').length"),
                              0)
@@ -343,7 +343,7 @@ class SecuredTest(unittest.TestCase):
 
     def send(self, text):
         self.page.type("textarea[name=message]", text)
-        self.page.click("text=Send")
+        self.page.click("text=Enqueue")
 
     def other_page(self, host):
         """Go to a page of another origin."""
@@ -360,7 +360,7 @@ class SecuredTest(unittest.TestCase):
         self.assertTrue(page.run("isSecureContext && !!window.SharedWorker"))
         self.assertFalse([each for each in page.requests if each.endswith("/stream")])
         self.send("from the page")
-        page.sees("Sent: message")
+        page.sees("Enqueued message")
         root.queue("jobs").enqueue("from a program")
         page.sees("from a program")
         root.kv_put("colour", "blue")
@@ -370,13 +370,14 @@ class SecuredTest(unittest.TestCase):
         self.assertEqual(page.errors, [])
         page.run("location.hash = '#/'")
         root.revoke_token("writer")
-        page.sees("Stale: as of")
+        page.sees("Stale since")
         page.sees("If your token was revoked or has expired, reload to log in.")
 
     def test_a_read_token_is_told_why_it_cannot_send(self):
         self.page.log_in(f"{self.web.url}/#/queues/empty", self.web.token("reader", "read"))
         self.send("x")
-        self.page.sees("Not done: your token has the role read: use one with the role write")
+        self.page.sees("Failed: your token has the read role, but this request "
+                       "needs the write role")
 
     def test_a_page_of_an_allowed_site_uses_a_token_of_its_own(self):
         self.other_page("localhost")

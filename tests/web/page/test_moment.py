@@ -69,15 +69,16 @@ class MomentTest(MomentCase):
         found = self.moment()
         first = found["findings"][0]
         self.assertEqual((first["level"], first["headline"]),
-                         ("now", f"{address(3)} does not answer."))
+                         ("now", f"{address(3)} is unreachable."))
         ((text, command),) = first["steps"]
-        self.assertIn("Start it the way it was started, with its data directory", text)
+        self.assertIn("Start the node with its original command and data directory", text)
         self.assertIsNone(command)
         node = found["nodes"][2]
         self.assertEqual((node["dead"], node["since"]), (True, self.now - 2))
         self.assertEqual(self.moment(5)["nodes"][2]["since"], self.now - 7, "that stays")
         self.assertEqual([event["text"] for event in self.events.all],
-                         [f"{address(1)} leads in term 3", f"{address(3)} fell silent"], "by time")
+                         [f"{address(1)} became leader in term 3",
+                          f"{address(3)} became unreachable"], "by time")
 
     def test_whatever_why_says_has_a_sentence(self):
         advice = "Do this: python3 mqclient.py add a:1; or that"
@@ -98,7 +99,7 @@ class EventsTest(MomentCase):
         self.look(led_ms=1_100)
         event = self.events.news(self.now)
         self.assertEqual(event["text"],
-                         f"{address(2)} leads in term 4, after 100 ms without a leader")
+                         f"{address(2)} became leader in term 4 after 100 ms without a leader")
         self.assertAlmostEqual(event["time"], self.now - 1.1, places=3)
         self.assertIsNone(self.events.news(self.now + 100))
         again = Events(self.rings)
@@ -117,8 +118,8 @@ class EventsTest(MomentCase):
         self.play.kill(1, 100)              # since the new one leads
         self.look(seconds=0.1)
         self.assertEqual([each["text"] for each in self.events.all[:2]],
-                         [f"{address(2)} leads in term 4, after 100 ms without a leader",
-                          f"{address(1)} fell silent"])
+                         [f"{address(2)} became leader in term 4 after 100 ms without a leader",
+                          f"{address(1)} became unreachable"])
 
     def test_all_die(self):
         self.look()
@@ -133,7 +134,7 @@ class EventsTest(MomentCase):
         for number in (1, 2, 3):
             self.play.kill(number, 0)
         ((text, command),) = self.moment()["findings"][0]["steps"]
-        self.assertIn("Start each node the way it was started", text)
+        self.assertIn("Start each node with its original command", text)
         self.assertIsNone(command)
 
     def texts(self) -> list[str]:
@@ -162,7 +163,9 @@ class EventsTest(MomentCase):
         self.assertEqual(self.moment()["nodes"][2]["since"], self.now - 1.5)
         self.play = Play()
         self.look()
-        self.assertEqual(self.texts(), ["h:3 fell silent", "h:3 is back, after 2 s"])
+        self.assertEqual(self.texts(), ["h:3 became unreachable", "h:3 is back after 2 s"])
+        self.assertEqual(self.rings.read_events()[1]["text"], "h:3 fell silent",
+                         "other releases look for this text in the file")
 
 
 class LogsTest(unittest.TestCase):
@@ -175,7 +178,7 @@ class LogsTest(unittest.TestCase):
         found = log._compare({"a:1": same, "b:1": same, "c:1": other, "d:1": behind}, 1, 4, "")
         self.assertEqual([(each["index"], each["term"], each["absent"]) for each in found],
                          [(3, 1, ["d:1"]), (2, 1, ["d:1"]), (1, 1, [])])
-        marked = {"nodes": ["c:1"], "term": 2, "lines": ["a leader begins term 2"]}
+        marked = {"nodes": ["c:1"], "term": 2, "lines": ["a new leader starts term 2"]}
         self.assertEqual([each["others"] for each in found], [[marked], [], []])
 
 

@@ -7,6 +7,7 @@ import unittest
 from html.parser import HTMLParser
 from urllib.parse import quote
 
+from raftnet.localcluster.processes import wait_until
 from raftnet.web.page import files
 from tests.support import forks
 from tests.web.page.whole import Whole
@@ -89,6 +90,20 @@ class QuestionsTest(unittest.TestCase):
         path = f"queues/{found['dead']['path']}/redrive?ids={dead['id']}"
         self.assertEqual(self.whole.ask(path, "POST"), (200, 1))
         self.assertEqual(self.get(f"page/queues/{ODD_PATH}")["dead"]["count"], 0)
+
+    def test_settings_and_commands_are_shown_as_people_type_them(self):
+        queue = self.whole.client.queue("tuned")
+        queue.configure(ttl="1h30m", max_bytes="64M", max_messages=5, backoff=0.25)
+        self.assertEqual(self.get("page/queues/tuned")["settings"], {
+            "dead-letter": "tuned.dead (default)", "delivery-limit": "20", "ttl": "1h30m",
+            "max-messages": "5", "max-bytes": "64M", "overflow": "refuse", "dedup-window": "5m",
+            "backoff": "250ms", "backoff-max": "10m", "expired": "dead-letter"})
+        queue.configure(ttl=3_600)
+        line = "configure tuned ttl 1h"
+        wait_until(lambda: any(line in entry["lines"] for entry in self.get("page/log")["entries"]),
+                   30, "the log view shows the command")
+        self.assertIn("configure tuned ttl_ms 3600000",
+                      [each["command"] for each in self.get("log")])
 
     def test_a_long_message(self):
         (number,) = self.whole.client.queue("long").enqueue_many(["é" * 5_000])

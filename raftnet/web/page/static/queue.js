@@ -330,7 +330,7 @@ export function open([path], redraw) {
       "details",
       {},
       h("summary", {}, "Settings"),
-      h("p", {class: "about"}, "For a limit or ttl, 0 means unlimited."),
+      h("p", {class: "about"}, "For ttl and the size and delivery limits, 0 means unlimited."),
       h(
         "dl",
         {class: "settings"},

@@ -266,7 +266,7 @@ export function open(_, redraw) {
         h(
           "label",
           {},
-          h("span", {}, "Open a queue by name (new or existing)"),
+          h("span", {}, "Open a new or existing queue"),
           h("input", {name: "queue", required: true, dir: "auto", autocomplete: "off"}),
         ),
         h("button", {}, "Open"),
