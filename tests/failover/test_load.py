@@ -55,10 +55,10 @@ class TestTimeline(unittest.TestCase):
     def test_steps_count_from_the_kill(self):
         midnight = time.mktime((2024, 1, 10, 0, 0, 0, 0, 0, -1))
         log = "\n".join((
-            "[a:2] [23:59:59.100] follower term 3: the connection to a:1 ended: old",
-            "[a:2] [23:59:59.995] follower term 3: the connection to a:1 ended: closed",
-            "[a:2] [00:00:00.005] follower term 3: the leader a:1 is gone: its connection",
-            "[a:2] [00:00:00.010] candidate term 3: pre-vote for term 4 asked of 2 nodes",
+            "[a:2] [23:59:59.100] follower term 3: disconnected from a:1: old",
+            "[a:2] [23:59:59.995] follower term 3: disconnected from a:1: closed",
+            "[a:2] [00:00:00.005] follower term 3: the leader a:1 is down: its connection",
+            "[a:2] [00:00:00.010] candidate term 3: requested pre-votes for term 4 from 2 nodes",
             "[a:2] [00:00:00.020] leader term 4: elected leader"))
         timeline = Timeline(midnight - 0.010, "a:1", {"a:2": log}, 0.5)
         steps = {name: ms and round(ms) for name, ms in timeline.steps.items()}

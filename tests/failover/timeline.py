@@ -9,10 +9,10 @@ import time
 
 # The first line of any node that matches, after the kill.
 STEPS = (
-    ("end seen", r"the connection to {dead} ended|{dead} has gone"),
-    ("refused", r"the leader {dead} is gone"),
-    ("pre-vote", r"pre-vote for term \d+ asked"),
-    ("vote", r": vote for term \d+ asked"),
+    ("end seen", r"disconnected from {dead}|{dead} disconnected"),
+    ("refused", r"the leader {dead} is down"),
+    ("pre-vote", r"requested pre-votes for term \d+"),
+    ("vote", r"requested votes for term \d+"),
     ("elected", r"elected leader"),
 )
 _LINE = re.compile(r"\[[^]]+\] \[(?:[\d-]+ )?(\d\d):(\d\d):(\d\d)\.(\d\d\d)\] (.*)")
@@ -43,8 +43,8 @@ class Timeline:
             wanted = re.compile(pattern.format(dead=re.escape(dead)))
             self.steps[name] = next((s * 1000 for s, text in events if wanted.search(text)), None)
         self.steps["answer"] = answer_s * 1000
-        self.votes = sum(": vote for term" in text for s, text in events if s <= answer_s)
-        self.pre_votes = sum("pre-vote for term" in text and "asked of" in text
+        self.votes = sum("requested votes for term" in text for s, text in events if s <= answer_s)
+        self.pre_votes = sum("requested pre-votes for term" in text
                              for s, text in events if s <= answer_s)
 
     def __str__(self) -> str:

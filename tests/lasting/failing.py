@@ -180,4 +180,4 @@ def _was_delayed(node: NodeProcess) -> bool:
 
 def _of_child(text: str) -> bool:
     """Whether the process that makes snapshots was hit: the node goes on without one."""
-    return "no snapshot was made" in text
+    return "snapshot failed" in text

@@ -86,7 +86,7 @@ class FullMemoryRun:
         _make_snapshots(cluster)        # and cut the logs
         away.start()
         peaks = self._settle(cluster, "full")
-        if "the state now comes from the snapshot" not in away.log_text():
+        if "installed the leader's snapshot" not in away.log_text():
             raise FullMemoryFailure(f"{away.address} was to get a snapshot: {away.log_path}")
         received = os.path.join(cluster.data_of(away.address), RECEIVED_NAME)
         # The state is in memory a few syncs earlier. Killed before, the node would get it again.
@@ -101,7 +101,7 @@ class FullMemoryRun:
         self._drain(cluster)
         self._fill(cluster, self._some_bytes)
         for node in cluster.nodes:
-            if "no snapshot was made" in node.log_text():
+            if "snapshot failed" in node.log_text():
                 raise FullMemoryFailure(f"{node.address} made no snapshot: {node.log_path}")
 
     def _fill(self, cluster: LocalCluster, most_bytes: int = 0) -> None:

@@ -20,7 +20,7 @@ from tools.processes import LocalCluster, NodeProcess, check_digests, wait_until
 
 ARGUMENTS = ["--snapshot-after", "256K", "--keep-log", "64K"]
 BALLAST_BYTES = 400         # a message of it
-INSTALLED = "the state now comes from the snapshot"     # what a node says
+INSTALLED = "installed the leader's snapshot"     # what a node says
 _GAP_MESSAGES = 2_000       # more than the log that is kept
 _REST_S = 0.02              # of the load between two rounds, while installs are hit
 _ROUND = 100

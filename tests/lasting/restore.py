@@ -91,7 +91,7 @@ class RestoreRun:
         """With the same command line it must not begin anew over what is there."""
         node.interrupt()
         status = node.start().wait(_LIMIT_S)
-        _one_line(node, status, "restore into an empty directory")
+        _one_line(node, status, "restore into a new data directory")
         at = node.arguments.index("--restore")
         del node.arguments[at:at + 2]
         if node.start().wait_ready().cluster_id != cluster_id:
@@ -115,7 +115,8 @@ class RestoreRun:
         cases = [(damaged, "damaged at byte"), (cut, "damaged at byte"),
                  (os.path.join(ROOT, "README.md"), "damaged at byte 0"),
                  (os.path.join(cluster.directory, "absent"), "no such file"),
-                 (nothing, "no data directory of a node"), (running, "another process uses this")]
+                 (nothing, "not a node's data directory"), (running,
+                                                            "another process is using this")]
         for source, words in cases[:1 if short else None]:
             node = cluster.add(f"{HOST}:{free_ports(1)[0]}", [])
             node.arguments = [node.address, "--data", cluster.data_of(node.address), "--restore",

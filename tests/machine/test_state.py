@@ -211,7 +211,7 @@ class StrictTest(MachineCase):
                 self.refuse(swapped)
         self.refuse([*self.pieces, b""])
         nothing = list(encode_state(Machine(MachineConfig(), WireConfig())))
-        self.refuse([*nothing, nothing[-1]], "behind the end")
+        self.refuse([*nothing, nothing[-1]], "after the end")
         self.refuse([*self.pieces[:1], struct.pack(">BI", 99, 1) + b"new", *self.pieces[1:]],
                     "section 99")
 
@@ -263,7 +263,7 @@ class StrictTest(MachineCase):
             loaded = load(pieces, self.machine)
             self.assertEqual((loaded.state_version, loaded.seen), (following, [b"new"]))
         self.assertEqual(pieces[-2], struct.pack(">BI", 99, 1) + b"new")
-        self.refuse(pieces, f"version {following}.*newer")
+        self.refuse(pieces, f"version {following}.*upgrade raftnet")
 
     def test_queues(self):
         def queue(name: bytes, *pairs: tuple[int, bytes]) -> bytes:
@@ -280,7 +280,7 @@ class StrictTest(MachineCase):
         # too many messages, too few bytes
         self.refuse(self.with_items(QUEUES, b"\x01a" + b"\xff" * 16))
         self.refuse(self.with_items(QUEUES, struct.pack(">BcIQI", 1, b"a", 1, 1, 5) + b"1234"),
-                    "cut short")
+                    "truncated")
         # a queue goes on only with higher ids
         first, (rest,) = self.pieces[:3], self.pieces[3:4]
         self.assertEqual(rest[:11], struct.pack(">BIBcI", QUEUES, 1, 1, b"b", 1))
@@ -301,7 +301,7 @@ class StrictTest(MachineCase):
             self.refuse(self.with_items(WAITS, *what))
         self.machine.executor.waits.next_number = 5
         self.pieces = list(encode_state(self.machine))
-        self.refuse(self.with_items(WAITS, wait(), wait(number=2)), "waits twice")
+        self.refuse(self.with_items(WAITS, wait(), wait(number=2)), "waiting request appears twice")
         self.refuse(self.with_items(WAITS, wait(), wait(number=2, first=2)), "no session")
 
     def test_sessions(self):

@@ -329,7 +329,7 @@ class SentTest(StrictTest):
             reply(255, struct.pack(">QI", 1, 1), more=b"x"), fine[:-1])])
         machine = Machine(MachineConfig(), WireConfig())
         machine.state_version = 2
-        with self.assertRaisesRegex(MalformedError, "newer version"):
+        with self.assertRaisesRegex(MalformedError, "newer state version"):
             SessionLoader(machine).item(session(A, fine), 0, True)
 
     def load(self, items: dict[int, list[bytes]], **limits) -> Machine:

@@ -136,7 +136,7 @@ class VersionsTest(VersionsCase):
 
     def test_a_version_that_is_not_known_stops_the_program_and_changes_nothing(self):
         before = state_of(self.old)
-        text = f"entry 1 begins version {NEXT} .* knows {THIS} at most"
+        text = f"entry 1 upgrades the cluster to state version {NEXT}, .* up to version {THIS}:"
         with self.assertRaisesRegex(RaftnetError, text):
             self.begin_next_version(self.old)
         self.assertEqual(state_of(self.old), before)

@@ -29,8 +29,8 @@ class TestMoved(MembershipCase):
         follower, other = self.others(leader)
         node_id = follower.status().node_id
         moved = self.move(follower)
-        self.line(moved, rf"WARNING: this node moved from {follower.address} to {moved.address}: "
-                  rf"asking {ADDRESS} to be known there")
+        self.line(moved, rf"WARNING: this node moved from {follower.address} to {moved.address}; "
+                  rf"announcing this node's address to {ADDRESS}")
         self.line(leader, rf"{follower.address} \(node {node_id:016x}\) has moved to "
                   rf"{moved.address}: known there at index \d+")
         self.members([leader], [leader, other, moved])
@@ -84,8 +84,8 @@ class TestCloned(MembershipCase):
                     for arguments in ((), ("--join", self.leader().address)):
                         clone = self.node(*arguments, data=copy).start()
                         self.assertEqual(clone.wait(READY_S), 1)
-                        self.assertIn(f"a copy of the directory of the node at {original.address}, "
-                                      "which runs", clone.last_line())
+                        self.assertIn(f"a copy of the data directory of the running node "
+                                      f"{original.address}:", clone.last_line())
                         self.cluster.nodes.remove(clone)
                     self.members(nodes, nodes)
                     self.assertEqual([m.text for m in client.queue().peek(9)], ["before", "after"])
@@ -129,9 +129,9 @@ class TestTwoClaimOneAddress(MembershipCase):
                           ["--cluster", ",".join(self.cluster.addresses)]):
             with self.subTest(arguments):
                 second = self.claim(*arguments)
-                self.line(second, "WARNING: has not joined yet: ADDRESS_TAKEN: "
+                self.line(second, "WARNING: cannot join yet: ADDRESS_TAKEN: "
                           rf"{self.member.address} belongs to node {ID}, which is running: "
-                          "start it with its own data directory, or join under another address")
+                          "use that node's data directory, or join with a different address")
                 self.see_undisturbed()
                 second.kill()
 
@@ -141,17 +141,18 @@ class TestTwoClaimOneAddress(MembershipCase):
             client.queue().enqueue_many([str(n) for n in range(5)])
         self.caught_up()
         second = self.claim(data=self.copy)
-        self.ends(second, rf"{ADDRESS} says: the data directory of {self.member.address} is an old "
-                  r"copy: this node acknowledged entry \d+ in term \d+, and its directory ends at "
-                  r"entry \d+ of term \d+; .*")
+        self.ends(second, rf"refused by {ADDRESS}: the data directory of {self.member.address} is "
+                  rf"an outdated copy \(the node acknowledged entry \d+ in term \d+, but this copy "
+                  rf"ends at entry \d+ of term \d+\): .*")
         self.see_undisturbed()
 
     def test_with_an_equal_copy_of_its_directory(self):
         shutil.copytree(data_of(self.member), self.copy)
         second = self.claim(data=self.copy)
         for other in self.others(self.member, second):
-            self.line(second, rf"{other.address} refuses this node: ADDRESS_TAKEN: another process "
-                      rf"of node {ID} is connected here, as {self.member.address}: stop one of the "
+            self.line(second, rf"refused by {other.address}: ADDRESS_TAKEN: another process "
+                      rf"of node {ID} is already connected from {self.member.address}: stop one of "
+                      rf"the "
                       "two, and never run a copy of a data directory")
         self.see_undisturbed()
 

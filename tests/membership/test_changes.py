@@ -20,7 +20,7 @@ QUIET_S = 2.2 * ELECTION_S      # whoever would campaign has done it by then
 
 def elections_asked(node: NodeProcess) -> int:
     """How often that node has found its leader silent, since its newest start."""
-    return node.log_text().count("asking whether an election would be won")
+    return node.log_text().count("checking whether this node could win an election")
 
 
 class TestRemove(MembershipCase):
@@ -33,22 +33,22 @@ class TestRemove(MembershipCase):
         rest = [n for n in nodes if n is not node]
         status = node.status()
         why = (rf"node {status.node_id:016x} was removed from cluster "
-               rf"{status.cluster_id.hex()[:8]}: stop it; to bring it back, empty its data "
-               "directory and start it with --join")
+               rf"{status.cluster_id.hex()[:8]}: stop it; to add it again, start it with a new "
+               rf"data directory and --join")
         with self.client() as client:
             client.remove(node.address)
-        self.line(leader, rf"an operator removes {node.address} \(node {status.node_id:016x}\) at "
-                  r"index \d+")
-        self.line(node, rf"WARNING: {ADDRESS} says: {why}")
+        self.line(leader, rf"removing {node.address} \(node {status.node_id:016x}\) on request "
+                  rf"\(entry \d+\)")
+        self.line(node, rf"WARNING: refused by {ADDRESS}: {why}")
         self.members(rest, rest)
         before = leader.status()
         self.assertEqual(node.status().role, "removed")
         node.kill()
         with ordinary_nodes():          # so that it would campaign within QUIET_S
             node.start().wait_ready()
-        self.line(node, rf"WARNING: {ADDRESS} says: {why}")
+        self.line(node, rf"WARNING: refused by {ADDRESS}: {why}")
         # Whoever it dials first: then it is quiet.
-        refused = rf"WARNING: {node.address} is refused: {why}"
+        refused = rf"WARNING: refused {node.address}: {why}"
         wait_until(lambda: any(find_line(n, refused) for n in rest), READY_S, refused)
         time.sleep(QUIET_S)             # that nothing happens can only be waited for
         self.assertEqual((node.status().role, elections_asked(node)), ("removed", 0))
@@ -68,7 +68,7 @@ class TestRemove(MembershipCase):
         self.assertEqual(self.leader(*rest).status().term, term + 1)
         self.assertEqual(sum(map(elections_asked, rest)), asked)
         wait_until(lambda: leader.wait_ready().role == "removed", READY_S, "it knows")
-        self.line(leader, rf"{ADDRESS} asked to take over \(term {term}\)")
+        self.line(leader, rf"asked {ADDRESS} to take over as leader \(term {term}\)")
 
 
 class TestHandingOver(MembershipCase):
@@ -93,7 +93,7 @@ class TestHandingOver(MembershipCase):
         with self.client() as client:
             client.transfer(new.address)
             client.queue().enqueue("x")
-        self.line(leader, f"an operator hands the leadership over to {new.address}")
+        self.line(leader, f"transferring leadership to {new.address} on request")
         self.assertIs(self.leader(), new)
         self.assertEqual(new.status().term, term + 1)
 
@@ -111,7 +111,7 @@ class TestHandingOver(MembershipCase):
                 client.queue().enqueue("after")
                 pauses.append(time.monotonic() - began)
                 self.assertEqual(leader.wait(READY_S), 0)
-                self.line(leader, f"stopping: handing the leadership over to {ADDRESS}")
+                self.line(leader, f"stopping: transferring leadership to {ADDRESS}")
                 self.line(leader, "SIGTERM: stopping")
                 self.assertEqual(sum(map(elections_asked, rest)), asked)
                 leader.start().wait_ready()
@@ -137,7 +137,7 @@ class TestSet(MembershipCase):
             self.members(wanted, wanted)
             client.queue().enqueue("x")
         leader.start().wait_ready()
-        self.line(leader, rf"WARNING: {ADDRESS} says: node {ID} was removed from cluster .*")
+        self.line(leader, rf"WARNING: refused by {ADDRESS}: node {ID} was removed from cluster .*")
 
 
     def test_another_name_of_a_member(self):
@@ -151,7 +151,8 @@ class TestSet(MembershipCase):
             for node in (leader, self.others(leader, new)[0], new):
                 name = node.address.replace("127.0.0.1", "localhost")
                 wanted = [name, *[n.address for n in nodes if n is not node]]
-                with self.assertRaisesRegex(RefusedError, f"{name} is the node {node.address}: use"
+                with self.assertRaisesRegex(RefusedError,
+                                            f"{name} is another address of {node.address}: use"
                                             ) as caught:
                     client.set_members(wanted)
                 self.assertEqual(caught.exception.code, ErrorCode.ADDRESS_TAKEN)
@@ -187,8 +188,7 @@ class TestLearner(MembershipCase):
             logs = [b"".join(entry.data for entry in client.log(local=node.address))
                     for node in (leader, learner)]
         self.assertEqual(*logs)
-        self.line(leader, rf"{learner.address} \(node {ID}\) asks to join: a learner at "
-                  r"index \d+")
+        self.line(leader, rf"adding {learner.address} \(node {ID}\) as a learner \(entry \d+\)")
 
 
 if __name__ == "__main__":

@@ -40,23 +40,27 @@ class TestFounding(MembershipCase):
     def test_one_after_the_other_and_one_emptied_meanwhile(self):
         first, second, third = self.cluster.nodes
         third.start().wait_ready()
-        self.line(third, f"founding a cluster of {', '.join(sorted(self.cluster.addresses))}")
+        self.line(third, f"creating a new cluster; initial members: "
+                  f"{', '.join(sorted(self.cluster.addresses))}")
         first.start().wait_ready()
         old_id = first.status().node_id
-        self.line(third, f"founder {first.address} is node {old_id:016x}; waiting for "
+        self.line(third,
+                  rf"initial member {first.address} is up \(node {old_id:016x}\); waiting for "
                   f"{second.address}")
         first.kill()
         empty(first)
         first.start().wait_ready()
         new_id = first.status().node_id
-        self.line(third, f"founder {first.address} is node {new_id:016x}; waiting for "
+        self.line(third,
+                  rf"initial member {first.address} is up \(node {new_id:016x}\); waiting for "
                   f"{second.address}")
         self.assertEqual({node.status().role for node in (first, third)}, {"founding"})
         second.start().wait_ready()
         status = self.members(self.cluster.nodes, self.cluster.nodes)
         self.assertNotIn(old_id, [m.node_id for m in status.members])
         for node in self.cluster.nodes:
-            self.line(node, rf"cluster {status.cluster_id.hex()[:8]} of 3 is founded here as node "
+            self.line(node,
+                      rf"created cluster {status.cluster_id.hex()[:8]} with 3 nodes; this is node "
                       rf"{node.status().node_id:016x}")
 
     def test_others_emptied_when_the_first_had_met_them(self):
@@ -64,10 +68,10 @@ class TestFounding(MembershipCase):
         first.start().wait_ready()
         for node, node_id in zip(others, (1, 2)):
             self.greet_as(node.address, node_id, first)
-        self.line(first, r"cluster [0-9a-f]{8} of 3 is founded here as node [0-9a-f]{16}")
+        self.line(first, r"created cluster [0-9a-f]{8} with 3 nodes; this is node [0-9a-f]{16}")
         others[0].start().wait_ready()
-        self.line(first, rf"WARNING: the founder at {others[0].address} was emptied before the "
-                  "cluster was complete: founding again")
+        self.line(first, rf"WARNING: the initial member {others[0].address} lost its data before "
+                  rf"the cluster had formed: creating the cluster again")
         others[1].start().wait_ready()
         self.members(self.cluster.nodes, self.cluster.nodes)
         with self.client() as client:
@@ -86,8 +90,8 @@ class TestFounding(MembershipCase):
         wait_until(lambda: {n.wait_ready().role for n in (first, second)} == {"leader", "follower"},
                    READY_S, "two of three have a leader")
         third.start().wait_ready()
-        self.line(third, rf"WARNING: {ADDRESS} founded with the node that was here before, whose "
-                  "directory was emptied: coming back to that cluster")
+        self.line(third, rf"WARNING: {ADDRESS} formed a cluster with the previous node at this "
+                  rf"address, whose data is lost: rejoining that cluster")
         status = self.members(self.cluster.nodes, self.cluster.nodes)
         self.assertNotIn(1, [m.node_id for m in status.members])
         with self.client() as client:

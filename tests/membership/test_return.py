@@ -23,7 +23,7 @@ class TestFiles(MembershipCase):
         node = self.others(self.leader())[0]
         node.kill()
         node.start()
-        self.line(node, rf"node {ID}, start 2 of this directory, listening at {node.address}")
+        self.line(node, rf"node {ID}, start number 2, listening on {node.address}")
         self.line(node, rf"following {ADDRESS}|elected leader")
         after = self.members(nodes, nodes)
         self.assertEqual({m.node_id for m in after.members}, {m.node_id for m in before.members})
@@ -40,15 +40,15 @@ class TestFiles(MembershipCase):
             client.queue().enqueue("before")
             with self.subTest("--join"):
                 new = self.come_emptied(leader, "--join", leader.address)
-                self.line(new, f"asking {leader.address} to let this node join")
+                self.line(new, f"requesting to join the cluster through {leader.address}")
             with self.subTest("--cluster, as at the founding"):
                 new = self.come_emptied(leader, "--cluster", ",".join(self.cluster.addresses))
-                self.line(new, rf"WARNING: {ADDRESS} belongs to a cluster already: this node can "
-                          "only come back to it")
+                self.line(new, rf"WARNING: {ADDRESS} already belongs to a cluster: trying to "
+                          rf"rejoin that cluster instead of creating one")
             with self.subTest("alone, as a founder of its own"):
                 new = self.come_emptied(leader)
-                self.line(new, rf"WARNING: {ADDRESS}, of cluster [0-9a-f]{{8}}, dials this "
-                          r"address: did this node belong there\?")
+                self.line(new, rf"WARNING: {ADDRESS} of cluster [0-9a-f]{{8}} is connecting to "
+                          rf"this address: this node may have been a member of that cluster")
             self.assertEqual(client.queue().dequeue().text, "before")
         self.cluster.wait_settled()
 
@@ -64,8 +64,8 @@ class TestFiles(MembershipCase):
         now = self.members(running, running)
         new_id = new.status().node_id
         self.assertNotIn(old_id, [m.node_id for m in now.members])
-        asks = (rf"{new.address} \(node {new_id:016x}\) asks to join: a learner, "
-                rf"in the place of node {old_id:016x} once it has caught up at index \d+")
+        asks = (rf"adding {new.address} \(node {new_id:016x}\) as a learner, to replace node "
+                rf"{old_id:016x} once it has caught up \(entry \d+\)")
         wait_until(lambda: any(find_line(node, asks) for node in self.others(new)), READY_S, asks)
         self.line(new, rf"joined cluster [0-9a-f]{{8}} as node {new_id:016x}")
         return new
@@ -110,14 +110,14 @@ class TestWrongFiles(MembershipCase):
         boot = self.member.status().boot
         self.member.kill()
         shutil.copytree(self.data, self.old)
-        connected = f"{self.member.address} has connected"
+        connected = f"{self.member.address} connected"
         before = self.serving.log_text().count(connected)
         self.member.start().wait_ready()
         wait_until(lambda: self.serving.log_text().count(connected) > before, READY_S, connected)
         before = self.serving.status()
         self.bring_in(self.old)
-        self.see_refused(f"a process with start {boot + 1} of that directory was seen here, and "
-                         f"this one comes with start {boot + 1}", before)
+        self.see_refused(f"its start number is {boot + 1}, but number {boot + 1} was already seen",
+                         before)
 
     def test_an_old_copy_shows_by_what_it_does_not_hold(self):
         self.member.kill()
@@ -128,16 +128,17 @@ class TestWrongFiles(MembershipCase):
         self.caught_up()
         before = self.serving.status()
         self.bring_in(self.old)
-        self.see_refused(r"this node acknowledged entry \d+ in term \d+, and its directory ends "
+        self.see_refused(r"the node acknowledged entry \d+ in term \d+, but this copy ends "
                          r"at entry \d+ of term \d+", before)
 
     def see_refused(self, why: str, before) -> None:
         """It ends, the leader says why, nobody is disturbed."""
-        why = (rf"the data directory of {self.member.address} is an old copy: {why}; it must not "
-               "run; to bring the node back, empty the directory and start it with --join")
+        why = (rf"the data directory of {self.member.address} is an outdated copy \({why}\): do "
+               rf"not run this copy; to rejoin, start the node with a new data directory and "
+               rf"--join")
         self.member.start()
-        self.ends(self.member, rf"{ADDRESS} says: {why}")
-        self.line(self.serving, rf"WARNING: {self.member.address} is refused: {why}")
+        self.ends(self.member, rf"refused by {ADDRESS}: {why}")
+        self.line(self.serving, rf"WARNING: refused {self.member.address}: {why}")
         self.undisturbed(self.rest, before)
 
     def test_another_clusters(self):
@@ -152,11 +153,11 @@ class TestWrongFiles(MembershipCase):
         before = self.serving.status()
         self.bring_in(data_of(stranger))
         self.member.start()
-        self.line(self.member, rf"WARNING: {ADDRESS}, of cluster {ours}, dials this address: did "
-                  r"this node belong there\?")
-        self.line(self.member, rf"WARNING: {ADDRESS} belongs to cluster {ours}, this node to "
-                  rf"{theirs}: its frames are refused")
-        self.line(self.serving, rf"{self.member.address} refuses this node: WRONG_CLUSTER: "
+        self.line(self.member, rf"WARNING: {ADDRESS} of cluster {ours} is connecting to this "
+                  rf"address: this node may have been a member of that cluster")
+        self.line(self.member, rf"WARNING: refused {ADDRESS}: it belongs to cluster {ours}, but "
+                  rf"this node belongs to cluster {theirs}")
+        self.line(self.serving, rf"refused by {self.member.address}: WRONG_CLUSTER: "
                   rf"{re.escape(self.member.address)} belongs to cluster {theirs}, not {ours}")
         self.undisturbed(self.rest, before)
         with self.client(self.member) as client:

@@ -79,7 +79,8 @@ class TestActionLog(unittest.TestCase):
         log.tick()
         log.say("append", "append again")
         self.assertEqual(self.lines(log), ["append 0", "append 1", "append 2", "a vote",
-                                           "append: 7 more in the last second", "append again"])
+                                           "append: suppressed 7 more lines in the last second",
+                                           "append again"])
 
     def test_everything(self):
         log = self.log(lines_per_second=1, everything=True)

@@ -168,7 +168,8 @@ class TestChanges(IdentityCase):
         began_ms = leader.clock_ms
         answer = self.change(joining.CHANGE_SET, alias, *others)
         self.assert_error(answer, ErrorCode.ADDRESS_TAKEN)
-        self.assertIn(f"{alias} is the node {address}: use", requests.decode_error(answer[1])[2])
+        self.assertIn(f"{alias} is another address of {address}: use",
+                      requests.decode_error(answer[1])[2])
         self.assertLess(leader.clock_ms - began_ms, 500)
         self.assertEqual(leader.state.raft.log.last_index, index)
         self.nodes.step()

@@ -239,13 +239,14 @@ class FuzzTest(unittest.TestCase):
         leader = nodes.serving()
         raft = leader.state.raft
         term, last = raft.current_term, raft.log.last_index
-        alone = f"this node leads in term {term}, and nobody else does"
+        alone = f"this node is the leader of term {term}, but another node claims to be"
         for message, words in (
                 (Append(term, last, term, 0), alone),
                 (Heartbeat(term, 0, 0, 1), alone),
                 (Snapshot(term, last + 9, term, 5, 1, 0, b"x"), alone),
                 (AppendReply(term, True, last + 1), f"entry {last + 1} is acknowledged"),
-                (HeartbeatReply(term, raft.read_round + 1, 1), "is confirmed, and the newest is"),
+                (HeartbeatReply(term, raft.read_round + 1, 1),
+                 "was confirmed, but the latest round is"),
                 (PreVote(2**33, 0, 0), "no election"), (Vote(2**63, 0, 0), "no election"),
                 (VoteReply(U64_MAX, False), "no election")):
             with self.subTest(message=message):
@@ -269,17 +270,21 @@ class FuzzTest(unittest.TestCase):
         now = replica.state.machine.time_ms
         wrong = encode_entry(last, term + 1, EntryKind.EMPTY, b"")
         for append, words in (
-                (Append(term, last, term + 1, 0), f"entry {last} is committed here"),
-                (Append(term + 1, last - 1, term, 0, [wrong]), f"entry {last} is committed here"),
-                (Append(term, last, term, last + 1, [batch(last + 1, now - 1)]), "has stamp"),
+                (Append(term, last, term + 1, 0), f"entry {last} is already committed"),
+                (Append(term + 1, last - 1, term, 0, [wrong]),
+                 f"entry {last} is already committed"),
+                (Append(term, last, term, last + 1, [batch(last + 1, now - 1)]),
+                 "invalid timestamp"),
                 (Append(term, last, term, 0, [batch(last + 1, now + 9), batch(last + 2, now)]),
-                 f"entry {last + 2} has stamp {now}, after {now + 9}"),
-                (Append(term, last, term, 0, [batch(last + 1, 2**63)]), "has stamp"),
-                (Append(term, last, term, 0, members(cluster_id=b"z" * 16)), "no membership of"),
-                (Append(term, last, term, 0, members(members=())), "no membership of"),
+                 f"entry {last + 2} has the invalid timestamp {now} (the previous one is "
+                 f"{now + 9})"),
+                (Append(term, last, term, 0, [batch(last + 1, 2**63)]), "invalid timestamp"),
+                (Append(term, last, term, 0, members(cluster_id=b"z" * 16)),
+                 "not a valid membership"),
+                (Append(term, last, term, 0, members(members=())), "not a valid membership"),
                 (Append(term, last, term, 0, members(members=(Member(0, D, True),))), "without an"),
                 (Append(term, last, term, 0, members(target=("nowhere",))), "nowhere"),
-                (Snapshot(term, 2**63, term, 5, 1, 0, b"x"), "no log will ever reach")):
+                (Snapshot(term, 2**63, term, 5, 1, 0, b"x"), "is too large")):
             with self.subTest(words=words):
                 self.assertEqual(log.commit_index, last)
                 self.assert_refused(node, append, words)
@@ -290,7 +295,7 @@ class FuzzTest(unittest.TestCase):
             Append(term, last, term, 0, [batch(last + 1, now + 50)])))
         self.assertEqual(log.last_index, last + 1)
         self.assert_refused(node, Append(term, last + 1, term, 0, [batch(last + 2, now + 49)]),
-                            f"after {now + 50}")
+                            f"the previous one is {now + 50}")
         again = encode_entry(last + 1, term + 1, EntryKind.BATCH, struct.pack(">Q", now + 1))
         replica.peer_frame(STRANGER, *encode_message(Append(term + 1, last, term, 0, [again])))
         self.assertEqual(log.last_term, term + 1)
@@ -309,7 +314,7 @@ class FuzzTest(unittest.TestCase):
                 node.replica.peer_frame(STRANGER, *encode_message(message))
                 self.assertEqual(node.state.raft.current_term, term)
             else:
-                self.assert_refused(node, message, "no election can have led")
+                self.assert_refused(node, message, "the jump from term")
             term = node.state.raft.current_term
             nodes.run_until(lambda reached=term + taken: nodes.settled() and nodes.serving()
                             and nodes.serving().state.raft.current_term >= reached)
@@ -341,7 +346,7 @@ class FuzzTest(unittest.TestCase):
                 nodes.run_until(lambda leader=node: nodes.serving() is leader)
                 nodes.revive(third)
             else:
-                self.assert_refused(node, append, "has stamp")
+                self.assert_refused(node, append, "invalid timestamp")
             nodes.run_until(lambda: nodes.settled() and nodes.serving())
             nodes.enqueue(nodes.serving(), b"later")
             nodes.run_until(nodes.settled)
@@ -351,7 +356,7 @@ class FuzzTest(unittest.TestCase):
     def test_to_a_newcomer(self):
         node = self.newcomer(self.cluster(1))
         self.assert_refused(node, Append(2, 0, 0, 1, [encode_entry(1, 1, EntryKind.EMPTY, b"")]),
-                            "begins with the founders' membership")
+                            "must be the initial membership")
 
 
 if __name__ == "__main__":

@@ -144,7 +144,8 @@ class TestReturning(IdentityCase):
         for _ in range(200):
             self.nodes.step()
         self.assertEqual(node.state.cluster_id, own)
-        self.assertTrue(any("did this node belong there?" in line for line in node.lines.lines))
+        self.assertTrue(any("may have been a member of that "
+                            "cluster" in line for line in node.lines.lines))
 
     def test_the_old_identity_is_back_before_the_newcomer_is_through(self):
         away, leader = self.follower(), self.nodes.serving()
@@ -321,7 +322,7 @@ class TestOldCopies(IdentityCase):
         """It was told, and neither voted nor acknowledged anything."""
         before = node.state.raft.current_term, node.state.raft.log.last_index
         self.nodes.run_until(lambda: bool(node.state.stop_reason))
-        self.assertIn("old copy", node.state.stop_reason)
+        self.assertIn("outdated copy", node.state.stop_reason)
         self.assertIn(words, node.state.stop_reason)
         after = node.state.raft.current_term, node.state.raft.log.last_index
         self.assertEqual(after, before)
@@ -333,7 +334,7 @@ class TestOldCopies(IdentityCase):
             self.nodes.kill(away)
             self.nodes.revive(away)
             self.nodes.run_until(self.nodes.settled)
-        self.assert_stopped(self.restore(away, files), "start 3 of that directory was seen here")
+        self.assert_stopped(self.restore(away, files), "number 3 was already seen")
 
     def test_the_same_start_was_seen_of_another_process(self):
         away = self.follower()
@@ -341,7 +342,7 @@ class TestOldCopies(IdentityCase):
         self.nodes.kill(away)
         self.nodes.revive(away)
         self.nodes.run_until(self.nodes.settled)
-        self.assert_stopped(self.restore(away, files), "start 2 of that directory was seen here")
+        self.assert_stopped(self.restore(away, files), "number 2 was already seen")
 
     def test_a_promise_of_a_later_term_was_heard_however_often_the_copy_was_started(self):
         first = self.nodes.serving()
@@ -369,7 +370,7 @@ class TestOldCopies(IdentityCase):
         here = first.begin.address
         self.nodes.cut = {(here, away), (away, here)}   # only the other one had a promise of it
         self.nodes.revive(away)
-        self.assert_stopped(node, f"this node answered in term {promised}")
+        self.assert_stopped(node, f"the node has responded in term {promised}")
 
     def test_what_the_leader_counted_is_not_there(self):
         away = self.follower()
@@ -528,7 +529,7 @@ class TestStateVersions(IdentityCase):
                          ErrorCode.WRONG_VERSION)
         self.nodes.kill(C)
         self.nodes.revive(C)                # with the old program again
-        self.assertIn("start a newer raftnet", self.nodes.nodes[C].state.stop_reason)
+        self.assertIn("upgrade raftnet", self.nodes.nodes[C].state.stop_reason)
 
 
 if __name__ == "__main__":

@@ -254,7 +254,7 @@ class TestFounding(ReplicaCase):
         for _ in range(250):
             self.nodes.step()
         self.assertIsNone(self.nodes.nodes[A].state.raft)
-        self.assertTrue(any("localhost:5002" in line and "one node" in line
+        self.assertTrue(any("localhost:5002" in line and "the same node" in line
                             for line in self.nodes.nodes[A].lines.lines))
 
 

@@ -53,7 +53,8 @@ class BesideANode(unittest.TestCase):
 
     def test_damage_and_another_state_are_the_nodes_end(self):
         for wrong in ({"digest": self.order.digest ^ 1}, {"term": 2}):
-            with self.assertRaisesRegex(CorruptFileError, "gives another state at entry 20"):
+            with self.assertRaisesRegex(CorruptFileError,
+                                        "up to entry 20 does not produce the running"):
                 self.make(**wrong)
         self.spoil(7)
         with self.assertRaisesRegex(CorruptFileError, "log: damaged at byte"):
@@ -90,7 +91,8 @@ class BesideANode(unittest.TestCase):
                     finally:
                         meanwhile()
                 with mock.patch.object(rebuild, "rebuild", replaced):
-                    with self.assertRaisesRegex(StorageError, "another file took its place") as no:
+                    with self.assertRaisesRegex(StorageError,
+                                                "replaced while it was being read") as no:
                         self.make()
                 self.assertNotIsInstance(no.exception, CorruptFileError)
                 self.assertNotIn(NAME, self.disk.list())

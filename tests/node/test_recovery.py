@@ -105,11 +105,11 @@ class TestWhoRefuses(RecoveryCase):
 
     def test_two_voters(self):
         self.begin(A, B)
-        self.assert_refused(self.damage(A), "2 of 2 voters", f"another member ({B})")
+        self.assert_refused(self.damage(A), "2 of 2 voters", f"after stopping it ({B})")
 
     def test_three_that_must_all_agree(self):
         self.begin(A, B, C, rule=QuorumRule.HALF_ROUNDED_UP_PLUS_ONE)
-        self.assert_refused(self.damage(A), "3 of 3 voters", f"another member ({B}, {C})")
+        self.assert_refused(self.damage(A), "3 of 3 voters", f"after stopping it ({B}, {C})")
 
     def test_four_of_which_three_must_agree_heal(self):
         self.begin(A, B, C, D, rule=QuorumRule.HALF_ROUNDED_UP_PLUS_ONE)
@@ -131,7 +131,7 @@ class TestWhoRefuses(RecoveryCase):
         self.nodes.run_until(self.nodes.settled)
         self.fill()
         self.fill()             # as above
-        self.assert_refused(self.damage(A), "1 of 1 voters", f"another member ({B})")
+        self.assert_refused(self.damage(A), "1 of 1 voters", f"after stopping it ({B})")
 
     def test_alone_at_any_address(self):
         for more in ((), ("identity",), ("identity", "meta")):
@@ -140,7 +140,7 @@ class TestWhoRefuses(RecoveryCase):
                     self.begin(A)
                     node = self.damage(A, *more)
                     node.begin = Start(address, join=B)
-                    self.assert_refused(node, "nobody else holds this data")
+                    self.assert_refused(node, "no other node has this data")
 
     def test_its_own_old_address_is_no_contact(self):
         for more in ((), ("identity",)):
@@ -318,13 +318,13 @@ class TestMovedMeanwhile(RecoveryCase):
         for _ in range(250):
             self.nodes.step()
         self.assertEqual(self.node.state.role_name, "joining")
-        self.assertIn("or with --join and the address of a member", "".join(self.node.lines.lines))
+        self.assertIn("or add --join ADDRESS", "".join(self.node.lines.lines))
         self.nodes.kill(ELSEWHERE)
         self.nodes.down.clear()
         self.start(join=self.followers()[0])
         self.nodes.run_until(lambda: self.nodes.settled() and len(
             self.nodes.serving().state.raft.membership.voters) == 4)
-        self.assertIn("stays a member until it is removed", "".join(self.node.lines.lines))
+        self.assertIn("stays a member until you remove it", "".join(self.node.lines.lines))
         membership = self.nodes.serving().state.raft.membership
         self.assertEqual((membership.member(self.old).address,
                           membership.member(self.node.state.node_id).address),

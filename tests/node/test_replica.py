@@ -119,7 +119,7 @@ class TestFounding(ReplicaCase):
             nodes.step()
         for node in nodes.alive():
             self.assertEqual(node.state.phase, Phase.FOUNDING)
-            self.assertTrue(any("another list of founders" in line for line in node.lines.lines))
+            self.assertTrue(any("a different --cluster" in line for line in node.lines.lines))
 
     def test_different_quorum_rules_found_nothing(self):
         nodes = Nodes()
@@ -236,7 +236,7 @@ class TestLoneFounder(ReplicaCase):
         new = nodes.add(A)
         nodes.run_until(nodes.settled)
         self.assertEqual(new.state.cluster_id, b.state.cluster_id)
-        self.assertFalse([line for line in new.lines.lines if "is founded here" in line])
+        self.assertFalse([line for line in new.lines.lines if "created cluster" in line])
 
 
 class TestJoining(ReplicaCase):

@@ -240,7 +240,8 @@ class TestInstalling(SnapshotCase):
                 node.disk.close(handle)
             return damaged and nodes.settled()
         nodes.run_until(spoil)
-        self.assertTrue(any("is refused" in line for line in node.lines.lines), node.lines.lines)
+        self.assertTrue(any("rejected the received snapshot" in line for line in node.lines.lines),
+                        node.lines.lines)
 
 
     def test_a_leader_whose_own_file_is_damaged_ends(self):
@@ -260,7 +261,7 @@ class TestInstalling(SnapshotCase):
         with self.assertRaises(CorruptFileError) as raised:
             nodes.run_until(nodes.settled)
         self.assertIn("127.0.0.1", raised.exception.path)
-        self.assertTrue(any("verifying it" in line for line in leader.lines.lines))
+        self.assertTrue(any("verifying this node's copy" in line for line in leader.lines.lines))
 
 
 class TestGiving(SnapshotCase):

@@ -37,15 +37,15 @@ class TestEntries(WatchingCase):
         self.nodes.kill(others[0].begin.address)
         self.assert_enqueued(self.nodes.enqueue(leader, b"1"))
         self.nodes.step()
-        line = next(x for x in leader.lines.lines if x.startswith("entry "))
+        line = next(x for x in leader.lines.lines if x.startswith("executed entry "))
         holders = [n.begin.address[-4:] for n in (leader, *others[1:])]
-        self.assertRegex(line, r'^entry \d+: enqueue q "1": acknowledged by 3 of 4 \((\d+, ){2}\d+'
-                         r"\), 3 needed: executed$")
+        self.assertRegex(line, r'^executed entry \d+: enqueue q "1"; acknowledged by 3 of 4 '
+                         r"\((\d+, ){2}\d+\), 3 needed$")
         for port in holders:
             self.assertIn(port, line)
         self.pass_s(0.3)
         for follower in others[1:]:
-            self.assertIn(line.partition(": acknowledged")[0] + ": executed",
+            self.assertIn(line.partition("; acknowledged")[0],
                           follower.lines.lines)
 
     def test_only_what_somebody_asked_for(self):
@@ -64,7 +64,7 @@ class TestEntries(WatchingCase):
         self.assertIn("and 1 more command", text)
         large = entry_of(commands.encode_enqueue(b"q", [b"x" * 100_000]))
         self.assertIn("bytes of commands", executed_text(state, large))
-        for count, shown in ((1, ": dequeue q: "), (10, ": dequeue q 10: ")):
+        for count, shown in ((1, ": dequeue q; "), (10, ": dequeue q 10; ")):
             entry = entry_of(commands.encode_dequeue(b"q", count))
             self.assertIn(shown, executed_text(state, entry))
 
@@ -72,9 +72,9 @@ class TestEntries(WatchingCase):
 class TestHeartbeats(WatchingCase):
     def test_by_role(self):
         node = self.nodes.add(A)
-        self.assertIn("founding", heartbeat_text(node.state))
+        self.assertIn("in case an existing cluster", heartbeat_text(node.state))
         self.nodes.run_until(self.nodes.settled)
-        self.assertIn("alone", heartbeat_text(node.state))
+        self.assertIn("single-node cluster", heartbeat_text(node.state))
         joining_node = self.nodes.add(B, join=A)
         self.nodes.step()
         self.assertIn(f"joining through {A}", heartbeat_text(joining_node.state))
@@ -82,7 +82,7 @@ class TestHeartbeats(WatchingCase):
                              == "follower")
         self.pass_s(0.3)
         self.assertEqual(heartbeat_text(node.state),
-                         "heartbeats: 10 per second to 1 nodes, 1 answer")
+                         "heartbeats: 10 per second to 1 node, 1 responding")
         self.assertRegex(heartbeat_text(joining_node.state), rf"^heartbeat from {A} 0\.\d s ago$")
 
     def test_trouble_is_told(self):
@@ -90,36 +90,37 @@ class TestHeartbeats(WatchingCase):
         leader.lines.lines.clear()
         self.nodes.kill(one.begin.address)
         self.pass_s(3)
-        silent = f"{one.begin.address} has not answered for 2 s"
+        silent = f"{one.begin.address} has not responded for 2 s"
         self.assertEqual(leader.lines.lines.count(silent), 1)
-        self.assertIn("to 2 nodes, 1 answer", heartbeat_text(leader.state))
+        self.assertIn("to 2 nodes, 1 responding", heartbeat_text(leader.state))
         self.nodes.revive(one.begin.address)
         self.pass_s(1)
-        self.assertIn(f"{one.begin.address} answers again", leader.lines.lines)
+        self.assertIn(f"{one.begin.address} is reachable again", leader.lines.lines)
         for node in (one, other):
             self.nodes.kill(node.begin.address)
         self.pass_s(2)
-        self.assertIn("only 1 of 3 answer, 2 are needed: no longer leader", leader.lines.lines)
-        self.assertRegex(heartbeat_text(leader.state), r"^no leader for \d s: 1 of 3 answer, 2 "
+        self.assertIn("stepping down as leader: only 1 of 3 nodes is reachable, and the quorum is "
+                      "2", leader.lines.lines)
+        self.assertRegex(heartbeat_text(leader.state), r"^no leader for \d s: 1 of 3 reachable, 2 "
                          "needed$")
 
     def test_a_new_leader_does_not_count_the_dead(self):
         leader, _ = self.founded(A, B, C)
         self.nodes.kill(leader.begin.address)
         self.nodes.run_until(lambda: self.nodes.serving() not in (None, leader))
-        self.assertIn("to 2 nodes, 1 answer", heartbeat_text(self.nodes.serving().state))
+        self.assertIn("to 2 nodes, 1 responding", heartbeat_text(self.nodes.serving().state))
 
     def test_a_leader_that_steps_down_is_not_lost(self):
         leader, _ = self.founded(A, B, C)
         self.pass_s(12)
         leader.replica.leadership.hand_over("stopping")
         self.nodes.run_until(lambda: self.nodes.serving() not in (None, leader))
-        self.assertFalse([x for x in leader.lines.lines if "no leader speaks" in x])
+        self.assertFalse([x for x in leader.lines.lines if "announcing this node's address" in x])
 
     def test_a_node_that_may_not_join_yet_is_no_client(self):
         _, (follower, _) = self.founded(A, B, C)
         self.nodes.ask(follower, Kind.JOIN, joining.encode_join(77, D, 0))
-        self.assertIn("a node's wish to join is refused: NOT_LEADER", follower.lines.lines[-1])
+        self.assertIn("refused a join request: NOT_LEADER", follower.lines.lines[-1])
         self.assertEqual(follower.state.why_not_serving()[0], ErrorCode.NOT_LEADER)
 
 
@@ -130,4 +131,4 @@ class TestStopping(unittest.TestCase):
         self.assertEqual(leader.wait(30), 0)
         _, stopping, rest = leader.log_text().partition("SIGINT: stopping")
         self.assertTrue(stopping)
-        self.assertNotIn("has gone: this node stops", rest)
+        self.assertNotIn("disconnected: this node is stopping", rest)

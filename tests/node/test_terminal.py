@@ -107,7 +107,8 @@ class TerminalTest(unittest.TestCase):
         lines = screen(self.written(log))
         self.assertEqual(sum(": entry " in line for line in lines), 10)
         self.assertEqual(calls, list(range(10)), "a text that nobody reads is not made")
-        self.assertTrue(any("executed entries: 91 more in the last second" in x for x in lines))
+        self.assertTrue(any("executed entries: suppressed 91 more lines in the last "
+                            "second" in x for x in lines))
 
     def test_what_says_nothing_takes_no_room(self):
         log = self.log()

@@ -233,7 +233,7 @@ class TestEnding(WatchingCase):
             self.nodes.step()
         self.nodes.cut = set()
         self.nodes.run_until(self.nodes.settled)
-        self.assertTrue(any("the state now comes from the snapshot" in line
+        self.assertTrue(any("installed the leader's snapshot" in line
                             for line in node.lines.lines), "or nothing was tested")
         self.assert_error(self.frames()[-1], ErrorCode.WATCH_GONE)
         last = decode_watch_event(self.frames(2)[-1][1])

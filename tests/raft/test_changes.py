@@ -17,8 +17,8 @@ class LiveQuorumTest(ChangesTestCase):
         self.beats(cluster, 6)
         membership = cluster.core(1).membership
         self.assert_refused(cluster, membership.without_member(2), ErrorCode.QUORUM_AT_RISK,
-                            "2 of the 2 voters must agree afterwards, and only 1 would be there: "
-                            "127.0.0.1:5003 not reachable")
+                            "the quorum would be 2 of 2 voters, with only 1 reachable: first start "
+                            "or remove 127.0.0.1:5003")
         cluster.change(1, membership.without_member(3))     # the dead one may go
         cluster.settle()
         cluster.change(1, cluster.core(1).membership.without_member(2))

@@ -118,7 +118,7 @@ class UnfinishedFramesTest(AcceptingCase):
         self.assertEqual(kind, Kind.ERROR)
         code, _, text = decode_error(body)
         self.assertEqual((code, text), (ErrorCode.BAD_FRAME,
-                                        "the rest of a frame did not come within 60 s"))
+                                        "the rest of the frame did not arrive within 60 s"))
 
     def test_one_that_comes_slowly(self):
         for part in range(10):

@@ -233,7 +233,7 @@ class TestConnection(unittest.TestCase):
                 break
         self.assertTrue(self.connection.closed)
         self.assertEqual(len(self.reasons), 1)
-        self.assertIn("does not read", self.reasons[0])
+        self.assertIn("is not reading", self.reasons[0])
 
     def test_a_slow_reader_is_read_from_no_more_until_it_has_read(self):
         self.run_until(lambda: True)

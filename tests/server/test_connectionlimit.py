@@ -77,7 +77,7 @@ class FullNodeTest(LoneLeaderCase):
         kind, request_id, body = self.ask(late, ENQUEUE)
         code, _, text = decode_error(body)
         self.assertEqual((kind, request_id, code), (Kind.ERROR, 6, ErrorCode.BUSY))
-        self.assertIn(f"all {CLIENTS} places for clients are taken", text)
+        self.assertIn(f"all {CLIENTS} client connection slots on this node are in use", text)
         clients[0].close()
         self.turn_until(lambda: len(self.accepting._open) == CLIENTS)
         self.assertEqual(self.ask(late, ENQUEUE)[0], Kind.REPLY)

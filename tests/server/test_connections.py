@@ -14,7 +14,7 @@ from tools.processes import LocalCluster, free_ports, wait_until
 setUpModule = forks.instead_of_starts
 
 LIMIT_S = 20.0
-PRE_VOTE = "whether an election would be won"
+PRE_VOTE = "whether this node could win an election"
 
 
 class ProxiedCase(unittest.TestCase):
@@ -64,7 +64,7 @@ class TestSlowLink(ProxiedCase):
         self.settle_and_report_elections("caused by a slow link")
         # The status questions of this test are connections too: the leader's is not new.
         timelimits.at_most("connections ended by a slow link", self.leader.log_text().count(
-            f"the connection to {self.follower.address} ended"), 0)
+            f"disconnected from {self.follower.address}"), 0)
         self.assertGreaterEqual(proxy.opened, opened)
 
 
@@ -82,12 +82,12 @@ class TestDamage(ProxiedCase):
             text = f"damaged frame number {number} since the start"
             log = wait_until(lambda text=text: text in self.follower.log_text()
                              and self.follower.log_text(), LIMIT_S, text)
-            self.assertNotIn("is gone", log)
+            self.assertNotIn("is down", log)
             wait_until(lambda number=number: len(re.findall(
                 re.escape(f"connected to {self.follower.address}"),
                 self.leader.log_text())) == 1 + number, LIMIT_S, "connected again")
         self.assertEqual(self.leader.log_text().count(
-            f"the connection to {self.follower.address} ended"), 5)
+            f"disconnected from {self.follower.address}"), 5)
         self.settle_and_report_elections("caused by damaged frames")
 
 

@@ -179,7 +179,7 @@ class DialTest(unittest.TestCase):
         self.clock_ms += 1
         dial.tick(None, 8)
         self.assertEqual(self.failures, [
-            ("looking up the name name.example takes too long", False, True)])
+            ("the DNS lookup of name.example timed out", False, True)])
 
     def test_a_look_up_that_takes_a_while(self):
         with listen("127.0.0.1") as server:

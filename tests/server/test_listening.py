@@ -51,13 +51,13 @@ class ListenTest(unittest.TestCase):
 
     def test_those_of_other_machines_are_left_out(self):
         self.assertEqual(self.places(self.listen("192.0.2.1", "127.0.0.1")), ["127.0.0.1"])
-        with self.assertRaisesRegex(RaftnetError, f"cannot listen at name:{self.port}: Cannot"
-                                    ".* choose one of its own addresses"):
+        with self.assertRaisesRegex(RaftnetError, f"cannot listen on name:{self.port}: Cannot"
+                                    ".* use one of this machine's own addresses"):
             self.listen("192.0.2.1")
 
     def test_where_one_is_taken_none_is_kept(self):
         with socket.create_server(("127.0.0.2", self.port)):
-            with self.assertRaisesRegex(RaftnetError, "another process listens there"):
+            with self.assertRaisesRegex(RaftnetError, "the address is already in use"):
                 self.listen("127.0.0.1", "127.0.0.2")
             with contextlib.closing(socket.socket()) as sock:
                 self.assertEqual(sock.connect_ex(("127.0.0.1", self.port)), errno.ECONNREFUSED)

@@ -10,7 +10,7 @@ from tools.processes import LocalCluster, wait_until
 setUpModule = forks.instead_of_starts
 
 LIMIT_S = 20.0
-GONE = "the data directory is gone"
+GONE = "the data directory is no longer accessible"
 
 
 class LostDirectoryTest(unittest.TestCase):
@@ -28,7 +28,7 @@ class LostDirectoryTest(unittest.TestCase):
         self.assertEqual(self.leader.exit_status, 1)
         self.assertIn(GONE, self.leader.last_line())
         self.assertNotIn("Traceback", self.leader.log_text())
-        self.assertNotIn("everything is synced", self.leader.log_text())
+        self.assertNotIn("all data is synced", self.leader.log_text())
 
     def test_it_ends_and_the_others_go_on(self):
         with Client(self.cluster.addresses, timeout_s=LIMIT_S) as client:

@@ -103,7 +103,7 @@ class NamesTest(unittest.TestCase):
         for host, answer, text in (
                 ("none.example", socket.gaierror(-2, "Name or service not known"), "not known"),
                 ("a" * 300, UnicodeError("label too long"), "label too long"),
-                ("empty.example", [], "no address")):
+                ("empty.example", [], "no IP address")):
             self.resolver.answers[host] = answer
             question = self.names.look_up(host)
             self.wait(lambda question=question: question.done)

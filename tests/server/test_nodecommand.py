@@ -100,22 +100,23 @@ class TestArguments(NodeCase):
                 ("host:port", ["5001"]),
                 ("port", ["127.0.0.1:70000"]),
                 ("port", ["127.0.0.1", "http"]),
-                ("one address is needed", ["127.0.0.1", "5001", "127.0.0.1"]),
-                ("one address is needed", ["a:1", "b:2", "c:3"]),
+                ("expected one address", ["127.0.0.1", "5001", "127.0.0.1"]),
+                ("expected one address", ["a:1", "b:2", "c:3"]),
                 ("cannot join itself", ["127.0.0.1:5001", "--join", "127.0.0.1:5001"]),
                 ("cannot join itself", ["127.0.0.1", "5001", "127.0.0.1", "5001"]),
                 ("twice", ["127.0.0.1", "5001", "127.0.0.1", "5002", "--join", "127.0.0.1:5003"]),
                 ("not allowed with", ["127.0.0.1:5001", "--join", "127.0.0.1:5002", "--cluster",
                                       "127.0.0.1:5001,127.0.0.1:5002"]),
-                ("not among the founders", ["127.0.0.1:5001", "--cluster", "127.0.0.1:5002"]),
+                ("must be one of the initial members", ["127.0.0.1:5001", "--cluster",
+                                                        "127.0.0.1:5002"]),
                 ("given twice", ["127.0.0.1:5001", "--cluster", "127.0.0.1:5001,127.0.0.1:5001"]),
                 ("invalid choice", ["127.0.0.1:5001", "--quorum", "all"]),
                 ("--insecure", ["192.0.2.1:5001"]),
                 ("--insecure", ["127.0.0.1:5001", "--bind", "0.0.0.0:5001"]),
                 ("--insecure", ["[2001:db8::1]:5001"]),
-                ("names no machine", ["0.0.0.0:5001", "--insecure"]),
-                ("names no machine", ["[::]:5001", "--bind", "127.0.0.1:5001"]),
-                ("names no machine", ["127.0.0.1:1", "--cluster", "127.0.0.1:1,0.0.0.0:2"]),
+                ("is a wildcard address", ["0.0.0.0:5001", "--insecure"]),
+                ("is a wildcard address", ["[::]:5001", "--bind", "127.0.0.1:5001"]),
+                ("is a wildcard address", ["127.0.0.1:1", "--cluster", "127.0.0.1:1,0.0.0.0:2"]),
                 ("at least 64M", ["127.0.0.1:5001", "--memory", "63M"]),
                 ("unrecognized", ["127.0.0.1:5001", "--colour"])):
             with self.subTest(arguments=arguments):
@@ -133,18 +134,19 @@ class TestArguments(NodeCase):
                 ("object", "[]"),
                 ("unknown setting", '{"colour": 1}'),
                 ("unknown setting", '{"config": "x"}'),
-                ("not among the founders", json.dumps({"cluster": {"0": ["127.0.0.1", 5002]}})),
-                ("names the founders", json.dumps({"cluster": {"0": ["127.0.0.1"]}})),
-                ('"1" is there twice', '{"cluster": {"1": ["127.0.0.1", 5001], "1": ["a", 2]}}'),
-                ("is there twice", '{"log-level": "info", "log_level": "info"}'),
+                ("must be one of the initial members", json.dumps({"cluster": {"0": ["127.0.0.1",
+                                                                                     5002]}})),
+                ("must list the initial members", json.dumps({"cluster": {"0": ["127.0.0.1"]}})),
+                ('"1" appears twice', '{"cluster": {"1": ["127.0.0.1", 5001], "1": ["a", 2]}}'),
+                ("is set twice", '{"log-level": "info", "log_level": "info"}'),
                 ("is 'memory' meant?", '{"memry": "2G"}'),
                 ("no comma stands before }", '{"memory": "2G",}'),
-                ("names the founders", json.dumps({"cluster": [5001]})),
-                ("names the founders", '{"cluster": {}}'),
+                ("must list the initial members", json.dumps({"cluster": [5001]})),
+                ("must list the initial members", '{"cluster": {}}'),
                 ("port", json.dumps({"cluster": {"0": ["127.0.0.1", 70000]}})),
                 ("twice", json.dumps({"cluster": {"0": ["127.0.0.1", 5001],
                                                   "1": ["127.0.0.1", 5001]}})),
-                ("either join or cluster", json.dumps({"cluster": cluster,
+                ("join and cluster cannot be used together", json.dumps({"cluster": cluster,
                                                        "join": "127.0.0.1:5003"})),
                 ("data", '{"data": 5}'),
                 ("insecure", '{"insecure": "yes"}'),
@@ -169,11 +171,11 @@ class TestCannotStart(NodeCase):
                 "node.py", f"import sys; sys.path[0] = {ROOT!r}\n"
                 "from raftnet.server import command, server\n"
                 "server.Replica = lambda *_: bytes(1 << 62)\ncommand.main()")):
-            self.assert_ends(1, "no more memory", self.address, "--data", self.data)
+            self.assert_ends(1, "out of memory", self.address, "--data", self.data)
 
     def test_address_in_use(self):
         self.node(self.address, "--data", self.data)
-        self.assert_ends(1, "another process listens there", self.address, "--data",
+        self.assert_ends(1, "the address is already in use", self.address, "--data",
                          self.path("elsewhere"))
 
     def test_directory_of_a_running_node(self):
@@ -191,7 +193,7 @@ class TestCannotStart(NodeCase):
         node = self.node(self.address, "--data", self.data)
         self.wait_founded(node)
         node.interrupt()
-        self.assert_ends(1, "names no machine", *words)
+        self.assert_ends(1, "is a wildcard address", *words)
         with mock.patch.object(NodeProcess, "command", property(
                 lambda node: [sys.executable, *CARELESS, *node.arguments])):
             node = self.node(*words)
@@ -233,7 +235,7 @@ class TestCannotStart(NodeCase):
             node.kill()
         os.replace(os.path.join(self.path("two"), "identity"),
                    os.path.join(self.path("one"), "identity"))
-        self.assert_ends(1, "two directories", self.address, "--data", self.path("one"))
+        self.assert_ends(1, "different data directories", self.address, "--data", self.path("one"))
 
     def test_without_assertions(self):
         done = subprocess.run([sys.executable, "-O", NODE_PROGRAM, self.address],
@@ -410,7 +412,7 @@ class TestEnds(NodeCase):
             self.assertEqual(node.wait(LIMIT_S), 0, node.log_text())
             text = node.log_text()
             self.assertNotIn("Traceback", text)
-            self.assertIn("everything is synced", text)
+            self.assertIn("all data is synced", text)
             self.assertIn(f"data directory {self.data}", text.splitlines()[0])
 
     def test_signals_during_the_start_leave_no_traceback(self):

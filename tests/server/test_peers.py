@@ -223,7 +223,7 @@ class TestPeers(unittest.TestCase):
             self.turn(100)
             self.assertGreater(self.peers.next_deadline_ms(self.node.clock_ms),
                                self.node.clock_ms)
-        self.turn_until(lambda: any("no answer in time" in line for line in self.node.lines), 100)
+        self.turn_until(lambda: any("timed out" in line for line in self.node.lines), 100)
         self.turn()
         sock.setblocking(True)
         sock.settimeout(WAIT_S)
@@ -255,7 +255,7 @@ class TestPeers(unittest.TestCase):
         self.node.replica.refusal = (12, "another cluster")
         sock = self.accept()
         self.greet(sock)
-        self.turn_until(lambda: any("refuses" in line for line in self.node.lines))
+        self.turn_until(lambda: any("refused by" in line for line in self.node.lines))
         self.assertGreaterEqual(self.peers.next_deadline_ms(self.node.clock_ms),
                                 self.node.clock_ms + 900)
 
@@ -401,7 +401,7 @@ class TestPeers(unittest.TestCase):
         self.turn_until(lambda: not self.loop_has_connection())
         self.assertEqual(self.node.replica.refusals, [])
         self.up()
-        self.assertFalse(any("refuses" in line for line in self.node.lines))
+        self.assertFalse(any("refused by" in line for line in self.node.lines))
 
     def user_timeout_ms(self) -> int:
         return self.peers._peers[self.address].connection.sock.getsockopt(

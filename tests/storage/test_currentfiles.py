@@ -321,7 +321,7 @@ class CompactTest(Reopening):
         store.compaction_step(STEP_BYTES)
         store.perform(install_job(store, disk, 40, 1))
         finish(store)
-        self.assertIn("came from the leader", store.compaction_failed)
+        self.assertIn("the leader sent a", store.compaction_failed)
         self.assertEqual((content(store)[0], store.last_index), ((40, 1), 40))
         self.assert_reopens(disk, store)
 

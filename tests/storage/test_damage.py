@@ -114,8 +114,8 @@ class DamageTest(unittest.TestCase):
         self.assertEqual(len(edges), 10)
         for edge in edges:
             disk = self.changed("log", data[:edge])
-            with self.assertRaisesRegex(CorruptFileError, "entry 16 of term 3 was durable|is not "
-                                                          "in it") as caught:
+            with self.assertRaisesRegex(CorruptFileError, "entry 16 of term 3 had been synced|does "
+                                        "not contain") as caught:
                 open_store(disk)
             self.assertEqual(caught.exception.path, "simulated/log")
 
@@ -140,8 +140,8 @@ class DamageTest(unittest.TestCase):
                 self.assertEqual(store.read_entries(7, 1 << 20), self.expected[0][2])
 
     def test_a_snapshot_that_the_log_does_not_fit(self):
-        for index, term, pattern in ((5, 1, "an old copy"), (17, 3, "is not in it"),
-                                     (9, 2, "is not in it"), (40, 9, "is not in it")):
+        for index, term, pattern in ((5, 1, "an outdated copy"), (17, 3, "does not contain"),
+                                     (9, 2, "does not contain"), (40, 9, "does not contain")):
             other = SimulatedDisk()
             store = founded(other)
             store.perform([job([], 9), *install_job(store, other, index, term)])
@@ -165,11 +165,11 @@ class DamageTest(unittest.TestCase):
         old = disk.get("log")
         store = open_store(disk)
         store.perform(install_job(store, disk, 30, 3))
-        with self.assertRaisesRegex(DamagedError, "is not in it"):
+        with self.assertRaisesRegex(DamagedError, "does not contain"):
             open_store(copy_files(disk, log=old))
         left = copy_files(disk, log=old)    # a `log.new` that is not of this snapshot
         left.put("log.new", old)
-        with self.assertRaisesRegex(DamagedError, "is not in it"):
+        with self.assertRaisesRegex(DamagedError, "does not contain"):
             open_store(left)
 
     def test_an_install_is_finished_by_a_whole_log_only(self):

@@ -127,7 +127,7 @@ class DiskTest(unittest.TestCase):
                           ("os.mkdir", Disk(self.directory + "/deeper").create_directory)):
             for code in (errno.ENOSPC, errno.EDQUOT):
                 with mock.patch(name, side_effect=OSError(code, os.strerror(code))):
-                    with self.assertRaisesRegex(DiskFullError, "no space left on the disk: free"):
+                    with self.assertRaisesRegex(DiskFullError, "no space left on the disk; free"):
                         act()
         with mock.patch("os.fsync", side_effect=OSError(errno.ENOSPC, "no space")):
             with self.assertRaises(StorageError) as caught:

@@ -117,23 +117,23 @@ class LostTest(PresenceCase):
 
     def test_the_directory_is_deleted(self):
         shutil.rmtree(self.path)
-        self.assert_lost("the data directory is gone", "--restore")
+        self.assert_lost("the data directory is no longer accessible", "--restore")
 
     def test_the_directory_is_moved_and_another_one_is_there(self):
         os.rename(self.path, self.path + ".aside")
         os.mkdir(self.path)
-        self.assert_lost("another one is in its place")
+        self.assert_lost("emptied or replaced")
         other = open_store(Disk(self.path))
-        self.assert_lost("another one is in its place")
+        self.assert_lost("emptied or replaced")
         other.close()
 
     def test_an_operation_that_fails_for_that(self):
         error = StorageError("log.new: cannot rename")
         self.assertIs(self.presence.explain(error), error)
         shutil.rmtree(self.path)
-        self.assertIn("directory is gone", str(self.presence.explain(error)))
+        self.assertIn("directory is no longer accessible", str(self.presence.explain(error)))
         os.mkdir(self.path)
-        self.assertIn("in its place", str(self.presence.explain(error)))
+        self.assertIn("emptied or replaced", str(self.presence.explain(error)))
 
 
 class OwnChangesTest(PresenceCase):

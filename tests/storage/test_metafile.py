@@ -82,7 +82,7 @@ class MetaFileTest(unittest.TestCase):
         slot[7] = 9
         for offset in SLOT_OFFSETS:
             data[offset:offset + SLOT_BYTES] = _with_crc(bytes(slot))
-        with self.assertRaisesRegex(StorageError, "has format 9, this program reads 2"):
+        with self.assertRaisesRegex(StorageError, "has format 9, but this raftnet reads format 2"):
             MetaFile.open(disk_with(META_NAME, bytes(data)))
 
     def test_a_crash_in_a_change_leaves_the_old_or_the_new_state(self):

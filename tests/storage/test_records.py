@@ -65,7 +65,7 @@ class RecordsTest(unittest.TestCase):
         damaged[-1] ^= 1
         seen = list(records.scan_records(_reader(damaged), len(data)))
         self.assertEqual(seen[:2], whole[:2])
-        self.assertEqual(seen[2], (whole[2][0], "the entry's checksum does not match its bytes",
+        self.assertEqual(seen[2], (whole[2][0], "the entry's checksum does not match",
                                    None))
         self.assertEqual(seen[3:], [])
 

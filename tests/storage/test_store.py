@@ -196,7 +196,7 @@ class RefusalTest(unittest.TestCase):
         for cut in (1, 30, 60, 100):
             disk = copy_files(self.disk)
             disk.put("log", whole[:-cut])
-            self._refused(disk, DamagedError, "was cut|ends")
+            self._refused(disk, DamagedError, "was truncated|ends")
 
     def _without(self, *names: str) -> SimulatedDisk:
         disk = copy_files(self.disk)
@@ -206,9 +206,10 @@ class RefusalTest(unittest.TestCase):
 
     def test_a_missing_file_is_named(self):
         for name in ("meta", "log"):
-            self._refused(self._without(name), StorageError, f"simulated/{name}: missing, although")
+            self._refused(self._without(name), StorageError,
+                          f"simulated/{name}: the file is missing, but")
         self._refused(self._without("identity"), StorageError,
-                      "simulated/identity: missing, although the log holds 9 entries")
+                      "simulated/identity: the file is missing, but the log has 9 entries")
         self._refused(self._without("identity", "meta"), StorageError, "simulated/meta: missing")
 
     def test_a_term_older_than_the_log_is_damage(self):
@@ -221,7 +222,7 @@ class RefusalTest(unittest.TestCase):
         other = SimulatedDisk()
         Store.open(other, lambda: 99, nothing).found(CLUSTER_ID, entry(1))
         self._refused(copy_files(self.disk, identity=other.get("identity")), CorruptFileError,
-                      "identity: damaged at byte 0: names another node")
+                      "identity: damaged at byte 0: its node id differs")
 
     def test_a_short_log_is_damage_where_there_is_history(self):
         for size in range(36):
@@ -245,7 +246,7 @@ class RefusalTest(unittest.TestCase):
         store = open_store(disk, lines.append)
         self.assertEqual((store.cluster_id, replayed(store), store.hard_state, store.start_count),
                          (None, [], HardState(1), 2))
-        self.assertRegex(lines[0], "simulated/log: founding or joining was interrupted")
+        self.assertRegex(lines[0], "simulated/log: creating or joining a cluster was interrupted")
 
     def test_files_of_an_older_format_are_whole(self):
         """They are shorter, and their checksums stand elsewhere: no damage all the same."""
@@ -264,8 +265,9 @@ class RefusalTest(unittest.TestCase):
                 if not with_history and name == "snapshot":
                     continue        # refused whatever its format: the identity was lost
                 with self.subTest(name=name, with_history=with_history):
-                    self._refused(disk, StorageError, f"simulated/{name}: has format 1, this "
-                                  "program reads 2: start the program version that wrote it")
+                    self._refused(disk, StorageError, f"simulated/{name}: the file has format 1, "
+                                  f"but this raftnet reads format 2: use the raftnet version that "
+                                  f"wrote the file")
                     with self.assertRaises(StorageError) as caught:
                         open_store(disk)
                     self.assertNotIsInstance(caught.exception, DamagedError)
@@ -299,7 +301,7 @@ class RefusalTest(unittest.TestCase):
                 if change == "log":
                     self.assertEqual((store.node_id, store.hard_state), (NODE_ID, HardState(5, 7)))
                     continue
-                self.assertTrue([line for line in lines if "again as another node" in line])
+                self.assertTrue([line for line in lines if "starting as a new node" in line])
                 self.assertEqual((store.node_id, store.start_count, store.hard_state),
                                  (99, 1, HardState()))
                 if store.healing is None:
@@ -332,7 +334,8 @@ class RealDiskTest(unittest.TestCase):
             store = open_store(Disk(directory), lines.append)
             self.assertEqual(replayed(store), [entry(1), *entries(2, 50, term=2)])
             self.assertEqual((store.hard_state, store.start_count), (HardState(2, 9), 2))
-            self.assertRegex(lines[0], "/log: torn tail of an unfinished write: cut 4 bytes")
+            self.assertRegex(lines[0],
+                             "/log: discarded an incomplete write at the end of the log .4 bytes")
             store.close()
 
 
