@@ -219,7 +219,8 @@ class StrictTest(MachineCase):
         for place, piece in enumerate(self.pieces):
             for other in (b"", piece[:-1], piece + b"\0", piece[:4], piece[:9]):
                 self.refuse([*self.pieces[:place], other, *self.pieces[place + 1:]])
-        self.refuse([*self.pieces[:1], struct.pack(">BI", QUEUES, 0), *self.pieces[1:]], "0 items")
+        self.refuse([*self.pieces[:1], struct.pack(">BI", QUEUES, 0), *self.pieces[1:]],
+                    "invalid item count .0")
         many = [struct.pack(">B3sIQI", 3, b"%03d" % number, 1, number + 1, 0)
                 for number in range(PIECE_ITEMS_MAX + 1)]
         self.machine.executor.next_message_id = 1000

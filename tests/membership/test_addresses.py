@@ -32,7 +32,7 @@ class TestMoved(MembershipCase):
         self.line(moved, rf"WARNING: this node moved from {follower.address} to {moved.address}; "
                   rf"announcing this node's address to {ADDRESS}")
         self.line(leader, rf"{follower.address} \(node {node_id:016x}\) has moved to "
-                  rf"{moved.address}: known there at index \d+")
+                  rf"{moved.address} \(entry \d+\)")
         self.members([leader], [leader, other, moved])
         self.assertEqual(moved.status().node_id, node_id)
         with self.client(moved) as client:

@@ -64,7 +64,7 @@ class TestChanges(IdentityCase):
         to = self.follower()
         kind, body = self.change(joining.CHANGE_TRANSFER, to)
         self.assertEqual((kind, joining.decode_change_reply(body)),
-                         (Kind.CHANGE_REPLY, (0, f"{to} leads")))
+                         (Kind.CHANGE_REPLY, (0, f"{to} is now the leader")))
         self.nodes.run_until(self.nodes.settled)
         self.assertEqual(self.nodes.serving().begin.address, to)
         self.assertIsNot(self.nodes.serving(), leader)

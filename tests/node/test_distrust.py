@@ -244,11 +244,12 @@ class FuzzTest(unittest.TestCase):
                 (Append(term, last, term, 0), alone),
                 (Heartbeat(term, 0, 0, 1), alone),
                 (Snapshot(term, last + 9, term, 5, 1, 0, b"x"), alone),
-                (AppendReply(term, True, last + 1), f"entry {last + 1} is acknowledged"),
+                (AppendReply(term, True, last + 1), f"entry {last + 1} was acknowledged"),
                 (HeartbeatReply(term, raft.read_round + 1, 1),
                  "was confirmed, but the latest round is"),
-                (PreVote(2**33, 0, 0), "no election"), (Vote(2**63, 0, 0), "no election"),
-                (VoteReply(U64_MAX, False), "no election")):
+                (PreVote(2**33, 0, 0), "the jump from term"), (Vote(2**63, 0, 0),
+                                                               "the jump from term"),
+                (VoteReply(U64_MAX, False), "the jump from term")):
             with self.subTest(message=message):
                 self.assert_refused(leader, message, words)
         nodes.run_until(nodes.settled)
@@ -276,8 +277,8 @@ class FuzzTest(unittest.TestCase):
                 (Append(term, last, term, last + 1, [batch(last + 1, now - 1)]),
                  "invalid timestamp"),
                 (Append(term, last, term, 0, [batch(last + 1, now + 9), batch(last + 2, now)]),
-                 f"entry {last + 2} has the invalid timestamp {now} (the previous one is "
-                 f"{now + 9})"),
+                 f"entry {last + 2} has the invalid timestamp {now} .the previous one is "
+                 f"{now + 9}"),
                 (Append(term, last, term, 0, [batch(last + 1, 2**63)]), "invalid timestamp"),
                 (Append(term, last, term, 0, members(cluster_id=b"z" * 16)),
                  "not a valid membership"),

@@ -105,7 +105,7 @@ class BesideANode(unittest.TestCase):
             self.make()
         self.assertEqual(len(self.disk._handles), before)
         self.disk.remove("log")
-        with self.assertRaisesRegex(StorageError, "log: missing"):
+        with self.assertRaisesRegex(StorageError, "log: the file is missing"):
             self.make()
         self.assertNotIn("log", self.disk.list())
 

@@ -6,8 +6,9 @@ import unittest
 from raftnet.errors import ErrorCode
 from raftnet.node.progresslog import executed_text, heartbeat_text
 from raftnet.raft.membership import QuorumRule
-from raftnet.wire import commands, joining, requests
+from raftnet.wire import commands, joining, queuecommands, requests
 from raftnet.wire.frames import Kind
+from raftnet.wire.queuecommands import Setting
 from tests.support.replicas import Nodes, ReplicaCase
 from tools.processes import LocalCluster
 
@@ -67,6 +68,10 @@ class TestEntries(WatchingCase):
         for count, shown in ((1, ": dequeue q; "), (10, ": dequeue q 10; ")):
             entry = entry_of(commands.encode_dequeue(b"q", count))
             self.assertIn(shown, executed_text(state, entry))
+        entry = entry_of(commands.encode_dequeue(b"q", 1, 90_000))
+        self.assertIn(": dequeue q wait 1m30s; ", executed_text(state, entry))
+        entry = entry_of(queuecommands.encode_configure(b"q", {Setting.TTL_MS: 3_600_000}))
+        self.assertIn(": configure q ttl 1h; ", executed_text(state, entry))
 
 
 class TestHeartbeats(WatchingCase):
@@ -103,6 +108,9 @@ class TestHeartbeats(WatchingCase):
                       "2", leader.lines.lines)
         self.assertRegex(heartbeat_text(leader.state), r"^no leader for \d s: 1 of 3 reachable, 2 "
                          "needed$")
+        self.pass_s(30)
+        self.assertTrue(any(line.startswith("no leader: 1 of 3 nodes is reachable; announcing")
+                            for line in leader.lines.lines))
 
     def test_a_new_leader_does_not_count_the_dead(self):
         leader, _ = self.founded(A, B, C)

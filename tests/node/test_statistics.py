@@ -208,8 +208,8 @@ class LimitsTest(StatisticsCase):
             for _ in range(50):
                 self.nodes.step()
             expected = "" if number < 9 else (
-                "10 of 10 keys are used (keys_max); now new keys are refused: delete some, or give "
-                "them a time to live")
+                "10 of 10 keys are used (keys_max); now new keys are refused: delete unused keys, "
+                "or set a time to live on them")
             self.assertEqual(self.leader.replica.reads.status().note, expected)
 
     def test_disk_and_connections(self):
@@ -221,7 +221,7 @@ class LimitsTest(StatisticsCase):
         self.assertEqual(found["buffer_bytes_max"][1:], (5, 10))
         self.assertEqual(found[DISK].maximum - found[DISK].used, free)
         self.leader.replica.figures.look()
-        self.assertIn("95 of 100 places for clients are used", self.leader.state.limits_note)
+        self.assertIn("95 of 100 connection slots are used", self.leader.state.limits_note)
         self.assertNotIn("disk", self.leader.state.limits_note)
         free = 1_000_000
         self.leader.replica.figures.look()

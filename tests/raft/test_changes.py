@@ -34,7 +34,7 @@ class LiveQuorumTest(ChangesTestCase):
         cluster.crash(4)
         self.beats(cluster, 6)
         self.assert_refused(cluster, cluster.core(1).membership.without_member(3),
-                            ErrorCode.QUORUM_AT_RISK, "3 of the 3 voters")
+                            ErrorCode.QUORUM_AT_RISK, "3 of 3 voters")
         cluster.change(1, cluster.core(1).membership.without_member(4))
 
     def test_one_that_was_never_heard_does_not_count(self):

@@ -308,7 +308,7 @@ class TargetTest(ChangesTestCase):
         self.beats(cluster, 5)
         core = cluster.core(1)
         self.assert_voters(cluster, [1, 2, 3], 1, 3)
-        self.assertIn("127.0.0.1:5002 not reachable", core.step_refused)
+        self.assertIn("127.0.0.1:5002 (unreachable)", core.step_refused)
         retry = core.step_retry_ms
         self.assertGreater(retry, core.now_ms + 30)
         for _ in range(3):

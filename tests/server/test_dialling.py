@@ -154,7 +154,7 @@ class DialTest(unittest.TestCase):
             self.wait(lambda: self.failures)
             reason, refused, slow = self.failures[0]
             self.assertEqual((refused, slow), (False, True), reason)
-            self.assertIn("127.0.0.2: no answer in time", reason)
+            self.assertIn("127.0.0.2: timed out", reason)
             self.assertLessEqual(began_ms, dial.began_ms)
 
     def test_no_more_addresses_than_the_bound(self):
@@ -167,7 +167,7 @@ class DialTest(unittest.TestCase):
         names.error = "Name or service not known"
         self.dial(names, 5001)
         self.assertEqual(self.failures, [
-            ("the name name.example: Name or service not known", False, False)])
+            ("cannot resolve name.example: Name or service not known", False, False)])
 
     def test_a_look_up_that_hangs(self):
         names = Answers("127.0.0.1")

@@ -104,12 +104,13 @@ class TestArguments(NodeCase):
                 ("expected one address", ["a:1", "b:2", "c:3"]),
                 ("cannot join itself", ["127.0.0.1:5001", "--join", "127.0.0.1:5001"]),
                 ("cannot join itself", ["127.0.0.1", "5001", "127.0.0.1", "5001"]),
-                ("twice", ["127.0.0.1", "5001", "127.0.0.1", "5002", "--join", "127.0.0.1:5003"]),
+                ("cannot be combined", ["127.0.0.1", "5001", "127.0.0.1", "5002", "--join",
+                                        "127.0.0.1:5003"]),
                 ("not allowed with", ["127.0.0.1:5001", "--join", "127.0.0.1:5002", "--cluster",
                                       "127.0.0.1:5001,127.0.0.1:5002"]),
                 ("must be one of the initial members", ["127.0.0.1:5001", "--cluster",
                                                         "127.0.0.1:5002"]),
-                ("given twice", ["127.0.0.1:5001", "--cluster", "127.0.0.1:5001,127.0.0.1:5001"]),
+                ("listed twice", ["127.0.0.1:5001", "--cluster", "127.0.0.1:5001,127.0.0.1:5001"]),
                 ("invalid choice", ["127.0.0.1:5001", "--quorum", "all"]),
                 ("--insecure", ["192.0.2.1:5001"]),
                 ("--insecure", ["127.0.0.1:5001", "--bind", "0.0.0.0:5001"]),
@@ -139,8 +140,8 @@ class TestArguments(NodeCase):
                 ("must list the initial members", json.dumps({"cluster": {"0": ["127.0.0.1"]}})),
                 ('"1" appears twice', '{"cluster": {"1": ["127.0.0.1", 5001], "1": ["a", 2]}}'),
                 ("is set twice", '{"log-level": "info", "log_level": "info"}'),
-                ("is 'memory' meant?", '{"memry": "2G"}'),
-                ("no comma stands before }", '{"memory": "2G",}'),
+                ("did you mean 'memory'?", '{"memry": "2G"}'),
+                ("remove the comma before }", '{"memory": "2G",}'),
                 ("must list the initial members", json.dumps({"cluster": [5001]})),
                 ("must list the initial members", '{"cluster": {}}'),
                 ("port", json.dumps({"cluster": {"0": ["127.0.0.1", 70000]}})),
@@ -282,7 +283,7 @@ class TestHeartbeat(NodeCase):
 
     def test_no_time(self):
         for text, words in (("0", "from 100ms to 10s"), ("11s", "from 100ms to 10s"),
-                            ("soon", "is not a time"), ("nan", "is not a time")):
+                            ("soon", "is not a duration"), ("nan", "is not a duration")):
             self.assert_ends(2, words, self.address, "--heartbeat", text)
         config = self.path("config.json", '{"heartbeat": 99}')
         self.assert_ends(2, "from 100ms to 10s", self.address, "--config", config)

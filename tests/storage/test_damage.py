@@ -157,7 +157,7 @@ class DamageTest(unittest.TestCase):
         store.close()
         open_store(disk).close()
         self.assertFalse(self.outcome(copy_files(self.disk), ""))
-        with self.assertRaisesRegex(DamagedError, "log: damaged at byte .*entry 20 of term 3 was"):
+        with self.assertRaisesRegex(DamagedError, "log: damaged at byte .*entry 20 of term 3 had"):
             open_store(copy_files(disk, log=old))
 
     def test_the_log_of_before_a_compaction_or_an_install(self):

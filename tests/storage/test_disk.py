@@ -80,7 +80,7 @@ class DiskTest(unittest.TestCase):
 
     def test_directory_that_cannot_be_made_is_a_storage_error(self):
         self.disk.close(self.disk.open("file"))
-        with self.assertRaisesRegex(StorageError, "file: cannot make the directory: "):
+        with self.assertRaisesRegex(StorageError, "file: cannot create the directory: "):
             Disk(self.disk.path("file/x")).create_directory()
 
     def test_reads_back_what_it_wrote(self):

@@ -92,7 +92,7 @@ class LostTest(PresenceCase):
                 os.link(self.file(name), self.path + ".aside")
                 shutil.copyfile(self.file(name), self.path + ".other")
                 os.replace(self.path + ".other", self.file(name))
-                self.assert_lost(f"{self.file(name)}: exchanged")
+                self.assert_lost(f"{self.file(name)}: replaced")
                 os.replace(self.path + ".aside", self.file(name))
                 self.look()
 

@@ -184,7 +184,7 @@ class DamageTest(unittest.TestCase):
                 self.assertEqual(len(lines), int(whole < size))
                 if lines:
                     torn = len(data[whole:size].rstrip(b"\0"))
-                    self.assertIn(f"cut {torn} bytes at byte {whole}", lines[0])
+                    self.assertIn(f"({torn} bytes at byte {whole}", lines[0])
 
     def test_one_bit_flipped_in_every_byte_of_16_kib(self):
         batches = [entries(i, i + 1, payload_bytes=580 + i) for i in range(1, 25, 2)]

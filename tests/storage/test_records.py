@@ -123,7 +123,7 @@ class RecordsTest(unittest.TestCase):
     def test_header_of_another_format_is_named(self):
         with mock.patch.object(records, "FORMAT", 3):
             data = records.encode_header(0, 0, 1)
-        with self.assertRaisesRegex(StorageError, "log: has format 3"):
+        with self.assertRaisesRegex(StorageError, "log: the file has format 3"):
             records.decode_header(data, "log")
 
 

@@ -120,7 +120,7 @@ class SnapshotTest(unittest.TestCase):
         self._refused(whole + encode_block(bytes(30), len(whole), 0) + whole[-END_BYTES:])
 
     def test_missing(self):
-        with self.assertRaisesRegex(DamagedError, "snapshot: missing"):
+        with self.assertRaisesRegex(DamagedError, "snapshot: the file is missing"):
             SnapshotFile.open(SimulatedDisk(), SNAPSHOT_NAME)
 
     def test_another_format_is_named(self):

@@ -210,7 +210,8 @@ class RefusalTest(unittest.TestCase):
                           f"simulated/{name}: the file is missing, but")
         self._refused(self._without("identity"), StorageError,
                       "simulated/identity: the file is missing, but the log has 9 entries")
-        self._refused(self._without("identity", "meta"), StorageError, "simulated/meta: missing")
+        self._refused(self._without("identity", "meta"), StorageError,
+                      "simulated/meta: the file is missing")
 
     def test_a_term_older_than_the_log_is_damage(self):
         other = SimulatedDisk()

@@ -10,28 +10,28 @@ from enum import Enum
 class Phase(Enum):
     """A node's state. In all but EMPTY, FOUNDING and RUNNING it asks to be taken into a cluster."""
 
-    EMPTY = "the data directory has no history"
-    FOUNDING = "waits for the other founders"
-    JOINING = "asks to join as a new member"
-    RETURNING = "asks a founder to be taken back: the others founded without it"
-    LEFT = "left a cluster of its own, and asks the one that dialled it"
-    HEALING = "its damaged files are set aside, and it asks to be taken back"
+    EMPTY = "the data directory has no history yet"
+    FOUNDING = "is waiting for the other initial members"
+    JOINING = "is asking to join as a new member"
+    RETURNING = "is asking an initial member to let it rejoin: the cluster formed without it"
+    LEFT = "has given up its own cluster, and is asking to join the cluster that connected to it"
+    HEALING = "has set its damaged files aside, and is asking to rejoin"
     RUNNING = "belongs to a cluster"
 
 
 class Event(Enum):
     """What changes a node's state."""
 
-    FOUND = "started alone, or with --cluster"
-    JOIN = "started with --join, or invited"
-    HEAL = "started, with files that are set aside"
-    ALL_FOUNDERS_KNOWN = "every founder has greeted"
-    FOUNDED_WITHOUT = "a founder has completed a cluster without this node"
-    CLUSTER_DROPPED = "that founder has no cluster any more"
-    FOUNDER_EMPTIED = "a founder was emptied before the founding was complete"
-    DIALLED_BY_OTHERS = "a cluster dials this address, and nobody used the own one"
-    NO_MEMBER_HERE = "that cluster has no member at this address"
-    TAKEN_IN = "the entry that takes this node in is committed"
+    FOUND = "the node is started standalone or with --cluster"
+    JOIN = "the node is started with --join, or is invited"
+    HEAL = "the node is started, and its damaged files have been set aside"
+    ALL_FOUNDERS_KNOWN = "every initial member has completed the handshake"
+    FOUNDED_WITHOUT = "another initial member has formed a cluster without this node"
+    CLUSTER_DROPPED = "that initial member no longer has a cluster"
+    FOUNDER_EMPTIED = "an initial member lost its data before the cluster had formed"
+    DIALLED_BY_OTHERS = "another cluster connects here, and the node's own cluster is unused"
+    NO_MEMBER_HERE = "the other cluster has no member at this address"
+    TAKEN_IN = "the entry that adds this node is committed"
 
 
 _ASKING = (Phase.JOINING, Phase.RETURNING, Phase.LEFT, Phase.HEALING)
