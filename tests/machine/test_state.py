@@ -226,7 +226,7 @@ class StrictTest(MachineCase):
         self.machine.executor.next_message_id = 1000
         self.pieces = list(encode_state(self.machine))
         load(self.with_items(QUEUES, *many[1:]), self.machine)
-        self.refuse(self.with_items(QUEUES, *many), "251 items")
+        self.refuse(self.with_items(QUEUES, *many), "invalid item count .251")
 
     def test_versions(self):
         head = self.pieces[0]

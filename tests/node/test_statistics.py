@@ -225,7 +225,7 @@ class LimitsTest(StatisticsCase):
         self.assertNotIn("disk", self.leader.state.limits_note)
         free = 1_000_000
         self.leader.replica.figures.look()
-        self.assertIn("of the disk are used (disk)", self.leader.state.limits_note)
+        self.assertIn("of disk space are used (disk)", self.leader.state.limits_note)
 
 
 class QueuesTest(StatisticsCase):
