@@ -1,5 +1,6 @@
 """What the documents name is there: files, headings, functions; so is what the source cites."""
 
+import ast
 import os
 import re
 import unittest
@@ -84,6 +85,16 @@ class DocumentsTest(unittest.TestCase):
                 row = next(line for line in read("README.md").splitlines()
                            if line.startswith("|") and f"{MANUAL}/{page}.md)" in line)
                 self.assertRegex(row.lower(), rf"\b{term}")
+
+    def test_troubleshooting_quotes_real_messages(self):
+        literals = "\n".join(node.value for path in paths(".py") if path.startswith("raftnet")
+                             for node in ast.walk(ast.parse(read(path)))
+                             if isinstance(node, ast.Constant) and isinstance(node.value, str))
+        table = read(f"{MANUAL}/operations.md").partition("## Troubleshooting\n")[2]
+        quoted = {part.strip() for cell in re.findall(r"(?m)^\| (`[^|]+)\|", table)
+                  for text in re.findall("`([^`]+)`", cell) for part in text.split("...")}
+        self.assertGreater(len(quoted), 30)
+        self.assertEqual({part for part in quoted if part not in literals}, set())
 
     def test_readme_is_short(self):
         self.assertLessEqual(len(read("README.md").splitlines()), 150)

@@ -39,10 +39,10 @@ _NODE = re.compile(r"(python3 node\.py|raftnet node) ")
 _WEB = re.compile(r"(python3 tools/dashboard\.py|raftnet web) ")
 _WEB_PLACE = f"{HOST}:8080"     # of a local cluster
 _SERVICE = re.compile(r"systemctl (enable --now|stop|restart) (raftnet\S+)")
-_PROCESS = re.compile(r"\bPID\b.*# of (\S+)")
+_PROCESS = re.compile(r"\bPID\b.*# the process of (\S+)")
 _COMMENT = re.compile(r"( &)?\s+# .*")      # a node runs in the background anyway
 _BEFORE_NODES = ("raftnet secret new ", "NODES=")
-_PROGRESS = re.compile(r"^.* makes a snapshot, for \d+ s now\n", re.MULTILINE)   # a slow machine
+_PROGRESS = re.compile(r"^.* is taking a snapshot \(\d+ s so far\)\n", re.MULTILINE)  # if slow
 _NEEDS_SHELL = re.compile(r"[|<>&;$*~]")
 _PROGRAMS = {"python3": [sys.executable], "raftnet": [sys.executable, "-m", "raftnet"]}
 # `nc -q1 HOST PORT`, for machines without netcat
@@ -244,7 +244,8 @@ class Terminal(contextlib.ExitStack):
                 return True
             if own:
                 return port_is_taken(f"{own[1]}:{own[3]}")
-            return " leads" in running.text and port_is_taken(self._addresses.of(_WEB_PLACE))
+            return "raftnet: ready" in running.text and port_is_taken(
+                self._addresses.of(_WEB_PLACE))
         wait_until(is_there, LIMIT_S, command)
         if shown is not None:
             with contextlib.suppress(RaftnetError):     # the caller compares, and says it

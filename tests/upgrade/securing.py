@@ -19,6 +19,9 @@ from tools.processes import HOST, LocalCluster, wait_until
 
 RELEASE = next(release for release in programs.RELEASES if release.commit == "5a991f6")
 QUEUE, OLD_QUEUE = "shop.jobs", "old"
+ROUND_1 = "the first round of restarts is not finished"
+ROUND_2 = "restart the listed nodes one at a time"
+READY = f"If these clients have their new URLs, {ROUND_2}"
 TOKENS = {"shop": "--prefix shop.", "reader": "--role read --expires 1h",
           "operator": "--role admin"}
 _REST_S = 0.01
@@ -123,13 +126,13 @@ class SecuringTest(UserCase):
         for number, _ in enumerate(self.restarts(secret, insecure=True, leader_first=True), 1):
             self.old_ids.append(int(self.type(self.old_enqueue)))
             if number < len(self.cluster.nodes):
-                self.why(secret, 1, "round 1 is not finished", "with --secret FILE --insecure")
-        self.why(secret, 1, f"; connected without TLS: {HOST}", "token create", "round 2")
+                self.why(secret, 1, ROUND_1, "with --secret FILE --insecure")
+        self.why(secret, 1, f"; currently connected without TLS: {HOST}", "token create", ROUND_2)
         urls = {name: self.type(f"{self.root(secret)} token create {name} {options}")
                 for name, options in TOKENS.items()}
         self.switch(urls["shop"])
         self.old_ids.append(int(self.type(self.old_enqueue)))
-        self.why(secret, 1, f"last connected without TLS: {HOST}", "round 2 can be done")
+        self.why(secret, 1, f"recently connected without TLS: {HOST}", READY)
 
         self.round_2(secret)
         line = self.refusal(self.old_enqueue)
@@ -142,28 +145,28 @@ class SecuringTest(UserCase):
         tokens = self.type(f"{self.root(old)} token list")
         for number, _ in enumerate(self.restarts([new, old], leader_first=True), 1):
             if number < len(self.cluster.nodes):
-                self.why(new, 1, "round 1 is not finished", "with --secret NEW --secret OLD")
+                self.why(new, 1, ROUND_1, "with --secret NEW --secret OLD")
             self.check_rights(old_urls)
-        self.why(new, 1, f"; connected with the old secret: shop@{HOST}", "token url", "round 2")
+        self.why(new, 1, f"; currently connected with the old secret: shop@{HOST}", "token url",
+                 ROUND_2)
         urls = {name: self.type(f"{self.root(new)} token url {name}") for name in old_urls}
         self.switch(urls["shop"])
-        self.why(new, 1, "last connected with the old secret: ", f"shop@{HOST}",
-                 "round 2 can be done")
+        self.why(new, 1, "recently connected with the old secret: ", f"shop@{HOST}", READY)
 
         self.round_2(new)
         self.assertEqual(self.type(f"{self.root(new)} token list"), tokens)
         self.check_rights(urls)
         for name, url in old_urls.items():
-            self.assertIn("another secret", self.refusal(f"raftnet -s {url} size -q {QUEUE}"))
+            self.assertIn("a different secret", self.refusal(f"raftnet -s {url} size -q {QUEUE}"))
             with_new_pin = url[:-32] + urls[name][-32:]
             self.assertIn("not valid", self.refusal(f"raftnet -s {with_new_pin} size -q {QUEUE}"))
-        self.assertIn("another secret", self.refusal(f"{self.root(old)} size"))
+        self.assertIn("a different secret", self.refusal(f"{self.root(old)} size"))
         return urls
 
     def round_2(self, secret):
         for number, _ in enumerate(self.restarts(secret), 1):
             if number < len(self.cluster.nodes):
-                self.why(secret, 1, "still accepted by", "round 2 can be done")
+                self.why(secret, 1, "still accepted by", READY)
         self.why(secret, 0, "all is well")
 
     def check_rights(self, urls):

@@ -1,0 +1,28 @@
+"""The help of every program fits 80 columns. tests/cli checks the commands of mqclient.py."""
+
+import os
+import subprocess
+import sys
+import unittest
+
+from tests.systems.test_oldpython import SCRIPTS
+from tools.processes import ROOT
+
+PROGRAMS = [*([script] for script in SCRIPTS), ["-m", "raftnet.zatt.zattd"],
+            *(["-m", "raftnet", *words] for words in ([], ["cluster"], ["node"], ["web"]))]
+
+
+class Help(unittest.TestCase):
+    def test_it_fits_80_columns(self):
+        for program in PROGRAMS:
+            with self.subTest(program):
+                text = subprocess.run(
+                    [sys.executable, *program, "--help"], cwd=ROOT, timeout=60, check=True,
+                    env=os.environ | {"COLUMNS": "80"}, stdin=subprocess.DEVNULL,
+                    capture_output=True, text=True).stdout
+                self.assertIn("usage: ", text)
+                self.assertEqual([line for line in text.splitlines() if len(line) > 80], [])
+
+
+if __name__ == "__main__":
+    unittest.main()
