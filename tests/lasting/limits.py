@@ -28,9 +28,9 @@ _LIMIT_S = 120.0            # of any wait
 _LOCKED_OUT_S = 30.0        # for a new client; shorter than the timeouts that would free a place
 # Follows from a refusal before it or from an election, and says nothing of a limit.
 _FOLLOWS = (ErrorCode.OUT_OF_ORDER, ErrorCode.SESSION_EXPIRED, ErrorCode.NOT_LEADER)
-_TELLS = {"which limit it is": r"_max\b|the most allowed|places|--memory",
+_TELLS = {"which limit it is": r"_max\b|the most allowed|the limit of \d+|--memory",
           "how long it lasts": r"\b(until|after|once|while|later|wait|s)\b",
-          "what to do": r"\b(try|send|ask|end|take|delete|acknowledge|connect|start)\b"}
+          "what to do": r"\b(try|retry|send|close|consume|delete|acknowledge|reconnect|restart)\b"}
 
 
 class LimitsFailure(Exception):
