@@ -72,7 +72,7 @@ class Output:
 
     def rows(self, rows: list[tuple[str | bytes, ...]]) -> None:
         """Lines of cells: with tabs between them for programs, in columns for people."""
-        if self.for_people and rows:
+        if self.readable and rows:
             self.lines(columns([tuple(cell if isinstance(cell, str) else
                                       cell.decode("utf-8", "surrogateescape") for cell in row)
                                 for row in rows]))
@@ -120,9 +120,14 @@ class Output:
                 self.stderr.flush()
 
     @property
+    def readable(self) -> bool:
+        """Whether listings are formatted for a terminal. Piped listings have a fixed format."""
+        return not self.as_json and self.stdout.isatty()
+
+    @property
     def for_people(self) -> bool:
         """Whether somebody reads along: what no program expects may be said."""
-        return not self.as_json and self.stderr.isatty() and self.stdout.isatty()
+        return self.readable and self.stderr.isatty()
 
     @property
     def terminal_width(self) -> int:

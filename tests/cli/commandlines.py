@@ -67,12 +67,13 @@ class CommandLineCase(unittest.TestCase):
         """Within it, `enqueue -` of `run_words` reads these from a producer that pauses."""
         return mock.patch.object(lineinput, "_pieces", lambda _: iter((before, None, after, b"")))
 
-    def run_on_terminal(self, *words: str) -> tuple[int, str]:
+    def run_on_terminal(self, *words: str, stderr=None) -> tuple[int, str]:
         """(exit status, all that a terminal gets) of the command line, run in this process."""
         reads, writes = os.openpty()
         with (open(reads, "rb", buffering=0) as terminal,
               open(writes, "w", encoding="utf-8") as shown,
-              mock.patch.object(sys, "stdout", shown), mock.patch.object(sys, "stderr", shown),
+              mock.patch.object(sys, "stdout", shown),
+              mock.patch.object(sys, "stderr", stderr or shown),
               mock.patch.dict(os.environ, RAFTNET_SERVERS=self.follower.address)):
             status = main(list(words))
             shown.write("\0")           # the end

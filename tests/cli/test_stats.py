@@ -1,5 +1,6 @@
 """`stats` and Client.statistics; also where some nodes are too old to answer."""
 
+import io
 import json
 import unittest
 
@@ -99,6 +100,10 @@ Use --all to show message totals, limits, members, latencies and counters.
     def test_a_terminal_gets_the_column_that_it_is_sorted_by(self):
         self.assertIn("\nQUEUE    ENQUEUED  DELIVERED  ACKED  RETURNED  DEAD  DROPPED\n",
                       self.run_on_terminal("stats", "--sort", "enqueued")[1])
+
+    def test_a_redirected_stderr_changes_nothing(self):
+        self.assertEqual(self.run_on_terminal("stats", stderr=io.StringIO()),
+                         self.run_on_terminal("stats"))
 
     def test_a_terminal_is_warned_of_limits_that_are_nearly_reached(self):
         for used, more in ((74, []), (75, ["warning: memory is 75 % used (75M of 100M)"])):

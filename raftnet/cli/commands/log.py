@@ -31,10 +31,10 @@ def log(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     for entry in client.log(arguments.first, arguments.limit, arguments.local):
         if first and entry.index > arguments.first:
             output.say(f"entries before {entry.index} were compacted into a snapshot")
-        if first and output.for_people:
+        if first and output.readable:
             output.line(heading(entry.index))
         first = False
-        if output.for_people:
+        if output.readable:
             output.lines(aligned_lines(entry, entry_commands(entry, readable=True)))
             continue
         if not output.as_json:
@@ -57,7 +57,7 @@ def request_log(client: Client, arguments: argparse.Namespace, output: Output) -
         return log(client, arguments, output)
     from raftnet.cli.display import readablelog, replayed   # slow to load, seldom needed
     first, limit = arguments.first, arguments.limit
-    readable, replay = readablelog.ReadableLog(output.for_people), replayed.Replay()
+    readable, replay = readablelog.ReadableLog(output.readable), replayed.Replay()
     begins = 1 if first <= replayed.ENTRIES_MAX else first
     shown = unseen = 0
     for entry in client.log(begins, limit and limit + first - begins, arguments.local):

@@ -41,7 +41,7 @@ def _shown_count(noun: str, default: int) -> Argument:
 
 def _print_rows(rows: list[Row], output: Output) -> None:
     """Print counts and settings; on a terminal, explain each setting that is 0."""
-    explained = _ZERO_MEANS if output.for_people else {}
+    explained = _ZERO_MEANS if output.readable else {}
     output.rows([(name, f"0 ({explained[name]})" if name in explained and value in ("0", "0s")
                   else value) for name, value in rows])
 
@@ -93,7 +93,7 @@ def describe(client: Client, arguments: argparse.Namespace, output: Output) -> i
     if output.as_json:
         output.document(description_object(arguments.queue, found))
         return DONE
-    _print_rows(description_rows(arguments.queue, found, readable=output.for_people), output)
+    _print_rows(description_rows(arguments.queue, found, readable=output.readable), output)
     return DONE
 
 
@@ -211,7 +211,7 @@ def configure(client: Client, arguments: argparse.Namespace, output: Output) -> 
     if output.as_json:
         output.document(settings_object(found, arguments.queue))
     else:
-        _print_rows(setting_rows(found, arguments.queue, readable=output.for_people), output)
+        _print_rows(setting_rows(found, arguments.queue, readable=output.readable), output)
     return DONE
 
 

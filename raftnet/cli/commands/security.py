@@ -82,7 +82,7 @@ def list_tokens(client: Client, arguments: argparse.Namespace, output: Output) -
                          | text_object("prefix", token.prefix)
                          | {"expires_ms": token.expires_ms or None} for token in tokens])
         return DONE
-    header = [("NAME", "ROLE", "PREFIX", "EXPIRES")] if output.for_people else []
+    header = [("NAME", "ROLE", "PREFIX", "EXPIRES")] if output.readable else []
     output.rows([*header, *((token.name, token.role.name.lower(), describe_name(token.prefix),
                              _expiry(token.expires_ms)) for token in tokens)])
     return DONE

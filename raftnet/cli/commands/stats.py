@@ -66,7 +66,7 @@ def stats(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     if output.as_json:
         output.document(_object(found, queues))
         return DONE
-    if output.for_people:
+    if output.readable:
         output.lines(_readable_lines(found, queues, arguments))
         return DONE
     parts = [_queue_rows(found, queues, _HOLDS), _queue_rows(found, queues, _HAPPENED),
