@@ -96,7 +96,7 @@ def wait_until(condition: Callable[[], object], timeout_s: float, what: str) -> 
         if value:
             return value
         if time.monotonic() >= deadline:
-            raise RaftnetError(f"timed out after {timeout_s:g} s waiting until {what}")
+            raise RaftnetError(f"timed out after {timeout_s:g} s waiting for: {what}")
         time.sleep(pause)
         pause = min(_POLL_S_MAX, 2 * pause)
 
