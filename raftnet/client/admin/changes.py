@@ -132,7 +132,8 @@ class Changes:
                                True, 0, node_id, _addresses(leader))
             if not wait:
                 return Changed(f"{address} (node {node_id:016x}) is already a learner and will "
-                               "become a voter automatically", False, 0, node_id, _addresses(leader))
+                               "become a voter automatically", False, 0, node_id,
+                               _addresses(leader))
         status = self._wait_for(
             lambda s: _is_in(s, node_id, stays), lambda s: _newcomer_text(s, address, node_id),
             lambda member: member.node_id == node_id, progress,
