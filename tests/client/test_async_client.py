@@ -243,7 +243,7 @@ class EndTest(AsyncCase):
             node.script += [fakenode.SILENT_BEFORE] * 100
         with mock.patch.object(clients, "CLOSE_S", 0.05):
             await asyncio.wait_for(self.client.close(), 5.0)
-        self.assertIn("may have taken messages", self.told[0]["message"])
+        self.assertIn("may have removed messages", self.told[0]["message"])
 
     async def test_one_that_is_forgotten_ends_quietly(self) -> None:
         client = AsyncClient([self.leader.address])

@@ -167,7 +167,7 @@ class LocksTest(AsyncCase):
 
     async def test_a_lock_outlives_no_client(self) -> None:
         client = self.new_client()
-        with self.assertRaisesRegex(LockError, "was lost before its block ended"):
+        with self.assertRaisesRegex(LockError, "lost before the end of its `with` block"):
             async with client.lock("a", ttl_s=0.05) as lock:
                 await client.close()
                 await asyncio.wait_for(lock.lost.wait(), LIMIT_S)

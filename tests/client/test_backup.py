@@ -231,7 +231,7 @@ class BackupTest(ClusterTest):
         self.leader.script += [None, None, None, fakenode.LATE, Refuse(ErrorCode.NO_SNAPSHOT)]
         self.check(self.save())
         self.assertEqual(self.leader.taken, 2)
-        self.assertIn("NO_SNAPSHOT): beginning anew", self.told[0])
+        self.assertIn("NO_SNAPSHOT); restarting the backup", self.told[0])
 
     def test_never_held_is_refused_in_the_end(self):
         self.leader.handlers[Kind.READ_SNAPSHOT] = lambda body: Refuse(ErrorCode.NO_SNAPSHOT)
@@ -249,8 +249,9 @@ class BackupTest(ClusterTest):
             held = self.save()
         self.check(held)
         self.assertEqual((held.address, held.index > 0), (self.follower.address, True))
-        self.assertEqual(self.told, [f"{self.leader.address} is not reachable, and "
-                                     f"{self.follower.address} leads: beginning anew"])
+        self.assertEqual(self.told, [f"{self.leader.address} is unreachable, and "
+                                     f"{self.follower.address} is now the leader; restarting "
+                                     "the backup"])
 
     def test_another_leader_while_the_snapshot_is_made(self):
         status = self.leader.handlers[Kind.STATUS] = mock.Mock(side_effect=lambda body: (
@@ -272,7 +273,8 @@ class BackupTest(ClusterTest):
             held = self.save()
         self.check(held)
         self.assertEqual(held.address, self.follower.address)
-        self.assertEqual(self.told, [f"{self.leader.address} does not finish it: starting again"])
+        self.assertEqual(self.told,
+                         [f"{self.leader.address} did not finish the snapshot; retrying"])
 
     def test_a_stall_of_the_same_leader_is_waited_for(self):
         self.leader.script += [None, *[fakenode.SILENT_AFTER] * PARTS_IN_FLIGHT]
@@ -298,7 +300,7 @@ class BackupTest(ClusterTest):
         self.leader.handlers[Kind.TAKE_SNAPSHOT] = lambda body: (Kind.SNAPSHOT_TAKEN, taken)
         for data in (b"123456780\xcb\xf4\x39\x26", b"123456789\xcb\xf4\x39\x27"):
             self.leader.snapshots[1] = data
-            with self.assertRaisesRegex(StorageError, "announced .cbf43926.*damaged"):
+            with self.assertRaisesRegex(StorageError, "damaged.*checksum cbf43926"):
                 self.save()
             self.assertEqual(self.names(), [])
         self.leader.snapshots[1] = b"123456789\xcb\xf4\x39\x26"
@@ -308,7 +310,7 @@ class BackupTest(ClusterTest):
         with mock.patch.object(backup, "PROGRESS_S", 0.0):
             self.cluster.making_s = 0.1
             self.check(self.save())
-        self.assertIn(f"{self.leader.address} makes a snapshot, for 0 s now", self.told)
+        self.assertIn(f"{self.leader.address} is taking a snapshot (0 s so far)", self.told)
         self.assertEqual(self.told[-1], "320.0 kB of 320.0 kB")
 
     def test_a_full_disk(self):
@@ -375,7 +377,7 @@ class PartialFileTest(unittest.TestCase):
 
     def test_what_is_there_stays(self):
         self.put(b"old")
-        with self.assertRaisesRegex(StorageError, "file exists.*--force"):
+        with self.assertRaisesRegex(StorageError, "file already exists.*--force"):
             self.put(b"new")
         self.assertEqual((self.read(), os.listdir(self.folder)), (b"old", ["file"]))
         self.put(b"new", force=True)
@@ -400,7 +402,7 @@ class PartialFileTest(unittest.TestCase):
             self.assertIn(name, str(caught.exception))
         self.assertEqual(sorted(os.listdir(self.folder)), ["file", "pipe"])
         for path in ("", "a\0b"):
-            with self.assertRaisesRegex(StorageError, "is not a file name"):
+            with self.assertRaisesRegex(StorageError, "is not a valid file name"):
                 PartialFile(path)
 
     @unittest.skipIf(os.geteuid() == 0, "root may write anywhere")

@@ -156,7 +156,7 @@ class PiecesTest(CallsCase):
     def test_no_answer_in_the_midst_of_a_purge(self) -> None:
         moved = Status.OK, queueresults.encode_moved_result(10, 5)
         purge = queues.purge(self.caller, b"q", False)
-        with self.assertRaisesRegex(NoAnswerError, "^10 messages were dealt with; the others: no"):
+        with self.assertRaisesRegex(NoAnswerError, "^stopped after 10 messages: no answer"):
             self.perform(purge, moved, NoAnswerError("no answer", False))
 
 

@@ -121,7 +121,7 @@ class ChangesTest(unittest.TestCase):
                 self.asked.clear()
                 self.members.append(MemberStatus(3, "h:3", True, False))
                 self.outcomes = [self.done_but(lost)]
-                self.assertIn("is removed", self.client().remove("h:3").text)
+                self.assertIn("was removed", self.client().remove("h:3").text)
                 self.assertEqual(len(self.asked), 1)
 
     def test_what_a_look_shows_undone_is_asked_again(self):
@@ -192,7 +192,7 @@ class ChangesTest(unittest.TestCase):
             self.leading, self.asked = 1, []
             self.outcomes = [outcome]
             found = self.client().transfer(self.follower.address)
-            self.assertEqual(found.text, f"{self.follower.address} leads now")
+            self.assertEqual(found.text, f"{self.follower.address} is now the leader")
             self.assertEqual(self.asked, [(joining.CHANGE_TRANSFER, [self.follower.address])])
         self.assertIn("already", self.client().transfer(self.follower.address).text)
         self.assertEqual(len(self.asked), 1)
@@ -217,14 +217,14 @@ class ChangesTest(unittest.TestCase):
         with mock.patch.object(changes, "PROGRESS_S", 0.0):
             found = self.client(self.follower).add(self.newcomer.address, progress=told.append)
         self.assertEqual((found.done, found.node_id), (True, NEW))
-        self.assertIn("is a voter now", found.text)
+        self.assertIn("is now a voter", found.text)
         self.assertEqual(self.invited, [(CLUSTER, self.leader.address, 0)])
         self.assertIn(f"{self.newcomer.address}: learner, holds 6 of 10 entries", told)
 
     def test_add_a_learner(self):
         self.grow(voter_at=1_000)
         found = self.client().add(self.newcomer.address, learner=True)
-        self.assertIn("is a learner now", found.text)
+        self.assertIn("is now a learner", found.text)
         self.assertEqual(self.invited[0][2], joining.JOIN_STAYS)
 
     def test_add_without_waiting(self):
@@ -239,7 +239,7 @@ class ChangesTest(unittest.TestCase):
             before(number)
             self.fields["last_index"] = 10 + number     # the load goes on: that is no progress
         self.when_looked = more_entries
-        with self.assertRaisesRegex(NoAnswerError, "not a voter yet.*holds 0 of") as caught:
+        with self.assertRaisesRegex(NoAnswerError, "not a voter yet.*has 0 of") as caught:
             self.client(timeout_s=0.3).add(self.newcomer.address)
         self.assertFalse(caught.exception.known)
 
@@ -265,7 +265,7 @@ class ChangesTest(unittest.TestCase):
         self.grow(voter_at=4)
         found = self.client().add(self.newcomer.address)
         self.assertTrue(found.text.startswith("h:9 (node "), found.text)
-        self.assertIn("is a voter now", found.text)
+        self.assertIn("is now a voter", found.text)
 
     def test_add_refuses_what_is_not_empty(self):
         contact, address = self.leader.address, self.newcomer.address
@@ -274,7 +274,7 @@ class ChangesTest(unittest.TestCase):
         lone = status(address, NEW, "leader", pair[:1], cluster_id=OTHER)
         for node, invite, words in (
                 (status(address, NEW, "leader", pair, cluster_id=OTHER), None,
-                 "another cluster.*add a node at another address"),
+                 "different cluster.*add a node at another address"),
                 (status(address, NEW, "removed", pair), None, f"was removed.*{command}"),
                 (lone, Refuse(ErrorCode.NOT_EMPTY), f"NOT_EMPTY.*{command}")):
             with self.subTest(words):
@@ -297,7 +297,7 @@ class ChangesTest(unittest.TestCase):
         self.newcomer.close()
         self.members.append(MemberStatus(NEW, self.newcomer.address, True, False))
         for learner in (False, True):
-            with self.assertRaisesRegex(RefusedError, "started, with its data directory$"):
+            with self.assertRaisesRegex(RefusedError, "original command and data directory$"):
                 self.client().add(self.newcomer.address, learner=learner)
 
     # --- set
@@ -320,7 +320,7 @@ class ChangesTest(unittest.TestCase):
         self.assertEqual(self.asked, [(joining.CHANGE_SET, sorted(wanted))])
         self.assertEqual((found.done, found.members), (True, tuple(sorted(wanted))))
         self.assertIn(f"{self.newcomer.address} has not joined yet", told[0])
-        self.assertIn(f"to be removed then: {self.follower.address}", told[0])
+        self.assertIn(f"to be removed afterwards: {self.follower.address}", told[0])
         self.assertIn("learner, holds 7 of 10 entries", told[-1])
 
     def test_set_members_is_asked_once(self):
@@ -367,13 +367,13 @@ class ChangesTest(unittest.TestCase):
         self.grow(voter_at=1)
         new, old = self.newcomer.address, self.follower.address
         for words, text in (
-                (["add", new], f"{new} (node {NEW:016x}) is a voter now"),
-                (["transfer", old], f"{old} leads now"),
+                (["add", new], f"{new} (node {NEW:016x}) is now a voter"),
+                (["transfer", old], f"{old} is now the leader"),
                 (["transfer", old], f"{old} is already the leader (term 3)"),
-                (["remove", f"{NEW:016X}"], f"{new} (node {NEW:016x}) is removed; its process runs "
-                 "until you stop it"),
-                (["members", "--set", new, "--no-wait"], f"the members will be {new}: the leader "
-                 "works toward it by itself; `members` shows its progress")):
+                (["remove", f"{NEW:016X}"], f"{new} (node {NEW:016x}) was removed; its process "
+                 "keeps running until you stop it"),
+                (["members", "--set", new, "--no-wait"], f"changing the members to {new} in the "
+                 "background; `members` shows the progress")):
             with self.subTest(words):
                 self.assertEqual(self.run_words(*words), (0, text + "\n", ""))
                 self.when_looked = lambda number: None

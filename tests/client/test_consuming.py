@@ -118,9 +118,9 @@ class MessagesTest(ConsumerCase):
         self.assertIn(("0", "ValueError: no route"), self.reasons())
 
     def test_what_is_no_receipt(self) -> None:
-        with self.assertRaisesRegex(MalformedError, "taken for good"):
+        with self.assertRaisesRegex(MalformedError, "dequeued without a lease"):
             self.client.ack(self.queue.dequeue())
-        with self.assertRaisesRegex(MalformedError, "has no client here"):
+        with self.assertRaisesRegex(MalformedError, "is not attached to a client"):
             LeasedMessage(5, b"", 7, 1).ack()
 
     def test_a_reason_of_any_exception(self) -> None:
@@ -237,7 +237,7 @@ class LoopTest(ConsumerCase):
                                      "2 is not begun under a lease that has ended")
                     break
             self.until(lambda: told.output)
-        self.assertIn("its lease ended before the work did", told.output[0])
+        self.assertIn("expired before the job finished", told.output[0])
 
     def test_no_answer_counts_at_the_beginning_only(self) -> None:
         self.client.timeout_s = 0.1
@@ -257,7 +257,7 @@ class LoopTest(ConsumerCase):
                 if message.text == "1":
                     self.node.script += refusals
                     self.client.timeout_s = 0.1
-        self.assertIn("trying on", told[0])
+        self.assertRegex(told[0], r"^cluster unavailable \(.*: NOT_READY: .*\); retrying$")
         self.assertEqual(self.left(), "")
 
     @unittest.skipUnless(hasattr(os, "fork"), "this system has no fork")
@@ -299,12 +299,12 @@ class PayloadsTest(ConsumerCase):
 
     def test_what_is_no_json(self) -> None:
         self.client.queue("bad").enqueue("{")
-        with self.assertRaisesRegex(MalformedError, r"message \d+ is not JSON"):
+        with self.assertRaisesRegex(MalformedError, r"message \d+ is not valid JSON"):
             self.client.queue("bad").dequeue().json()
         for wrong in ({"json": {1, 2}}, {"json": float("nan")}, {"message": "x", "json": 1}, {}):
             with self.subTest(wrong), self.assertRaises(MalformedError):
                 self.queue.enqueue(**wrong)
-        with self.assertRaisesRegex(MalformedError, "json= takes lists, dicts"):
+        with self.assertRaisesRegex(MalformedError, "json= for lists, dicts"):
             self.queue.enqueue({"a": 1})
 
     def test_conditions_are_dicts(self) -> None:

@@ -150,8 +150,8 @@ class EndpointTest(unittest.TestCase):
         self.assertEqual(Client("a:1,b:2").endpoint, Endpoint(("a:1", "b:2")))
 
     def test_no_server(self):
-        self.assertRaisesRegex(MalformedError, "no server", Client([]).queues)
-        self.assertRaisesRegex(MalformedError, "no server", AsyncClient, [])
+        self.assertRaisesRegex(MalformedError, "servers is empty", Client([]).queues)
+        self.assertRaisesRegex(MalformedError, "servers is empty", AsyncClient, [])
 
 
 if __name__ == "__main__":

@@ -189,10 +189,10 @@ class WithoutAutoAckTest(HandingOverCase):
         with mock.patch("logging.Logger.warning", lambda _, __, text: (told.append(text),
                                                                        loop.stop())):
             self.assertEqual(len(list(loop)), 2)
-        self.assertRegex(told[0], r"2 messages \(prefetch\) are unsettled: call ack\(\)")
+        self.assertRegex(told[0], r"2 messages \(the prefetch limit\) are unacknowledged: call ack")
 
     def test_auto_ack_is_a_flag(self):
-        with self.assertRaisesRegex(MalformedError, "auto_ack: True or False"):
+        with self.assertRaisesRegex(MalformedError, "auto_ack must be True or False"):
             self.queue.consume(auto_ack="false")
 
 

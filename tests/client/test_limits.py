@@ -31,8 +31,8 @@ class MixedTest(CommandLineCase):
                          MemoryUse(85, 100, False))
         with mock.patch.object(cluster, "SECOND_LOOK_S", 0.0):
             out = self.run_words("why")[1]
-        self.assertIn("95 of 100 sessions are used (sessions_max); at the limit new clients are "
-                      "refused. Let each program keep one client", out)
+        self.assertIn("95 of 100 sessions are used (sessions_max); at the limit, new clients are "
+                      "refused. Reuse one client per program", out)
 
 
 class LimitsTest(unittest.TestCase):
@@ -55,8 +55,8 @@ class LimitsTest(unittest.TestCase):
                 ((kind, wrong, text),) = self.find({"h:1": [near]})
                 self.assertEqual((kind, wrong), ("limit_near", False))
                 self.assertTrue(text.endswith(limit_text(near)), text)
-                self.assertIn(f"({name}); at the limit ", text)
-                self.assertNotIn("does not know", text)
+                self.assertIn(f"({name}); at the limit, ", text)
+                self.assertNotIn("unknown to this version", text)
                 self.assertTrue(limit_advice(near))
                 self.assertIn("; now ", limit_text(full))
 

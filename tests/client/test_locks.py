@@ -65,13 +65,13 @@ class KeysTest(unittest.TestCase):
         self.addCleanup(cluster.close)
         client = self.enterContext(Client([cluster.node().address]))
         now = ClusterTime(cluster)
-        with self.assertRaisesRegex(LockError, "was lost before its block ended"), \
+        with self.assertRaisesRegex(LockError, "lost before the end of its `with` block"), \
                 client.lock("kept") as lock:
             now.let_pass_with(Operation.KV_PUT, 8)
             self.assertTrue(lock.held)
-            with self.assertRaisesRegex(LockError, "has the lock kept already"):
+            with self.assertRaisesRegex(LockError, "already holds the lock kept"):
                 lock.acquire()
-            with self.assertRaisesRegex(LockError, "not free within 0 s: .+ has it"), \
+            with self.assertRaisesRegex(LockError, "timed out after 0 s .+ is held by .+"), \
                     client.lock("kept", wait_s=0):
                 pass
             client.kv_put("kept", "taken away")
@@ -161,13 +161,13 @@ class KeysTest(unittest.TestCase):
         client = self.slow_answers(*[40] * 20)
         with client.lock("slow", ttl_s=100) as lock:
             self.assertTrue(lock.held)
-        with self.assertRaisesRegex(LockError, "ttl_s 70 is too short .* give a longer ttl_s"):
+        with self.assertRaisesRegex(LockError, "ttl_s 70 is too short .* increase ttl_s"):
             client.lock("slow", ttl_s=70).acquire()
         self.assertIsNone(client.kv_get("slow"))
 
     def test_what_is_no_lock(self) -> None:
         self.client.kv_put("data", "1")
-        with self.assertRaisesRegex(LockError, "stays for ever"), self.client.lock("data"):
+        with self.assertRaisesRegex(LockError, "without a time to live"), self.client.lock("data"):
             pass
         for wrong in ({"ttl_s": 0}, {"ttl_s": -1}, {"wait_s": "x"}):
             with self.subTest(wrong), self.assertRaises(MalformedError):

@@ -140,7 +140,7 @@ class WholeQueueTest(NewestFormsCase):
             with self.subTest(words):
                 status, out, err = self.run_words(*words)
                 self.assertEqual((status, out, len(err.splitlines())), (1, "", 1))
-                self.assertIn("update raftnet on all nodes", err)
+                self.assertIn("upgrade raftnet on all nodes", err)
         self.assertEqual(self.run_words("peek", "-q", "q")[1], "a\n")
 
 

@@ -3,9 +3,11 @@
 import unittest
 from unittest import mock
 
-from raftnet.client import Client, NoAnswerError
+from raftnet.client import Client, Endpoint, NoAnswerError
 from raftnet.client.blocking import link
 from raftnet.client.core import leadersearch
+from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.session import ClientSession, Refusal
 from raftnet.errors import ErrorCode
 from tests.client import steadytime
 from tests.client.fakenode import FakeCluster, Refuse, next_link
@@ -69,12 +71,46 @@ class NobodyTest(unittest.TestCase):
         with mock.patch.object(link.time, "sleep", side_effect=KeyboardInterrupt), \
                 self.assertRaises(KeyboardInterrupt):       # before the first pause
             client.queue().enqueue("x")
-        said = f"no node can be reached ({', '.join(servers)}: connection refused); trying for 0 s"
+        said = (f"no node is reachable ({', '.join(servers)}: connection refused); retrying for "
+                "up to 0 s")
         self.assertEqual(told, [said])
         with self.assertRaises(NoAnswerError) as caught:
             client.queue().enqueue("x")
         self.assertIn("connection refused", str(caught.exception))
         self.assertEqual(len(told), 2)
+
+
+class TimeoutTextTest(unittest.TestCase):
+    """A timeout names its cause, and says whether the request was executed."""
+
+    def setUp(self) -> None:
+        self.search = leadersearch.LeaderSearch(Nodes(Endpoint(("a:1", "b:2"))))
+
+    def timeout(self, session: ClientSession) -> tuple[str, str]:
+        error = self.search.trouble.out_of_time(session)
+        assert isinstance(error, NoAnswerError)
+        return str(error), error.problem
+
+    def test_an_unknown_outcome(self) -> None:
+        self.assertEqual(self.timeout(ClientSession(resumed=True)), (
+            "the request timed out and may have been executed (outcome unknown)", "timed out"))
+
+    def test_no_leader_is_the_cause_while_the_node_that_said_so_runs(self) -> None:
+        start, down = "the request timed out and was not executed; ", OSError("down")
+        self.search.refused("a:1", Refusal(ErrorCode.NOT_LEADER, "", ""))
+        self.assertEqual(self.timeout(ClientSession()),
+                         (start + "last error: a:1: NOT_LEADER", "no leader"))
+        self.search.failed("b:2", down, 0.0)
+        self.assertEqual(self.timeout(ClientSession()),
+                         (start + "a:1 has no leader; last error: b:2: down", "no leader"))
+        self.search.failed("a:1", down, 0.0)
+        self.assertEqual(self.timeout(ClientSession()),
+                         (start + "last error: a:1: down", "a:1: down"))
+
+    def test_a_leader_that_is_named_but_unreachable_is_the_cause(self) -> None:
+        self.search.refused("a:1", Refusal(ErrorCode.NOT_LEADER, "", "b:2"))
+        self.search.failed("b:2", OSError("down"), 0.0)
+        self.assertEqual(self.timeout(ClientSession())[1], "b:2: down")
 
 
 if __name__ == "__main__":

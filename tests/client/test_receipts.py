@@ -19,7 +19,7 @@ class ReceiptsTest(unittest.TestCase):
         self.assertEqual(parse_receipts(["5:7", (6, 8)]), [(5, 7), (6, 8)])
 
     def test_a_bare_number_is_named_as_a_messages_id(self):
-        with self.assertRaisesRegex(MalformedError, "5 is a message's id: a receipt is ID:DEL"):
+        with self.assertRaisesRegex(MalformedError, "5 is a message id, not a receipt: .*ID:DEL"):
             parse_receipt("5")
 
     def test_what_is_none(self):

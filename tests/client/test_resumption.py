@@ -1,5 +1,5 @@
 """Asking again for what was executed: by which commands, with which arguments, and after an output
-that could not be written. What is not the earlier request leaves the kept reply alone."""
+that could not be written. What is belongs to a different request leaves the kept reply alone."""
 
 import json
 import os
@@ -84,7 +84,7 @@ class ResumptionTest(unittest.TestCase):
         self.leader.script += [None, fakenode.SILENT_AFTER]
         status, out, err = self.run_words("--timeout", "0.3", "purge", "-q", "Y")
         self.assertEqual((status, out), (4, ""))
-        self.assertIn("10000 messages were dealt with; the others: no answer", err)
+        self.assertIn("stopped after 10000 messages: the request timed out", err)
         self.assertNotIn("--resume", err)
 
     # --- a token of something else
@@ -100,7 +100,7 @@ class ResumptionTest(unittest.TestCase):
                 status, out, err = self.run_words(*words, "--resume", token,
                                                   given=b'[{"dequeue": "Y"}]')
                 self.assertEqual((status, out), (2, ""), err)
-        self.assertIn("not the earlier request", err)
+        self.assertIn("belongs to a different request", err)
         self.assertEqual(self.run_words("dequeue", "-q", "Y", "--wait", "3", "--resume", token),
                          (0, "x\n", ""))
 
@@ -125,7 +125,7 @@ class ResumptionTest(unittest.TestCase):
             with self.subTest(words):
                 status, out, err = self.run_words(*words, "--resume", token)
                 self.assertEqual((status, out), (2, ""))
-                self.assertIn("not the earlier request", err)
+                self.assertIn("belongs to a different request", err)
         self.assertEqual(self.run_words("dequeue", "-q", "Y", "-n", "3", "--resume", token),
                          (0, "a\nb\nc\n", ""))
         token = self.unknown("enqueue", "-q", "Y", "x").rpartition(":")[0]

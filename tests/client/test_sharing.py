@@ -88,7 +88,7 @@ class ForkTest(SharingTest):
             try:
                 call()
             except NoAnswerError as error:
-                return "forked" in str(error) and not error.known
+                return "before the fork" in str(error) and not error.known
             return False
         self.assert_ends_well(self.child(lambda: is_refused(lambda: list(stream))
                                          and is_refused(lambda: next(watching))

@@ -85,17 +85,17 @@ class TimesTest(unittest.TestCase):
             self.assertEqual(Client("127.0.0.1:1", timeout_s=time).timeout_s, 300)
 
     def test_a_wrong_time_is_refused_with_the_arguments_name(self):
-        calls = {"delay": lambda time: self.queue.enqueue("a", delay_s=time),
-                 "ttl": lambda time: self.client.kv_put("a", "", ttl_s=time),
-                 "wait_s": self.queue.dequeue, "lease": self.queue.lease,
-                 "ttl_s": lambda time: self.client.lock("a", time),
-                 "timeout_s": lambda time: Client("127.0.0.1:1", time)}
-        for name, call in calls.items():
+        calls = [("delay_s", lambda time: self.queue.enqueue("a", delay_s=time)),
+                 ("ttl_s", lambda time: self.client.kv_put("a", "", ttl_s=time)),
+                 ("wait_s", self.queue.dequeue), ("lease_s", self.queue.lease),
+                 ("ttl_s", lambda time: self.client.lock("a", time)),
+                 ("timeout_s", lambda time: Client("127.0.0.1:1", time))]
+        for name, call in calls:
             for wrong in ("soon", "-5m", "1.000", [5], b"5"):
                 with self.subTest(name=name, wrong=wrong), \
-                        self.assertRaisesRegex(MalformedError, f"^{name}: "):
+                        self.assertRaisesRegex(MalformedError, f"^{name}(:| must be) "):
                     call(wrong)
-        with self.assertRaisesRegex(MalformedError, "^delay: .* at least 0"):
+        with self.assertRaisesRegex(MalformedError, "^delay_s must be a non-negative"):
             self.queue.enqueue("a", delay_s=timedelta(seconds=-1))
         self.assertEqual(self.cluster.messages(), [])
 

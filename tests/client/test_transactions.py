@@ -150,7 +150,7 @@ class RefusalsTest(unittest.TestCase):
         self.assertIn("the key has version 3", str(error))
         error = self.refusal(Status.CONFLICT, kvcommands.encode_kv_conflict(0, b""),
                              Operation.KV_DELETE)
-        self.assertIn("the key is absent", str(error))
+        self.assertIn("the key does not exist", str(error))
         error = self.refusal(Status.CONFLICT, transactions.encode_conflict_result(2),
                              Operation.TRANSACT)
         self.assertEqual(error.position, 2)
@@ -167,9 +167,9 @@ class RefusalsTest(unittest.TestCase):
                 4, status, payload), Operation.EXECUTE)
             with self.subTest(words):
                 self.assertEqual(error.position, 4)
-                self.assertIn("operation 5: ", str(error))
+                self.assertIn("operation 5 failed", str(error))
                 self.assertIn(words, str(error))
-                self.assertIn("nothing of the list was done", str(error))
+                self.assertIn("the transaction changed nothing", str(error))
 
     def test_full_and_in_use_say_what_to_do(self):
         self.assertIn("configure", str(self.refusal(Status.FULL, b"messages_max",

@@ -231,7 +231,7 @@ class AgainstNodes(NodesCase):
         self.assertEqual(next(events).name, b"pd", "pb was listed with that version")
         asked = [asked.from_index for node, asked in self.asked if node is leader]
         self.assertEqual(asked[:4], [20, 20, 30, 31], "the index of the first page, then on")
-        self.assertIn("after index 20 were missed", self.said[0])
+        self.assertIn("missed the changes after index 20", self.said[0])
 
     def test_a_key_that_is_gone_after_a_gap(self):
         self.answers[self.leader] += [Refuse(ErrorCode.WATCH_GONE), self.event(9, put(9, 3))]

@@ -105,7 +105,7 @@ class ClientTest(FakeNodesCase):
     def test_a_timeout_names_the_leader_with_another_secret(self):
         faketls.secure(self.other, secret("other"))
         self.cluster.leader = self.other.address
-        self.assertRaisesRegex(NoAnswerError, f"{self.other.address}: it has another secret",
+        self.assertRaisesRegex(NoAnswerError, f"{self.other.address}: .* a different secret",
                                self.client(self.leader, timeout_s=0.4).queues)
 
     def test_the_token_of_the_matching_secret_is_sent(self):
@@ -212,14 +212,14 @@ class GivingUpTest(unittest.TestCase):
                 for address, error in zip(addresses, errors, strict=True)]
 
     def test_slow_nodes_get_more_time_unless_most_nodes_have_another_secret(self):
-        pin, slow = PinError("it has another secret"), TimeoutError()
+        pin, slow = PinError("the node has a different secret"), TimeoutError()
         self.assertEqual(self.locked_out(pin, slow, slow), [False] * 3)
         self.assertEqual(self.locked_out(pin, slow, slow, dial_s=8), [False, False, True])
         self.assertEqual(self.locked_out(pin, pin, slow), [False, False, True])
         self.assertEqual(self.locked_out(slow, slow, slow, dial_s=8), [False] * 3)
 
     def test_one_wrong_node_does_not_end_a_client_whose_other_nodes_restart(self):
-        pin, down = PinError("it has another secret"), ConnectionRefusedError()
+        pin, down = PinError("the node has a different secret"), ConnectionRefusedError()
         self.assertEqual(self.locked_out(pin, down, down), [False, False, True])
         self.assertEqual(self.locked_out(pin, down, down, was_reached=True), [False] * 3)
         self.assertEqual(self.locked_out(pin, pin, down, was_reached=True), [False, False, True])

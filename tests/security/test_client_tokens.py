@@ -306,8 +306,8 @@ class OtherUsersTest(TokenCase):
         self.assert_refused(ErrorCode.UNAUTHENTICATED, "RAFTNET_URL", DistributedDict, *place)
         with mock.patch.dict(os.environ, RAFTNET_URL=url):
             self.assertEqual(DistributedDict(*place)["colour"], "blue")
-        self.assertRaisesRegex(MalformedError, "give a port", DistributedDict, "127.0.0.1")
-        self.assertRaisesRegex(MalformedError, "leave out the port", DistributedDict, url, 5001)
+        self.assertRaisesRegex(MalformedError, "port is required", DistributedDict, "127.0.0.1")
+        self.assertRaisesRegex(MalformedError, "omit the port", DistributedDict, url, 5001)
 
 
 if __name__ == "__main__":

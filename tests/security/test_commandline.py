@@ -208,7 +208,7 @@ class TokenTest(Case):
                 self.assertIn(process.returncode, statuses)
                 if process is work:         # the lines before are its log
                     self.assertIn(b"revoked", err.splitlines()[-1])
-                    self.assertNotIn(b"trying on", err)
+                    self.assertNotIn(b"retrying", err)
                 else:
                     self.assertEqual(err.count(b"revoked"), 1)
                 self.assertNotIn(b"Traceback", err)

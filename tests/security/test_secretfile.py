@@ -61,7 +61,7 @@ class SecretFileTest(unittest.TestCase):
 
     def test_without_openssl_it_says_what_to_install(self):
         with (mock.patch.dict(os.environ, PATH=str(self.path.parent)),
-              self.assertRaisesRegex(RaftnetError, "install the package openssl")):
+              self.assertRaisesRegex(RaftnetError, "`openssl`: install it")):
             create_secret(str(self.path))
 
     def test_a_file_cut_anywhere_is_refused(self):

@@ -73,9 +73,9 @@ class RoundsTest(unittest.TestCase):
     def test_a_member_that_refuses_is_not_reported_as_dead(self):
         play = Play()
         for advice in ("finish the round", "the same --secret"):
-            play.statuses["h:3"] = Refusal("h:3: it has another secret")
+            play.statuses["h:3"] = Refusal("h:3: the node has a different secret")
             self.assert_only(findings([SECURED] * 2, play=play), "credential_refused",
-                             "it has another secret", advice)
+                             "the node has a different secret", advice)
             play.kill(3)
 
     def test_nor_is_a_leader_that_refuses(self):

@@ -98,8 +98,8 @@ class PoolTest(CommandLineCase):
         self.assertEqual(left[0], (b"sleep 60", b"its workers were stopped before it was done"))
         self.assertEqual([(text, *filter(None, why)) for text, *why in left[1:]], [(b"never",)] * 2)
         lines = out.splitlines()
-        for line in ("mqclient: processes at work on the queue jobs: 2", "ValueError: no route",
-                     "mqclient: stopping: what is under way has 60 s"):
+        for line in ("mqclient: started 2 workers on jobs", "ValueError: no route",
+                     "mqclient: stopping; running jobs have 60 s to finish"):
             self.assertIn(line, lines)
         return {line for line in lines if line.startswith(("print", "wait", "sleep", "never"))}
 
@@ -125,7 +125,7 @@ class PoolTest(CommandLineCase):
         out = read_until(pool, "mqclient: stopping")        # two pending signals would be one
         pool.send_signal(signal.SIGINT)
         out += pool.communicate(timeout=_LIMIT_S)[0]
-        self.assertIn("at work on the queue jobs: 1", out)
+        self.assertIn("started 1 worker on jobs", out)
         self.assertEqual((pool.returncode, self.queue.size().messages), (130, 1))
 
     @only_thorough
@@ -170,19 +170,19 @@ class FunctionsTest(unittest.TestCase):
     def test_what_is_wrong_with_them(self) -> None:
         for function, text in (
                 (lambda message: None, "<lambda> cannot be sent to worker processes: define it"),
-                (5, "5 is no function"), (tasks.lazy, "lazy is a generator"),
+                (5, "5 is not a function"), (tasks.lazy, "lazy is a generator"),
                 ("tasks", "module:function"), ("tasks.py:work", "without .py"),
                 ("tasks:", "module:function")):
             with self.subTest(function), self.assertRaisesRegex(MalformedError, text):
                 functions.pack(function)
         for name, text in (
-                ("nothing_there:f", "there is no module nothing_there: it is looked for in"),
-                ("tests.nothing:f", "there is no module tests.nothing"),
-                ("tests.workers.tasks:f", "has no function f; it has work, later, lazy"),
+                ("nothing_there:f", "cannot find the module nothing_there in"),
+                ("tests.nothing:f", "cannot find the module tests.nothing"),
+                ("tests.workers.tasks:f", "has no function f; available functions: work, later, lazy"),
                 ("tests.workers.tasks:lazy", "is a generator")):
             with self.subTest(name), self.assertRaisesRegex(MalformedError, text):
                 functions.unpack(name)
-        with self.assertRaisesRegex(MalformedError, "does not find the function"):
+        with self.assertRaisesRegex(MalformedError, "cannot load the function"):
             functions.unpack(b"c__main__\nnothing_of_that_name\n.")
 
 

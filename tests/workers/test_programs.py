@@ -119,7 +119,7 @@ class Programs(ProgramsCase):
             self.end(pool)
         with self.program("always") as pool:
             self.assertEqual(pool.wait(_LIMIT_S), 1)
-        self.assertIn("killed by SIGKILL before it could begin", self.said("always")[-1])
+        self.assertIn("killed by SIGKILL during startup (see stderr", self.said("always")[-1])
 
 
 @only_thorough

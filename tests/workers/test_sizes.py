@@ -200,7 +200,7 @@ class SizesTest(unittest.TestCase):
         with self.assertRaisesRegex(StateRefusedError, "bytes_max"):
             queue.enqueue("1234567")
         queue.enqueue("123456")
-        self.refused(1, "raise its limits", "enqueue", "-q", "full", "m")
+        self.refused(1, "raise the limit", "enqueue", "-q", "full", "m")
 
 
 if __name__ == "__main__":

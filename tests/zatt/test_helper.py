@@ -38,7 +38,7 @@ class Slow(unittest.TestCase):
 
     def test_a_request_that_does_not_go_on(self):
         self.assertEqual(self.serve(b"\x81\xa4type"),
-                         (b"", ["a zatt client is too slow: its connection is closed"]))
+                         (b"", ["a zatt client timed out; closing its connection"]))
 
     def test_an_answer_that_is_not_taken(self):
         found, said = self.serve(pack({"type": "get"}), b"x" * LARGE)

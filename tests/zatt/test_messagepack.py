@@ -71,9 +71,9 @@ class MessagePack(unittest.TestCase):
         deep: object = 1
         for _ in range(DEPTH_MAX + 1):
             deep = [deep]
-        with self.assertRaisesRegex(MalformedError, "within each other"):
+        with self.assertRaisesRegex(MalformedError, "nested .* levels deep"):
             pack(deep)
-        with self.assertRaisesRegex(MalformedError, "within each other"):
+        with self.assertRaisesRegex(MalformedError, "nested .* levels deep"):
             unpack(b"\x91" * 100_000 + b"\0")
 
     def test_damage(self):

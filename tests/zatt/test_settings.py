@@ -153,11 +153,11 @@ class Mistakes(Case):
         self.save({"cluster": {"0": NODES[0], "1": NODES[0]}}, "twice.conf")
         self.save('{"cluster": {"0": ["a", 1], "0": ["b", 2]}}', "ids.conf")
         for words, line in (
-                ("no node of the file has the id 7: 0 is 127.0.0.1:5254", "-c zatt.conf --id 7"),
+                ("file has no node with id 7: 0 is 127.0.0.1:5254", "-c zatt.conf --id 7"),
                 ("node 1 is 127.0.0.1:5255, and another", "-c zatt.conf --id 1 -p 5254"),
-                ("which of these nodes is this one", "-c zatt.conf -p 5300"),
-                ("which of these nodes is this one", "-c far.conf"),
-                ("no such file. Without it this node would be alone", "-c zat.conf -p 5254"),
+                ("cannot tell which node to start", "-c zatt.conf -p 5300"),
+                ("cannot tell which node to start", "-c far.conf"),
+                ("no such file; correct the path, or omit -c", "-c zat.conf -p 5254"),
                 ("1 --remote-address and 0 --remote-port", "--remote-address 127.0.0.1"),
                 ('quotes are "', "-c quotes.conf"), ('"cluster" lists the nodes', "-c number.conf"),
                 ("given twice", "-c twice.conf"), ("is there twice", "-c ids.conf"),
@@ -165,13 +165,13 @@ class Mistakes(Case):
             with self.subTest(line=line), self.assertRaises(MalformedError) as caught:
                 self.read(line)
             self.assertIn(words, str(caught.exception))
-        with self.assertRaisesRegex(MalformedError, "ZATT_PORT: a port is a number"):
+        with self.assertRaisesRegex(MalformedError, "ZATT_PORT must be a port number"):
             self.read("", PORT="http")
 
     def test_a_missing_file_where_the_others_are_named(self):
         self.assert_node(0, "zatt.persist", "-c no.conf --remote-address 127.0.0.1 --remote-port "
                          "5255 --remote-address 127.0.0.1 --remote-port 5256")
-        self.assertEqual(self.said, ["no.conf: no such file: going on without it"])
+        self.assertEqual(self.said, ["no.conf: no such file; continuing without it"])
 
 
 class Starting(Case):
@@ -226,7 +226,7 @@ class Starting(Case):
         for line in ("-c zatt.conf", "--memry 2G"):
             with redirect_stderr(io.StringIO()) as told, self.assertRaises(SystemExit):
                 command.run(line.split())
-            self.assertIn("zattd: error: 'memry' is an option neither of", told.getvalue())
+            self.assertIn("zattd: error: 'memry' is not an option of zattd", told.getvalue())
 
 
 if __name__ == "__main__":

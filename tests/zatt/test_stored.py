@@ -103,15 +103,15 @@ class Persisted(unittest.TestCase):
         self.assertRegex(found.damage, r"log is damaged: entry 37 of 37, at byte \d+: the bytes")
         self.assertEqual(found.data["count"], 79)
         self.change("log", lambda data: b"x" + data)
-        self.assertIn("does not begin as a log", persist.read(self.directory).damage)
+        self.assertIn("not start like a zatt log", persist.read(self.directory).damage)
 
     def test_what_is_left_of_a_copy_that_failed(self):
         """Its keys are fewer, and nothing else shows it."""
         self.assertEqual(persist.read(os.path.join(self.directory, "log")).damage, "")
         self.change("log", lambda _: b"")
-        self.assertIn("does not begin as a log", persist.read(self.directory).damage)
+        self.assertIn("not start like a zatt log", persist.read(self.directory).damage)
         os.remove(os.path.join(self.directory, "log"))
-        self.assertIn("log is damaged: it is missing", persist.read(self.directory).damage)
+        self.assertIn("log is damaged: the file is missing", persist.read(self.directory).damage)
         self.change("compact", lambda _: b"")
         with self.assertRaisesRegex(MalformedError, "compact is damaged"):
             persist.read(self.directory)
