@@ -219,7 +219,7 @@ class ChangesTest(unittest.TestCase):
         self.assertEqual((found.done, found.node_id), (True, NEW))
         self.assertIn("is now a voter", found.text)
         self.assertEqual(self.invited, [(CLUSTER, self.leader.address, 0)])
-        self.assertIn(f"{self.newcomer.address}: learner, holds 6 of 10 entries", told)
+        self.assertIn(f"{self.newcomer.address}: learner, has 6 of 10 entries", told)
 
     def test_add_a_learner(self):
         self.grow(voter_at=1_000)
@@ -321,7 +321,7 @@ class ChangesTest(unittest.TestCase):
         self.assertEqual((found.done, found.members), (True, tuple(sorted(wanted))))
         self.assertIn(f"{self.newcomer.address} has not joined yet", told[0])
         self.assertIn(f"to be removed afterwards: {self.follower.address}", told[0])
-        self.assertIn("learner, holds 7 of 10 entries", told[-1])
+        self.assertIn("learner, has 7 of 10 entries", told[-1])
 
     def test_set_members_is_asked_once(self):
         wanted = sorted([self.leader.address, self.newcomer.address])

@@ -108,7 +108,8 @@ class WholeQueueTest(NewestFormsCase):
         self.assertEqual([message.id for message in client.queue("q").peek(9)], [2, 4])
         status, out, err = self.run_words("redrive", "-q", "q.dead", "--id", "4", "5")
         self.assertEqual((status, out), (0, "1\n"))
-        self.assertIn("1 of 2 messages were not moved: they are not ready in this queue", err)
+        self.assertIn("1 of 2 messages were not moved: they are not among this queue's "
+                      "ready messages", err)
         with mock.patch.object(queues, "_LIMITS", mock.Mock(redrive_count_max=1)):
             moved = client.queue("q.dead").redrive("other", ids=[1, 3])
         self.assertEqual((moved, moved.left), (2, 0))

@@ -110,7 +110,7 @@ class ResumptionTest(unittest.TestCase):
                       ["--priority", "1", "one"]):
             status, out, err = self.run_words("enqueue", "-q", "Y", *words, "--resume", token)
             self.assertEqual((status, out), (2, ""))
-            self.assertIn("earlier", err)
+            self.assertIn("the token does not match these messages", err)
         self.assertEqual(self.run_words("enqueue", "-q", "Y", "one", "--resume", token),
                          (0, "1\n", ""))
         self.assertEqual(self.messages(), [b"one"])
@@ -209,7 +209,7 @@ class ResumptionTest(unittest.TestCase):
                               (["dequeue", "-q", "fl"], "x\n")):
             status, _, err = self.run_shell(">/dev/full", *words)
             self.assertEqual((status, len(err.splitlines())), (1, 1), err)
-            self.assertIn("it was executed", err)
+            self.assertIn("the request was executed", err)
             token = err.split("--resume ")[1].split()[0]
             self.assertEqual(self.run_words(*words, "--resume", token), (0, result, ""))
         self.assertEqual(self.messages("fl"), [])
@@ -222,7 +222,7 @@ class ResumptionTest(unittest.TestCase):
     def test_ids_of_lines_that_cannot_be_written(self):
         status, _, err = self.run_shell("<<END >/dev/full\na\nb\nEND", "enqueue", "-")
         self.assertEqual((status, self.cluster.messages()), (1, [b"a", b"b"]))
-        self.assertIn("lines 1 to 2 are enqueued", err)
+        self.assertIn("lines 1 to 2 were enqueued", err)
 
     def test_a_reader_that_has_gone_loses_no_message(self):
         self.run_words("enqueue", *"ab")

@@ -154,13 +154,13 @@ class RefusalsTest(unittest.TestCase):
         error = self.refusal(Status.CONFLICT, transactions.encode_conflict_result(2),
                              Operation.TRANSACT)
         self.assertEqual(error.position, 2)
-        self.assertIn("condition 3 does not hold", str(error))
+        self.assertIn("condition 3 is not met", str(error))
 
     def test_aborted(self):
         for status, payload, words in (
                 (Status.STALE, queueresults.encode_outcomes_result([0, 1]), "receipt 2 of 2"),
-                (Status.STALE, queueresults.encode_outcomes_result([1]), "that lease has ended"),
-                (Status.FULL, b"bytes_max", "bytes_max"), (Status.IN_USE, b"", "IN_USE"),
+                (Status.STALE, queueresults.encode_outcomes_result([1]), "the lease has expired"),
+                (Status.FULL, b"limit: max-bytes", "limit: max-bytes"), (Status.IN_USE, b"", "IN_USE"),
                 (Status.CONFLICT, kvcommands.encode_kv_conflict(7, b"v"), "version 7"),
                 (99, b"", "STATUS_99")):
             error = self.refusal(Status.ABORTED, transactions.encode_aborted_result(

@@ -183,7 +183,7 @@ class TokenTest(Case):
             root.revoke_token("unsure")
         out, err = waiting.communicate(timeout=WAIT_S)
         self.assert_one_line((waiting.returncode, out.decode(), err.decode()), 4, "was revoked",
-                             "may execute it a second time")
+                             "may execute the request a second time")
 
     def test_a_revocation_ends_commands_that_wait(self):
         url = self.create("brief", "--prefix", "b.")

@@ -113,7 +113,7 @@ class JoiningTest(NodesCase):
             "this node has none: start this node with --secret": self.node(*join),
             "give both nodes the same file": self.node(*join, "--secret", secret_file("other")),
             "copy the same file to both again": self.node(*join, "--secret", str(damaged)),
-            "answers without TLS: start it with --secret":
+            "does not use TLS: start it with --secret":
                 self.node("--join", plain.address, "--secret", self.file)}
         for text, node in refused.items():
             self.assertIn(text, self.warning(node))

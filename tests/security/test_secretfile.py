@@ -43,7 +43,7 @@ class SecretFileTest(unittest.TestCase):
     def test_a_new_file_is_private_and_replaces_nothing(self):
         self.assertEqual(os.stat(secret_file()).st_mode & 0o777, 0o600)
         self.path.write_text("mine")
-        with self.assertRaisesRegex(RaftnetError, "never replaced"):
+        with self.assertRaisesRegex(RaftnetError, "never overwritten"):
             create_secret(str(self.path))
         self.assertEqual(self.path.read_text(), "mine")
 

@@ -178,7 +178,7 @@ class FunctionsTest(unittest.TestCase):
         for name, text in (
                 ("nothing_there:f", "cannot find the module nothing_there in"),
                 ("tests.nothing:f", "cannot find the module tests.nothing"),
-                ("tests.workers.tasks:f", "has no function f; available functions: work, later, lazy"),
+                ("tests.workers.tasks:f", "no function f; available functions: work, later, lazy"),
                 ("tests.workers.tasks:lazy", "is a generator")):
             with self.subTest(name), self.assertRaisesRegex(MalformedError, text):
                 functions.unpack(name)

@@ -123,7 +123,7 @@ class SizesTest(unittest.TestCase):
         self.assertEqual([each["messages"][0]["text"] for each in taken], names)
 
     def test_names_that_are_none(self):
-        self.refused(2, "a queue's name is not empty", "enqueue", "-q", "", "m")
+        self.refused(2, "the queue name must not be empty", "enqueue", "-q", "", "m")
         for words in (["size", "-q" + "q" * 256], ["enqueue", "-q" + "ß" * 128, "m"]):
             self.refused(2, "1 to 255 bytes", *words)
         self.refused(2, "a key is not empty", "kv", "put", "", "v")
@@ -154,7 +154,7 @@ class SizesTest(unittest.TestCase):
         for do in (lambda: queue.enqueue(body), lambda: queue.enqueue(body, priority=1),
                    lambda: self.client.kv_put("sizes", body),
                    lambda: self.client.execute([{"put": "sizes", "value": body}])):
-            with self.assertRaisesRegex(RefusedError, "1048577 bytes: at most 1048576"):
+            with self.assertRaisesRegex(RefusedError, "1048577 bytes .maximum: 1048576"):
                 do()
         with self.assertRaisesRegex(RefusedError, "at once: at most"):
             queue.enqueue_batch([bytes(MIB), bytes(MIB)])

@@ -196,7 +196,8 @@ class Importing(Case):
         self.first["changed"] = "mine"
         told = self.run_import(PERSIST)
         self.assertIn("9 of 10 keys were imported", told)
-        self.assertIn("1 left alone, with another value (--overwrite replaces it): changed", told)
+        self.assertIn("1 skipped because the cluster has a different value (use --overwrite to "
+                      "replace it): changed", told)
         self.assertEqual(self.second, expected | {"changed": "mine"})
         told = self.run_import(PERSIST, "--overwrite")
         self.assertIn("1 of 10 keys were imported", told)

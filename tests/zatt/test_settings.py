@@ -154,7 +154,7 @@ class Mistakes(Case):
         self.save('{"cluster": {"0": ["a", 1], "0": ["b", 2]}}', "ids.conf")
         for words, line in (
                 ("file has no node with id 7: 0 is 127.0.0.1:5254", "-c zatt.conf --id 7"),
-                ("node 1 is 127.0.0.1:5255, and another", "-c zatt.conf --id 1 -p 5254"),
+                ("1 has the address 127.0.0.1:5255, but", "-c zatt.conf --id 1 -p 5254"),
                 ("cannot tell which node to start", "-c zatt.conf -p 5300"),
                 ("cannot tell which node to start", "-c far.conf"),
                 ("no such file; correct the path, or omit -c", "-c zat.conf -p 5254"),

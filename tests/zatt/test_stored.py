@@ -34,7 +34,7 @@ class Keys(unittest.TestCase):
         with self.assertRaises(OverflowError):
             stored.key_name(2**64)
         stored.key_name("x" * 250)
-        with self.assertRaisesRegex(MalformedError, "at most 250 bytes"):
+        with self.assertRaisesRegex(MalformedError, "251 bytes .maximum: 250"):
             stored.key_name("x" * 251)
         for name in (b"zatt/cluster", b"zatt/=07", b"zatt/=a", b"zatt/=nan", b"zatt/\xff"):
             with self.assertRaises(MalformedError):     # somebody else's
@@ -100,7 +100,7 @@ class Persisted(unittest.TestCase):
     def test_a_damaged_log_gives_what_stands_before(self):
         self.change("log", lambda data: data[:-3])
         found = persist.read(self.directory)
-        self.assertRegex(found.damage, r"log is damaged: entry 37 of 37, at byte \d+: the bytes")
+        self.assertRegex(found.damage, r"log is damaged: entry 37 of 37, at byte \d+: the data")
         self.assertEqual(found.data["count"], 79)
         self.change("log", lambda data: b"x" + data)
         self.assertIn("not start like a zatt log", persist.read(self.directory).damage)
@@ -117,7 +117,7 @@ class Persisted(unittest.TestCase):
             persist.read(self.directory)
 
     def test_what_cannot_be_read(self):
-        with self.assertRaisesRegex(MalformedError, "needed, such as .*/persist"):
+        with self.assertRaisesRegex(MalformedError, "or log, such as .*/persist"):
             persist.read(RECORDS)
         with self.assertRaisesRegex(MalformedError, "no node of zatt"):
             persist.read(os.path.join(self.directory, "nowhere"))
