@@ -94,7 +94,7 @@ class RoundsTest(unittest.TestCase):
         self.assertEqual(run("-s", url, "dequeue", "-n", "2"), (0, "x\ny\n", ""))
 
         self.restart([last], old)
-        self.why([new], f"{last.address} runs", "do not reach it", "another secret")
+        self.why([new], f"{last.address} runs", "do not reach it", "different secret")
 
     def test_without_a_quorum(self):
         self.cluster = self.enterContext(LocalCluster(3, secret=secret_file())).start(WAIT_S)
@@ -161,7 +161,7 @@ class ProgramsTest(unittest.TestCase):
         self.start("raftnet.zatt.zattd", "-c", str(self.folder / "conf"), "--s", str(self.folder))
         words = ("-s", f"{HOST}:{port}", "kv", "put", "k", "v")
         self.assertEqual(run(*words, "--secret", secret_file())[0], 0)
-        self.assertIn("needs a token", run(*words)[2])
+        self.assertIn("requires a token", run(*words)[2])
 
 
 if __name__ == "__main__":

@@ -69,7 +69,7 @@ class ClientTest(FakeNodesCase):
 
         thread = threading.Thread(target=serve)
         thread.start()
-        self.assert_unauthenticated("another secret.*token url", self.client(address).queues)
+        self.assert_unauthenticated("different secret.*token url", self.client(address).queues)
         thread.join()
         self.assertEqual(after_hello, [b""])
 
@@ -77,14 +77,14 @@ class ClientTest(FakeNodesCase):
         tokens = faketls.secure(self.other, secret("other"))
         client = self.client(self.other, self.leader)
         client.queue().enqueue("a")
-        self.assert_unauthenticated("another secret", client.status, self.other.address)
+        self.assert_unauthenticated("different secret", client.status, self.other.address)
         self.assertEqual((tokens, self.cluster.messages()), ([], [b"a"]))
 
     def test_it_gives_up_when_the_other_nodes_are_down(self):
         faketls.secure(self.other, secret("other"))
         down = f"127.0.0.1:{free_ports(1)[0]}"
         for nodes in ((self.other, down), (down, self.other)):
-            self.assert_unauthenticated("another secret", self.client(*nodes).queues)
+            self.assert_unauthenticated("different secret", self.client(*nodes).queues)
 
     def test_a_plain_client_skips_a_node_that_needs_a_token(self):
         plain = self.cluster.node()

@@ -139,9 +139,9 @@ class ClientTest(TokenCase):
         mistyped = f"{token[:-1]}{'1' if token[-1] == '0' else '0'}@{rest}"
         expired = root.create_token(f"{self.name}-e", expires=0.001)
         plain = self.enterContext(LocalCluster(1)).start()
-        for servers, pattern in ((cluster.addresses, "needs a token.*RAFTNET_URL.*--secret"),
+        for servers, pattern in ((cluster.addresses, "requires a token.*RAFTNET_URL.*--secret"),
                                  (mistyped, "token.*URL"), (expired, "expired"),
-                                 (self.url[:-32] + "0" * 32, "another secret"),
+                                 (self.url[:-32] + "0" * 32, "different secret"),
                                  (endpoint_of(self.url).at(plain.addresses), "has no secret")):
             client = self.client(servers)
             with self.subTest(pattern):

@@ -230,8 +230,8 @@ class RefusalTest(Case):
                 ([url.replace(token, token[:-1] + "01"[token[-1] == "0"])], 1, "token"),
                 ([url.replace(token, token[:-1])], 2, "copy the whole URL"),
                 ([url[:-1]], 2, "copy the whole URL"), ([url[:60]], 2, "copy the whole URL"),
-                ([url.replace(credential.pin, "0" * 32)], 1, "another secret"),
-                ([node, "--secret", secret_file("2")], 1, "another secret"),
+                ([url.replace(credential.pin, "0" * 32)], 1, "different secret"),
+                ([node, "--secret", secret_file("2")], 1, "different secret"),
                 ([plain, "--secret", self.secret], 1, "no secret"),
                 ([url.replace(node, plain)], 1, "no secret"),
                 ([node, "--secret", str(self.folder / "none")], 1, "secret new"),
@@ -293,7 +293,7 @@ class PromptTest(Case):
                    f"shell.HELLO_S = {WAIT_S}; commandline.main(sys.argv[1:])")
         with Typed([sys.executable, "-c", program, "-s", self.node], cwd=ROOT,
                    env=os.environ | {"HOME": str(self.folder)}) as typed:
-            typed.wait_for("(?s)needs a token.*> ")
+            typed.wait_for("(?s)requires a token.*> ")
             typed.type(f"size -s {url}\nexit\n")
             typed.process.wait(WAIT_S)
         history = (self.folder / ".mqclient_history").read_text()

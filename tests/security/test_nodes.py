@@ -181,7 +181,7 @@ class ZattTest(unittest.TestCase):
         node = self.start()
         with socket.create_connection(parse_address(node.address), LIMIT_S) as sock:
             sock.sendall(pack({"type": "append", "data": {"action": "change", "key": "k"}}))
-            self.assertIn(b"needs a token", sock.recv(1000))
+            self.assertIn(b"requires a token", sock.recv(1000))
         self.assertIn("own protocol has no credentials and needs --insecure", node.log_text())
         self.assertNotIn("answers whoever speaks zatt", node.log_text())
 

@@ -359,7 +359,7 @@ class TransitionTest(StrangersCase):
     def test_the_server_name_selects_the_certificate(self):
         for name in self.secrets:
             self.assert_served(self.client(secret(name).credential()))
-        with self.assertRaisesRegex(PinError, f"another secret .pin {self.root.pin}"):
+        with self.assertRaisesRegex(PinError, f"different secret .pin {self.root.pin}"):
             Caller(self, secret("third").credential())
 
     def test_the_server_name_may_arrive_in_pieces(self):
