@@ -377,7 +377,8 @@ class ChangesTest(unittest.TestCase):
             with self.subTest(words):
                 self.assertEqual(self.run_words(*words), (0, text + "\n", ""))
                 self.when_looked = lambda number: None
-        self.assertIn(f"asked for by members --set: {new}", self.run_words("members")[1])
+        self.assertIn(f"the members are changing to {new} (members --set)",
+                      self.run_words("members")[1])
         out = json.loads(self.run_words("--json", "transfer", old)[1])
         self.assertEqual((out["done"], out["node_id"], out["index"]),
                          (True, "0000000000000002", 0))

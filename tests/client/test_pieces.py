@@ -78,8 +78,8 @@ class TakingTest(PiecesCase):
                     status, out, err = self.run_words("--timeout", "0.5", *words)
                     self.leader.script.clear()
                     self.assertEqual((status, self.texts(out)), (4, texts[:PIECE]), err)
-                    self.assertIn(f"{PIECE} messages were taken and printed; of the others: no "
-                                  "answer", err)
+                    self.assertIn(f"{PIECE} messages were dequeued and printed, then the next "
+                                  "request failed: the request timed out", err)
                     more = err.split("within 5 minutes with ")[1].split(" (later")[0].split()
                     self.assertEqual(more[:2], ["--resume", more[1]] if count == "all"
                                      else ["-n", "50"])

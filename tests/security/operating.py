@@ -65,18 +65,18 @@ class RoundsTest(unittest.TestCase):
         self.restart(two, old, True)
         self.why([], f"Restart {last.address} with --secret FILE --insecure")
         # Only a leader can tell whether the other members reach a node.
-        for leader, state in ((last, "is a member"), (two[0], "members reach it")):
+        for leader, state in ((last, "is a member"), (two[0], "members can reach it")):
             with Client(self.cluster.addresses, WAIT_S) as client:
                 client.transfer(leader.address)
-            self.why([old], f"{last.address} runs", state, "no secret",
+            self.why([old], f"{last.address} is running", state, "no secret",
                      f"Restart {last.address} with", lines=2)
         self.restart([last], old, True)
-        self.why([], "no other caller", "Round 2 can be done")
+        self.why([], "no other client or node", "start the second round")
         with Client(self.cluster.addresses) as client:
             client.queue().enqueue("x")
-            self.why([old], f"; connected without TLS: {HOST}. ", "token create")
+            self.why([old], f"; currently connected without TLS: {HOST}. ", "token create")
         url = self.token("create", "shop", "--secret", old)
-        self.why([old], f"last connected without TLS: {HOST} (", "round 2 can be done")
+        self.why([old], f"recently connected without TLS: {HOST} (", "their new URLs, restart")
         self.restart(nodes, old)
         self.why([old], "all is well")
 
@@ -85,16 +85,18 @@ class RoundsTest(unittest.TestCase):
         self.restart([last], [new, old])
         with Client(url) as client:
             client.queue().enqueue("y")
-            self.why([new], f"; connected with the old secret: shop@{HOST}", "token url")
+            self.why([new], f"; currently connected with the old secret: shop@{HOST}",
+                     "token url")
         url = self.token("url", "shop", "--secret", new)
         self.restart(two, new)
-        self.why([new], f"accepted by {last.address};", "ound 2 can be done", "--secret NEW alone")
+        self.why([new], f"accepted by {last.address};", "restart the listed nodes",
+                 "only --secret NEW")
         self.restart([last], new)
         self.why([new], "all is well")
         self.assertEqual(run("-s", url, "dequeue", "-n", "2"), (0, "x\ny\n", ""))
 
         self.restart([last], old)
-        self.why([new], f"{last.address} runs", "do not reach it", "different secret")
+        self.why([new], f"{last.address} is running", "cannot reach it", "different secret")
 
     def test_without_a_quorum(self):
         self.cluster = self.enterContext(LocalCluster(3, secret=secret_file())).start(WAIT_S)

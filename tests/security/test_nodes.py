@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import re
 import socket
 import subprocess
 import sys
@@ -60,7 +61,7 @@ class OptionTest(NodesCase):
     def test_a_directory_that_ran_with_a_secret_needs_one(self):
         self.cluster.start().stop()
         self.first.set_secret(None)
-        self.assert_ends_with_one_line(self.first.start(), "has run with a secret", "--insecure")
+        self.assert_ends_with_one_line(self.first.start(), "used with a secret", "--insecure")
         self.first.set_secret(None, insecure=True)
         self.first.start().wait_ready()
 
@@ -70,7 +71,7 @@ class OptionTest(NodesCase):
         for typed, pins in (((), f"{secret('other').pin} and {secret().pin}"),
                             (("--secret", self.file), secret().pin)):
             node = self.node("--config", str(config), *typed)
-            wait_until(lambda node=node: "listening at" in node.log_text(), LIMIT_S, "it starts")
+            wait_until(lambda node=node: "listening on" in node.log_text(), LIMIT_S, "it starts")
             self.assertIn(f"TLS and a token are required (pin {pins})", node.log_text())
 
     def test_the_variable_gives_the_secret(self):
@@ -111,8 +112,8 @@ class JoiningTest(NodesCase):
         join = ("--join", self.first.address)
         refused = {
             "this node has none: start this node with --secret": self.node(*join),
-            "give both nodes the same file": self.node(*join, "--secret", secret_file("other")),
-            "copy the same file to both again": self.node(*join, "--secret", str(damaged)),
+            "both nodes with the same --secret": self.node(*join, "--secret", secret_file("other")),
+            "copy the same file to both nodes again": self.node(*join, "--secret", str(damaged)),
             "does not use TLS: start it with --secret":
                 self.node("--join", plain.address, "--secret", self.file)}
         for text, node in refused.items():
@@ -134,9 +135,9 @@ class JoiningTest(NodesCase):
                 self.first.start().wait_ready()
             clone = self.node("--data", copy, "--secret", self.file, *options)
             self.assertEqual(clone.wait(LIMIT_S), 1)
-            self.assertIn("is a copy of the directory of the node at", clone.last_line())
+            self.assertIn("a copy of the data directory of the running node", clone.last_line())
         clone = self.node("--data", copy, "--secret", self.file)
-        self.assertIn("cannot check whether this directory is a copy", self.warning(clone))
+        self.assertIn("cannot check whether this data directory is a copy", self.warning(clone))
 
 
 class RelayTest(unittest.TestCase):
@@ -161,8 +162,8 @@ class RelayTest(unittest.TestCase):
                 client.queue().enqueue(text)
             self.assertEqual(client.queue().size().messages, 3)
         self.assertEqual({status.term for status in cluster.wait_settled().values()}, {term})
-        self.assertEqual(sum("is refused: BAD_FRAME: a TLS record is damaged" in node.log_text()
-                             for node in cluster.nodes), 1)
+        self.assertEqual(sum(bool(re.search(r"refused .*: BAD_FRAME: a TLS record is damaged",
+                                            node.log_text())) for node in cluster.nodes), 1)
         seen = b"".join(recorded)
         self.assertGreater(len(seen), 6 * len(text))
         for hidden in (b"confidential", secret().credential().token[-32:].encode(), b"127.0.0.1"):
@@ -182,8 +183,8 @@ class ZattTest(unittest.TestCase):
         with socket.create_connection(parse_address(node.address), LIMIT_S) as sock:
             sock.sendall(pack({"type": "append", "data": {"action": "change", "key": "k"}}))
             self.assertIn(b"requires a token", sock.recv(1000))
-        self.assertIn("own protocol has no credentials and needs --insecure", node.log_text())
-        self.assertNotIn("answers whoever speaks zatt", node.log_text())
+        self.assertIn("zatt protocol has no authentication and needs --insecure", node.log_text())
+        self.assertNotIn("to serve zatt clients", node.log_text())
 
     def test_it_is_served_with_insecure(self):
         self.assertIn("cluster", ask(self.start("--insecure").address, "get"))

@@ -44,35 +44,35 @@ class RoundsTest(unittest.TestCase):
         callers = [[("a", 1, 0, 9_000), ("b", 1, 0, 9_000), ("old@c", 0, 1, 0)],
                    [("a", 1, 2, 0), ("b", 1, 0, 5_000)], [("a", 1, 0, 1_000), ("\x1b", 1, 1, 0)]]
         found = findings([BOTH_WAYS] * 3, callers)
-        self.assert_only(found, "accepts_plain", "; connected without TLS: a, ", "token create",
-                         "last connected without TLS: b (5 s ago). ")
+        self.assert_only(found, "accepts_plain", "; currently connected without TLS: a, ",
+                         "token create", "recently connected without TLS: b (5 s ago). ")
         self.assertTrue(found[0].line.isprintable())
         self.assert_only(findings([TWO_SECRETS] * 3, callers), "accepts_old_secret",
                          "connected with the old secret: old@c. ", "token url NAME --secret NEW")
 
     def test_round_2_can_be_done(self):
         self.assert_only(findings([BOTH_WAYS, SECURED, BOTH_WAYS]), "accepts_plain", "by h:1, h:3;",
-                         "Round 2 can be done", "--secret FILE and without --insecure")
+                         "start the second round", "--secret FILE but without --insecure")
         self.assert_only(findings([TWO_SECRETS, SECURED, SECURED]), "accepts_old_secret",
-                         "Round 2 can be done", "--secret NEW alone")
+                         "start the second round", "only --secret NEW")
 
     def test_not_while_a_member_is_missing(self):
         play = Play()
         play.kill(3)
         line = findings([BOTH_WAYS] * 2, play=play)[-1].line
-        self.assertNotIn("can be done", line)
-        self.assertIn("members that did not answer", line)
+        self.assertNotIn("start the second round", line)
+        self.assertIn("the unreachable members", line)
 
     def test_its_own_plain_connection_is_not_a_caller(self):
         own = [("here", 1, 1, 0)]
         self.assert_only(findings([BOTH_WAYS] * 3, [own] * 3, False), "accepts_plain",
-                         "no other caller", "repeat it with --secret FILE")
+                         "no other client or node", "again with --secret FILE")
         self.assert_only(findings([BOTH_WAYS] * 3, [own, [("here", 1, 2, 0)], own], False),
-                         "accepts_plain", "; connected without TLS: here")
+                         "accepts_plain", "; currently connected without TLS: here")
 
     def test_a_member_that_refuses_is_not_reported_as_dead(self):
         play = Play()
-        for advice in ("finish the round", "the same --secret"):
+        for advice in ("finish restarting the nodes", "the same --secret"):
             play.statuses["h:3"] = Refusal("h:3: the node has a different secret")
             self.assert_only(findings([SECURED] * 2, play=play), "credential_refused",
                              "the node has a different secret", advice)
@@ -81,7 +81,7 @@ class RoundsTest(unittest.TestCase):
     def test_nor_is_a_leader_that_refuses(self):
         play = Play()
         play.statuses["h:1"] = Refusal("h:1: it has no secret")
-        self.assert_only(findings([SECURED] * 2, play=play), "credential_refused", "h:1 runs")
+        self.assert_only(findings([SECURED] * 2, play=play), "credential_refused", "h:1 is running")
 
 
 class AdviceTest(unittest.TestCase):

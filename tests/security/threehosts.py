@@ -33,7 +33,7 @@ class HostsTest(UserCase):
     def start_node(self, number, options):
         with self.hosts[number].inside():
             self.start(f"raftnet node {self.addresses[number]} {options} --secret cluster.secret "
-                       + _LOG_ALL, "listening at")
+                       + _LOG_ALL, "listening on")
 
     def test_from_the_secret_to_five_members(self):
         first, founders = self.addresses[0], ",".join(self.addresses[:3])
@@ -85,7 +85,7 @@ class HostsTest(UserCase):
         self.start_node(4, "")
         admin = self.type(f"{root} token create operator --role admin")
         self.assertIn("--secret FILE", self.refusal(f"raftnet add {added}", RAFTNET_URL=admin))
-        self.assertIn("is a voter", self.type(f"{root} add {added}"))
+        self.assertIn("is now a voter", self.type(f"{root} add {added}"))
         for address in (joined, added):
             self.type(f"{root} transfer {address}")
             self.assertEqual(self.type(f"raftnet -s {address} --no-redirect size -q shop.jobs",

@@ -126,7 +126,7 @@ class SizesTest(unittest.TestCase):
         self.refused(2, "the queue name must not be empty", "enqueue", "-q", "", "m")
         for words in (["size", "-q" + "q" * 256], ["enqueue", "-q" + "ß" * 128, "m"]):
             self.refused(2, "1 to 255 bytes", *words)
-        self.refused(2, "a key is not empty", "kv", "put", "", "v")
+        self.refused(2, "the key must not be empty", "kv", "put", "", "v")
         self.refused(2, "1 to 255 bytes", "kv", "get", "k" * 256)
         self.refused(2, "at most 255 bytes", "dequeue", "--lease=1", "--consumer", "c" * 256)
         self.refused(2, "at most 255 bytes", "enqueue", "--dedup", "d" * 256, "m")
@@ -156,7 +156,7 @@ class SizesTest(unittest.TestCase):
                    lambda: self.client.execute([{"put": "sizes", "value": body}])):
             with self.assertRaisesRegex(RefusedError, "1048577 bytes .maximum: 1048576"):
                 do()
-        with self.assertRaisesRegex(RefusedError, "at once: at most"):
+        with self.assertRaisesRegex(RefusedError, "request is too large: .*maximum"):
             queue.enqueue_batch([bytes(MIB), bytes(MIB)])
         self.assertEqual(queue.size().messages, 0)
 
@@ -190,14 +190,14 @@ class SizesTest(unittest.TestCase):
         queue = self.client.queue("full")
         queue.configure(messages_max=2, bytes_max=10)
         queue.enqueue_batch(["1234", "5678"])
-        for message, limit in (("", "messages_max"), ("123", "messages_max")):
+        for message, limit in (("", "max-messages"), ("123", "max-messages")):
             with self.assertRaisesRegex(StateRefusedError,
-                                        f"the queue is full .*{limit}") as caught:
+                                        f"the queue is full .limit: {limit}") as caught:
                 queue.enqueue(message)
             self.assertEqual((caught.exception.limit, caught.exception.status),
                              ("max_messages", Status.FULL))
         queue.dequeue()
-        with self.assertRaisesRegex(StateRefusedError, "bytes_max"):
+        with self.assertRaisesRegex(StateRefusedError, "limit: max-bytes"):
             queue.enqueue("1234567")
         queue.enqueue("123456")
         self.refused(1, "raise the limit", "enqueue", "-q", "full", "m")

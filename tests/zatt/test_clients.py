@@ -165,7 +165,7 @@ class UnmodifiedClient(Case):
         ask(node.address, "get")
 
         def helpers() -> list[int]:
-            return [int(pid) for pid in re.findall(r"process (\d+) answers", node.log_text())]
+            return [int(pid) for pid in re.findall(r"process (\d+) to serve", node.log_text())]
 
         def answers() -> bool:
             try:
@@ -201,7 +201,7 @@ class Importing(Case):
         self.assertEqual(self.second, expected | {"changed": "mine"})
         told = self.run_import(PERSIST, "--overwrite")
         self.assertIn("1 of 10 keys were imported", told)
-        self.assertIn("9 were there already", told)
+        self.assertIn("9 already existed with the same value", told)
         self.assertEqual(self.second, expected)
 
     def test_a_damaged_one(self):
@@ -262,7 +262,7 @@ class Members(Case):
 
     def helper_of(self, node: NodeProcess) -> int:
         ask(node.address, "diagnostic")
-        return int(re.findall(r"process (\d+) answers", node.log_text())[-1])
+        return int(re.findall(r"process (\d+) to serve", node.log_text())[-1])
 
 
 def shape(value: object) -> object:

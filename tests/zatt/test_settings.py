@@ -159,8 +159,9 @@ class Mistakes(Case):
                 ("cannot tell which node to start", "-c far.conf"),
                 ("no such file; correct the path, or omit -c", "-c zat.conf -p 5254"),
                 ("1 --remote-address and 0 --remote-port", "--remote-address 127.0.0.1"),
-                ('quotes are "', "-c quotes.conf"), ('"cluster" lists the nodes', "-c number.conf"),
-                ("given twice", "-c twice.conf"), ("is there twice", "-c ids.conf"),
+                ('use " for quotes', "-c quotes.conf"),
+                ('"cluster" must list the nodes', "-c number.conf"),
+                ("have the same address", "-c twice.conf"), ("appears twice", "-c ids.conf"),
                 ("port must be 1 to 65535", "-p 70000"), ("port must be 1 to 65535", "-p 0")):
             with self.subTest(line=line), self.assertRaises(MalformedError) as caught:
                 self.read(line)

@@ -119,7 +119,7 @@ class Persisted(unittest.TestCase):
     def test_what_cannot_be_read(self):
         with self.assertRaisesRegex(MalformedError, "or log, such as .*/persist"):
             persist.read(RECORDS)
-        with self.assertRaisesRegex(MalformedError, "no node of zatt"):
+        with self.assertRaisesRegex(MalformedError, "contains no zatt data"):
             persist.read(os.path.join(self.directory, "nowhere"))
         self.change("compact", lambda data: data[:-1])
         with self.assertRaisesRegex(MalformedError, "compact is damaged: .* another node"):
