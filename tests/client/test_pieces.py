@@ -80,7 +80,7 @@ class TakingTest(PiecesCase):
                     self.assertEqual((status, self.texts(out)), (4, texts[:PIECE]), err)
                     self.assertIn(f"{PIECE} messages were dequeued and printed, then the next "
                                   "request failed: the request timed out", err)
-                    more = err.split("within 5 minutes with ")[1].split(" (later")[0].split()
+                    more = err.split("within 5 minutes with ")[1].split(" (after")[0].split()
                     self.assertEqual(more[:2], ["--resume", more[1]] if count == "all"
                                      else ["-n", "50"])
                     status, out, err = self.run_words(*words, *more)

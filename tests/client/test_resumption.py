@@ -1,5 +1,5 @@
 """Asking again for what was executed: by which commands, with which arguments, and after an output
-that could not be written. What is belongs to a different request leaves the kept reply alone."""
+that could not be written. What is not the earlier request leaves the kept reply alone."""
 
 import json
 import os

@@ -160,7 +160,7 @@ class RefusalsTest(unittest.TestCase):
         for status, payload, words in (
                 (Status.STALE, queueresults.encode_outcomes_result([0, 1]), "receipt 2 of 2"),
                 (Status.STALE, queueresults.encode_outcomes_result([1]), "the lease has expired"),
-                (Status.FULL, b"limit: max-bytes", "limit: max-bytes"), (Status.IN_USE, b"", "IN_USE"),
+                (Status.FULL, b"bytes_max", "limit: max-bytes"), (Status.IN_USE, b"", "IN_USE"),
                 (Status.CONFLICT, kvcommands.encode_kv_conflict(7, b"v"), "version 7"),
                 (99, b"", "STATUS_99")):
             error = self.refusal(Status.ABORTED, transactions.encode_aborted_result(

@@ -2,8 +2,8 @@
 
 import json
 import os
-import shutil
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -114,7 +114,7 @@ class JoiningTest(NodesCase):
             "this node has none: start this node with --secret": self.node(*join),
             "both nodes with the same --secret": self.node(*join, "--secret", secret_file("other")),
             "copy the same file to both nodes again": self.node(*join, "--secret", str(damaged)),
-            "does not use TLS: start it with --secret":
+            "does not use TLS: start that node with --secret":
                 self.node("--join", plain.address, "--secret", self.file)}
         for text, node in refused.items():
             self.assertIn(text, self.warning(node))

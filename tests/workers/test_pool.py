@@ -141,7 +141,7 @@ class PoolTest(CommandLineCase):
     def test_a_function_that_cannot_be_had_there(self) -> None:
         pool = self.work("tests.workers.tasks:works")
         out = pool.communicate(timeout=_LIMIT_S)[0]
-        self.assertIn("has no function works; it has work, later, lazy", out)
+        self.assertIn("has no function works; available functions: work, later, lazy", out)
         self.assertEqual(len(out.splitlines()), 1)
         self.assertEqual(pool.returncode, 2)
 
@@ -154,7 +154,8 @@ class PoolTest(CommandLineCase):
             program = subprocess.run([sys.executable, file.name], check=False, capture_output=True,
                                      text=True, timeout=_LIMIT_S, env=os.environ | {
                                          "PYTHONPATH": str(ROOT)})
-        self.assertIn("it must be a file, with `if __name__", program.stderr.splitlines()[-1])
+        self.assertIn("a file and its startup code must be under `if __name__",
+                      program.stderr.splitlines()[-1])
         self.assertEqual(program.stderr.count("Traceback"), 2)
 
 
