@@ -141,8 +141,8 @@ async def one_queue(stream: Stream, client: AsyncClient, name: bytes) -> Object:
         "leased": description.leased, "delayed": description.delayed,
         "waiting": description.waiting, "in": rates["enqueued"], "out": rates["acknowledged"],
         "dead_letters": dead["count"] if dead else 0,
-        "settings": {option: printable(value) if isinstance(value, bytes) else value for option, value
-                     in setting_rows(description.settings, text, readable=True)},
+        "settings": {option: printable(value) if isinstance(value, bytes) else value
+                     for option, value in setting_rows(description.settings, text, readable=True)},
         "messages": [_message(message, clock) for message in messages],
         "leases": [{"receipt": format_receipt(lease.id, lease.delivery), "id": lease.id,
                     "consumer": printable(lease.consumer), "deliveries": lease.deliveries,
