@@ -102,8 +102,9 @@ Use --all to show message totals, limits, members, latencies and counters.
                       self.run_on_terminal("stats", "--sort", "enqueued")[1])
 
     def test_a_redirected_stderr_changes_nothing(self):
-        self.assertEqual(self.run_on_terminal("stats", stderr=io.StringIO()),
-                         self.run_on_terminal("stats"))
+        words = ("-s", self.leader.address, "stats")
+        self.assertEqual(self.run_on_terminal(*words, stderr=io.StringIO()),
+                         self.run_on_terminal(*words))
 
     def test_a_terminal_is_warned_of_limits_that_are_nearly_reached(self):
         for used, more in ((74, []), (75, ["warning: memory is 75 % used (75M of 100M)"])):
