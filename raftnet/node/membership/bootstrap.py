@@ -3,7 +3,7 @@
 Founders learn each other's node ids from the greetings. Whoever knows all of them writes the
 identical entry 1 by itself. The cluster id is a hash of all node ids, so equal founders give equal
 bytes. A lone founder is a list of one. What a node does with this is in lifecycle.py; the rules
-are in peers.md, Founding.
+are in peers.md, Bootstrap.
 """
 
 from zlib import crc32
