@@ -32,16 +32,16 @@ class ClientCostTest(unittest.TestCase):
     def test_bad_arguments(self):
         for words, complaint in ((["--rounds", "0"], "1 or more"), (["--nodes", "0"], "1 or more"),
                                  (["--count", "100"], "a positive multiple of 64"),
-                                 (["--beside", "redis,etcd"], ("expected one of redis, nats, got "
-                                  "'etcd'"))):
+                                 (["--beside", "redis,etcd"],
+                                  "expected one of redis, nats, got 'etcd'")):
             with self.subTest(words):
                 status, _, errors = run(*words)
                 self.assertEqual(status, 2)
                 self.assertIn(complaint, errors.splitlines()[-1])
 
     def test_what_is_not_installed_is_left_out_by_name(self):
-        for place, why in (("importlib.util.find_spec", ("the Python package nats-py is not "
-                            "installed")),
+        for place, why in (("importlib.util.find_spec",
+                            "the Python package nats-py is not installed"),
                            ("shutil.which", "nats-server is not installed")):
             with mock.patch("importlib.util.find_spec"), mock.patch(place, return_value=None), \
                     mock.patch.object(clientcost, "measure", return_value=({}, {})) as measure:

@@ -99,9 +99,8 @@ class ArgumentsTest(unittest.TestCase):
                 self.assertEqual(file.read() != text, is_ours)
 
     def test_files_that_are_no_bounds(self):
-        for text, complaint in (("{", "is not JSON"), ("{}", ("contains no "
-                                                       "bounds")), ("[1]", "no bounds"),
-                                ('{"a": "b"}', "contains no bounds")):
+        for text, complaint in (("{", "is not JSON"), ("{}", "contains no bounds"),
+                                ("[1]", "no bounds"), ('{"a": "b"}', "contains no bounds")):
             with self.subTest(text), tempfile.NamedTemporaryFile("w") as file:
                 file.write(text)
                 file.flush()

@@ -45,7 +45,7 @@ class ReportTest(Folder):
             for title in report.TITLES.values():
                 self.assertIn(f"\n## {title}\n", text)
             for words in (("All 3 nodes hold the same data, which matches the acknowledged writes "
-                          "exactly."),
+                           "exactly."),
                           "2 x kill -9 of the leader", "| cores | 2 |", "seed 7",
                           "| raftnet | 7 | 2.8 ms | 21 ms | 1,287 | 2.8 ms | 21 ms | 560 us |",
                           "| 1,000 | 12 / 100 | 1,026 / 1,114 | - |",
@@ -189,10 +189,10 @@ class CommandTest(Folder):
     def test_bad_arguments(self):
         path = os.path.join(self.folder, "file")
         for words, complaint in (
-                (["--only", "recovery,all"], ("expected one of consistency, adding, removing, "
-                 "amounts, recovery, got 'all'")),
-                (["--share", "0"], "above 0 and at most 1"), (["--share", "x"], ("above 0 and at "
-                                                            "most")),
+                (["--only", "recovery,all"],
+                 "expected one of consistency, adding, removing, amounts, recovery, got 'all'"),
+                (["--share", "0"], "above 0 and at most 1"),
+                (["--share", "x"], "above 0 and at most"),
                 (["--out", f"{path}/x"], "Not a directory")):
             with open(path, "w", encoding="utf-8"):
                 status, _, errors = self.run_it(*words)
@@ -231,8 +231,8 @@ class CommandTest(Folder):
     def test_ctrl_c_and_failures_leave_a_report_of_what_there_was(self):
         row = results()["rows"]["recovery"][0]
         for error, status, words in ((KeyboardInterrupt(), 130, "This report is incomplete"),
-                                     (RaftnetError("no leader"), 1, ("The measurement stopped "
-                                      "early:** no leader"))):
+                                     (RaftnetError("no leader"), 1,
+                                      "The measurement stopped early:** no leader")):
             def measure(found, error=error):
                 found.add("recovery", **row)
                 raise error
