@@ -97,8 +97,9 @@ class LateEntryTest(unittest.TestCase):
 class LeadershipChangesTest(unittest.TestCase):
     """A command at the leader, on a network where it may lose its leadership in that moment."""
 
-    RESUME = ("mqclient: it is unknown whether it was executed\nmqclient: give the same command "
-              "again within 5 minutes with --resume 8fc9:1 (later it might be executed anew)\n")
+    RESUME = ("mqclient: the request timed out and may have been executed (outcome unknown)\n"
+              "mqclient: to get the outcome, repeat the command within 5 minutes with --resume "
+              "8fc9:1 (after that, it only reports the outcome and does not retry)\n")
 
     def given(self, *outcomes: tuple[int, str, str]):
         """(what came of it, the words that mqclient was given) when it ends like this."""

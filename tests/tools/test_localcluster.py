@@ -95,12 +95,12 @@ class LocalClusterTool(unittest.TestCase):
         port = self.wait_for_port()
         words = ("--port", str(port), "--data", os.path.join(self.directory, "data"))
         process = self.start(*words, program=ATTENTIVE)
-        leader, pid = self.wait_for(r"ready, (\S+) leads(?:.|\n)*kill -9 (\d+)").groups()
+        leader, pid = self.wait_for(r"ready, (\S+) is the leader(?:.|\n)*kill -9 (\d+)").groups()
         self.assertEqual(self.mqclient(port, "enqueue", "hello", "world"), ["1", "2"])
         os.kill(int(pid), signal.SIGKILL)
         self.assertEqual(self.mqclient(port, "dequeue", "-n", "2"), ["hello", "world"])
         command = self.wait_for(
-            rf"{leader} \(pid {pid}\) was ended by SIGKILL. Start it again with:\n +(.*)\n")[1]
+            rf"{leader} \(pid {pid}\) was killed by SIGKILL. Restart it with:\n +(.*)\n")[1]
         with open(os.path.join(self.directory, "by hand"), "wb") as log:
             by_hand = subprocess.Popen(command.split(), stderr=log)
         self.addCleanup(by_hand.wait)
@@ -108,7 +108,7 @@ class LocalClusterTool(unittest.TestCase):
         self.wait_for(f"{leader} was started elsewhere")
         process.send_signal(signal.SIGINT)
         self.assertEqual(process.wait(WAIT_S), 0, self.text())
-        self.assertIn("all nodes are stopped", self.text())
+        self.assertIn("all nodes have stopped", self.text())
         self.assertNotIn("Traceback", self.text())
         self.assertNotIn("heartbeat", self.text())      # only what matters
         by_hand.send_signal(signal.SIGINT)
@@ -118,10 +118,10 @@ class LocalClusterTool(unittest.TestCase):
     def see_rejoining(self, port: int, words: tuple[str, ...]) -> None:
         """The same command again; one node more joins."""
         process = self.start(*words, "--restart", program=ATTENTIVE)
-        leader, pid = self.wait_for(r"ready, (\S+) leads(?:.|\n)*kill -9 (\d+)").groups()
+        leader, pid = self.wait_for(r"ready, (\S+) is the leader(?:.|\n)*kill -9 (\d+)").groups()
         self.mqclient(port, "enqueue", "again")
         os.kill(int(pid), signal.SIGKILL)
-        self.wait_for(f"{leader} is started again, pid")
+        self.wait_for(f"restarted {leader}, pid")
         self.assertEqual(self.mqclient(port, "dequeue"), ["again"])
         process.send_signal(signal.SIGTERM)
         self.assertEqual(process.wait(WAIT_S), 0, self.text())
@@ -135,7 +135,7 @@ class LocalClusterTool(unittest.TestCase):
     def test_rolling_restart(self):
         port, data = self.wait_for_port(), os.path.join(self.directory, "data")
         self.start("--port", str(port), "--data", data, program=PATIENT)
-        leader = self.wait_for(r"ready, (\S+) leads")[1]
+        leader = self.wait_for(r"ready, (\S+) is the leader")[1]
         pids = re.findall(r"(\S+)  pid (\d+)", self.text())
         load = Load([f"{HOST}:{port + place}" for place in range(3)])
         load.start()
@@ -155,21 +155,21 @@ class LocalClusterTool(unittest.TestCase):
         self.assertEqual(sorted(a for a, _ in restarted), sorted(a for a, _ in pids))
         self.assertFalse({pid for _, pid in restarted} & {pid for _, pid in pids})
         self.assertIn(f"{leader} (the leader)", lines[3], self.text())
-        self.assertNotIn("ended", self.text())          # nobody is said to have died
+        self.assertNotRegex(self.text(), "exited|was killed")       # nobody is said to have died
         self.assertIsNone(load.error)
         self.assertEqual(load.ids, sorted(set(load.ids)))
         self.assertGreater(len(load.ids), 10)
         os.kill(int(restarted[0][1]), signal.SIGKILL)
-        self.wait_for("was ended by SIGKILL")
+        self.wait_for("was killed by SIGKILL")
         done = self.restart(data)                       # there would be no quorum meanwhile
         self.assertEqual(done.returncode, 1)
-        self.assertIn(f"{restarted[0][0]} is not among the processes that run here", done.stderr)
+        self.assertIn(f"{restarted[0][0]} is down or was started elsewhere", done.stderr)
 
     def test_one_localcluster_a_directory(self):
         port, data = self.wait_for_port(), os.path.join(self.directory, "data")
         done = self.restart(data)
         self.assertEqual((done.returncode, done.stdout), (1, ""))
-        self.assertIn(f"no localcluster runs the nodes of {data}", done.stderr)
+        self.assertIn(f"no local cluster is running in {data}", done.stderr)
         first = self.start("--nodes", "1", "--port", str(port), "--data", data)
         self.wait_for("ready")
         second = subprocess.run(
@@ -177,11 +177,11 @@ class LocalClusterTool(unittest.TestCase):
              "--port", str(port + 1), "--data", data, "--no-web"],
             capture_output=True, text=True, timeout=60)
         self.assertEqual(second.returncode, 1)
-        self.assertIn(f"another localcluster (pid {first.pid}) runs", second.stderr)
+        self.assertIn(f"another local cluster (pid {first.pid}) is using", second.stderr)
         self.assertEqual(self.restart(data).returncode, 0)      # one node: nobody to follow
         first.kill()                            # its pid stays in the file, its lock does not
         first.wait()
-        self.assertIn("no localcluster runs", self.restart(data).stderr)
+        self.assertIn("no local cluster is running", self.restart(data).stderr)
 
     def test_a_taken_port(self):
         with socket.socket() as sock:
@@ -190,22 +190,22 @@ class LocalClusterTool(unittest.TestCase):
             port = sock.getsockname()[1]
             process = self.start("--nodes", "1", "--port", str(port), "--data", self.directory)
             self.assertEqual(process.wait(WAIT_S), 1)
-        self.assertEqual(self.text(), f"localcluster.py: something listens at {HOST}:{port} "
-                         "already: stop it, or choose other ports with --port\n")
+        self.assertEqual(self.text(), f"localcluster.py: {HOST}:{port} is already in use: stop "
+                         "the process that uses it, or choose other ports with --port\n")
 
     def test_the_web_process(self):
         port, web_port = self.wait_for_port(), free_ports(1)[0]
         process = self.start("--nodes", "1", "--port", str(port), "--web-port", str(web_port),
                              "--data", self.directory, "--restart", program=ATTENTIVE)
         address = f"{HOST}:{web_port}"
-        pid = self.wait_for(rf"//{address}/  pid (\d+)(?:.|\n)*In a browser: http://{address}/")[1]
+        pid = self.wait_for(rf"//{address}/  pid (\d+)(?:.|\n)*Dashboard: http://{address}/")[1]
         for message_id in ("1", "2"):
             wait_until(lambda: localcluster.port_is_taken(address), WAIT_S, "it listens")
             with urllib.request.urlopen(f"http://{address}/queues/jobs", b"hello") as answer:
                 self.assertEqual(answer.read().decode().strip(), message_id)
             if message_id == "1":
                 os.kill(int(pid), signal.SIGKILL)
-                self.wait_for(f"{address} is started again, pid")
+                self.wait_for(f"restarted {address}, pid")
         process.send_signal(signal.SIGINT)
         self.assertEqual(process.wait(WAIT_S), 0, self.text())
         self.assertNotIn("Traceback", self.text())
@@ -259,15 +259,15 @@ class Shown(unittest.TestCase):
         for text, shown in [
                 ("[h:1] [12:34:56.789] leader term 3: elected leader", True),
                 ("[h:1] [12:34:56.789] follower term 3: following h:2", True),
-                ("[h:1] [12:34:56.789] follower term 3: following nobody yet", False),
+                ("[h:1] [12:34:56.789] follower term 3: no leader yet", False),
                 ("[h:1] [12:34:56.789] leader term 3: heartbeat sent to 2 nodes", False),
-                ("[h:1] [12:34:56.789] leader term 3: append: 9 more in the last second", False),
+                ("[h:1] [12:34:56.789] leader term 3: append: suppressed 9 more lines", False),
                 ("[h:1] [12:34:56.789] leader term 3: members at index 3: h:1", True),
                 ("[h:1] [12:34:56.789] follower term 3: members at index 3: h:1", False),
                 ("[h:1] [12:34:56.789] starting: raftnet 0.1.0, data directory /d", True),
                 ("[h:1] [12:34:56.789] follower term 1: WARNING: held up", True),
                 ("[h:1] [12:34:56.789] leader term 3: SIGINT: stopping", True),
-                ("node.py: cannot listen at h:1", True)]:
+                ("node.py: cannot listen on h:1", True)]:
             with self.subTest(text=text):
                 self.assertEqual(localcluster.is_shown(text), shown)
 

@@ -168,8 +168,8 @@ class State(LookingBack):
                 for index in (held - 1, 13):
                     if index:
                         self.assertEqual(self.refusal(state_lines(self.directory, index, False)),
-                                         f"{self.directory}: entry {index} is not held: the files "
-                                         f"tell the state at entries {held} to 12")
+                                         f"{self.directory}: entry {index} is not available: the "
+                                         f"files cover entries {held} to 12")
 
     def test_a_log_that_ends_with_its_snapshot(self):
         self.snapshot(12, 12)
@@ -234,10 +234,10 @@ class State(LookingBack):
             file.write(data)                            # an old copy: entries 8 and 9 are nowhere
         self.assertEqual(self.at(7)[3:], list(describe_state(self.machine_at(7), None)))
         for index in (6, 10, 12):
-            self.assertIn("entry 7 of term 2, with which the snapshot ends, is not in it",
+            self.assertIn("the log does not contain the snapshot's last entry (7, term 2)",
                           self.refusal(state_lines(self.directory, index, False)))
         os.unlink(self.snapshot_path)
-        self.assertIn("missing, although the log begins after entry 9",
+        self.assertIn("missing, but the log starts after entry 9",
                       self.refusal(state_lines(self.directory, 10, False)))
 
     def test_files_that_were_set_aside(self):
@@ -294,7 +294,7 @@ class Life(LookingBack):
                       self.refusal(message_lines(self.directory, 9, None)))
         self.assertIn("no message 1 up to entry 2; the next id is 1",
                       self.refusal(message_lines(self.directory, 1, 2)))
-        self.assertIn("entry 13 is not held",
+        self.assertIn("entry 13 is not available",
                       self.refusal(message_lines(self.directory, 1, 13)))
 
     def test_gone_in_a_way_that_is_not_known_here(self):

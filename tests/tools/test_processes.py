@@ -67,8 +67,8 @@ class Cluster(unittest.TestCase):
         statuses = cluster.wait_settled()
         self.assertEqual(len(statuses), 3)
         self.assertEqual(statuses[leader.address].boot, 2)
-        self.assertIn("start 2 of this directory", leader.log_text())
-        self.assertNotIn("start 1 of this directory", leader.log_text())
+        self.assertIn("start number 2,", leader.log_text())
+        self.assertNotIn("start number 1,", leader.log_text())
         follower = next(node for node in cluster.nodes if node is not cluster.leader())
         follower.suspend()
         self.assertIsNone(follower.status(0.1))
@@ -117,7 +117,7 @@ class Cluster(unittest.TestCase):
         with NodeProcess(node.address, [node.address, "--data", path], path + ".log") as second:
             second.start()
             self.assertEqual(second.wait(ENDS_S), 1)
-            with self.assertRaisesRegex(RaftnetError, "cannot listen at .* another process"):
+            with self.assertRaisesRegex(RaftnetError, "cannot listen on .* already in use"):
                 second.wait_ready()
 
 
@@ -149,7 +149,7 @@ class Waits(unittest.TestCase):
     def test_wait_until(self):
         values = iter([None, 0, "", 7])
         self.assertEqual(wait_until(lambda: next(values), ENDS_S, "seven"), 7)
-        with self.assertRaisesRegex(RaftnetError, "not within 0.02 s: pigs fly"):
+        with self.assertRaisesRegex(RaftnetError, "timed out after 0.02 s waiting until pigs fly"):
             wait_until(lambda: False, 0.02, "pigs fly")
 
     def test_free_ports(self):

@@ -120,9 +120,9 @@ def _bad_record(file: BinaryIO, path: str, size: int, offset: int, reason: str) 
                    "rest")
             return
         time.sleep(_WRITING_S)
-    raise CorruptFileError(path, offset, f"{reason}; the last {size - offset} bytes are either a "
-                           "torn tail, which the node removes at its next start, or damage in the "
-                           "last write")
+    raise CorruptFileError(path, offset, f"{reason}; the last {size - offset} bytes are either an "
+                           "incomplete write (a torn tail), which the node removes at its next "
+                           "start, or damage in the last write")
 
 
 def meta_lines(path: str) -> Iterator[str]:
