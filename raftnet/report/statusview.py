@@ -179,13 +179,13 @@ def _silent_ms(member: MemberStatus) -> int | None:
     return _measured(member.silent_ms)
 
 
-def status_lines(view: dict) -> list[str]:
-    """The table of status_object's result."""
+def status_lines(view: dict, readable: bool = False) -> list[str]:
+    """The table of status_object's result. `readable` selects the words for a terminal."""
     rows = [("ADDRESS", "ROLE", "TERM", "COMMIT", "APPLIED", "LAST", "LAG", "DIGEST", "REACHABLE")]
     for node in view["nodes"]:
         role = node.get("state") or node["role"]
         if node["voter"] is False and role in ("follower", "learner"):
-            role = "learner, stays" if node["stays"] else "learner"
+            role = _learner(node["stays"], readable)
         values = (role, node["term"], node["commit_index"], node["applied_index"],
                   node["last_index"], node["lag"], node["digest"])
         rows.append((node["address"], *("-" if value is None else str(value) for value in values),
@@ -229,6 +229,12 @@ def members_object(members: list[MemberStatus]) -> list[dict]:
             for member in members]
 
 
+def _learner(stays: bool, readable: bool) -> str:
+    if not stays:
+        return "learner"
+    return "permanent learner" if readable else "learner, stays"
+
+
 def _measured(ms: int) -> int | None:
     return None if ms == UNKNOWN_AGE else ms
 
@@ -241,16 +247,14 @@ def _round_trip(member: dict) -> str:
     return f"{member['rtt_ms']} ms (slow {member['rtt_slow_ms']} ms{lost})"
 
 
-def members_lines(members: list[dict], leader: str) -> list[str]:
-    """The table of members_object's result."""
-    rows = [("ADDRESS", "NODE", "KIND", "MATCH", "SILENT", "ROUND TRIP",
-             "REACHABLE")]
+def members_lines(members: list[dict], leader: str, readable: bool = False) -> list[str]:
+    """The table of members_object's result. `readable` selects the words for a terminal."""
+    times = ("LAST SEEN", "RTT") if readable else ("SILENT", "ROUND TRIP")
+    rows = [("ADDRESS", "NODE", "KIND", "MATCH", *times, "REACHABLE")]
     for member in members:
-        kind = "voter" if member["voter"] else "learner"
-        if member["stays"]:
-            kind += ", stays"
+        kind = "voter" if member["voter"] else _learner(member["stays"], readable)
         silent = "-" if member["silent_ms"] is None else f"{member['silent_ms']} ms"
-        reachable = "yes" if member["reachable"] else f"no, {silence(member['silent_ms'])}"
+        reachable = "yes" if member["reachable"] else _unreachable(member["silent_ms"], readable)
         if member["address"] == leader:
             kind += ", leader"
         rows.append((member["address"], member["node_id"], kind, str(member["match_index"]),
@@ -302,8 +306,9 @@ def duration(ms: int) -> str:
     return f"{seconds} s"
 
 
-def silence(silent_ms: int | None) -> str:
-    """How long a node was not heard, as a cell of the table of members. Scripts may read it."""
+def _unreachable(silent_ms: int | None, readable: bool) -> str:
+    """Return the cell REACHABLE of a member that does not respond."""
     if silent_ms is None or silent_ms == UNKNOWN_AGE:
-        return "unreachable since the node that was asked started"
-    return f"silent for {duration(silent_ms)}"
+        return "no, since the leader started" if readable else (
+            "no, unreachable since the node that was asked started")
+    return f"no, {'' if readable else 'silent '}for {duration(silent_ms)}"

@@ -182,6 +182,10 @@ class Helping(CommandLineCase):
         self.assertIn("did you mean enqueue?", self.run_in_process("help enqeue")[1])
 
 
+def cells(lines):
+    return [re.split("  +", line) for line in lines]
+
+
 class Tables(CommandLineCase):
     def test_wide_characters_line_up(self):
         for text, wide in (("ab", 2), ("队列", 4), ("größe", 5), ("e\u0301", 1), ("🐇", 2),
@@ -200,8 +204,9 @@ class Tables(CommandLineCase):
         status = replace(status, members=members, address=addresses[0], target=addresses)
         self.enterContext(unittest.mock.patch.object(Client, "leader_status", return_value=status))
         piped = self.run_words("members")[1].splitlines()
-        self.assertEqual(re.split("  +", piped[0]), ["ADDRESS", "NODE", "KIND", "MATCH", "SILENT",
-                                                     "ROUND TRIP", "REACHABLE"])
+        self.assertEqual(cells(piped)[0], ["ADDRESS", "NODE", "KIND", "MATCH", "SILENT",
+                                           "ROUND TRIP", "REACHABLE"])
+        titles = ["ADDRESS", "NODE", "KIND", "MATCH", "LAST SEEN", "RTT", "REACHABLE"]
         for limit in (50, 80, 200):
             with self.subTest(limit), unittest.mock.patch(
                     "os.get_terminal_size", return_value=os.terminal_size((limit, 24))):
@@ -211,7 +216,7 @@ class Tables(CommandLineCase):
                 self.assertEqual([line.split()[0] for line in lines[1:4]], addresses)
                 self.assertRegex(lines[1], "voter, leader .* yes$" if limit > 50 else "leader")
                 self.assertEqual("NODE" in lines[0], limit > 50)
-                self.assertEqual(lines == piped, limit == 200)
+                self.assertEqual(cells(lines) == [titles, *cells(piped[1:])], limit == 200)
 
     def test_on_a_terminal_only(self):
         for queue in ("队列", "q"):

@@ -120,7 +120,7 @@ Use --all to show message totals, limits, members, latencies and counters.
         lines = [" ".join(line.split()) for line in out.splitlines()]
         self.assertEqual(lines[lines.index("(total) 15 0 0 0 0 0") + 2:], [
             "LIMIT USED MAXIMUM PERCENT", "buffer_bytes_max 512 64M 0", "keys_max 1 1,000,000 0",
-            "", "MEMBER MATCH NEXT LAG LAST RESPONSE RTT", "h:2 - - - - -",
+            "", "MEMBER MATCH NEXT LAG LAST SEEN RTT", "h:2 - - - - -",
             "", "LATENCY COUNT AVERAGE 99 % WITHIN", "commit 200 0.50 ms 2 ms",
             "", "COUNTER VALUE", "term 3", "voted_for 0000000000000007", "uptime 2h1m"])
 

@@ -33,6 +33,10 @@ class StatusViewTest(unittest.TestCase):
         self.assertEqual([(m["rtt_ms"], m["rtt_slow_ms"], m["loss_permille"]) for m in found[:2]],
                          [(None, None, 0), (20, 90, 35)])
         self.assertIn("20 ms (slow 90 ms, 3.5 % lost)", lines[2])
+        readable = statusview.members_lines(found, "h:1", readable=True)
+        for line, words in zip(readable[2:], ("permanent learner", "no, for 3 min 5 s",
+                                              "no, since the leader started"), strict=True):
+            self.assertIn(words, line)
 
     def test_times_of_the_leader(self):
         view = statusview.status_object({"h:1": play(), "h:2": "h:2: gone"})

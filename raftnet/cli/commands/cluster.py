@@ -49,7 +49,7 @@ def status(client: Client, arguments: argparse.Namespace, output: Output) -> int
     if output.as_json:
         output.document(view)
     else:
-        output.lines(statusview.status_lines(view))
+        output.lines(statusview.status_lines(view, output.readable))
     for node in view["nodes"]:
         if not node["reachable"]:
             output.say(node["error"])
@@ -88,7 +88,7 @@ def members(client: Client, arguments: argparse.Namespace, output: Output) -> in
     else:
         from raftnet.cli.display import membertable     # slow to load, seldom needed
         found.sort(key=lambda member: membertable.address_order(member["address"]))
-        table = statusview.members_lines(found, leader.address)
+        table = statusview.members_lines(found, leader.address, output.readable)
         notes = [*under_way, statusview.quorum_line(leader)]
         limit = output.terminal_width
         output.lines(membertable.fit(table, notes, limit) if limit else table + notes)

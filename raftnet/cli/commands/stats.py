@@ -36,7 +36,7 @@ _HAPPENED = {"enqueued": "ENQUEUED", "delivered": "DELIVERED", "acknowledged": "
              "returned": "RETURNED", "dead_lettered": "DEAD-LETTERED", "dropped": "DROPPED"}
 # Titles and names that are shorter or plainer on a terminal.
 _PLAIN = {"DEAD LETTERS": "DEAD", "ACKNOWLEDGED": "ACKED", "DEAD-LETTERED": "DEAD", "OF": "MAXIMUM",
-          "SILENT": "LAST RESPONSE", "ROUND TRIP": "RTT", "DURATION": "LATENCY", "TIMES": "COUNT",
+          "SILENT": "LAST SEEN", "ROUND TRIP": "RTT", "DURATION": "LATENCY", "TIMES": "COUNT",
           "replicated_ms": "cluster_time"}
 
 

@@ -5,8 +5,8 @@ import textwrap
 
 from raftnet.cli.terminal.text import columns, width
 
-_ROUND_TRIP = "ROUND TRIP"
-_OPTIONAL = ("SILENT", _ROUND_TRIP, "MATCH", "NODE")        # in the order in which they are dropped
+_ROUND_TRIP = "RTT"
+_OPTIONAL = ("LAST SEEN", _ROUND_TRIP, "MATCH", "NODE")     # in the order in which they are dropped
 
 
 def address_order(address: str) -> list[str | int]:
