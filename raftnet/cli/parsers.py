@@ -161,7 +161,7 @@ def _add_secret(group, prog: str) -> None:
     group.add_argument(
         "--secret", dest=f"{completion.SECRET}{prog}", metavar="FILE", type=kinds.secret_file,
         action="append", default=argparse.SUPPRESS, help="connect with full rights (as root), "
-        "using the cluster's secret file; while the secret is being changed, pass the option "
+        "using the cluster's secret file; while you rotate the secret, pass the option "
         f"twice, new file first (default: ${SECRET_VARIABLE}, unless ${URL_VARIABLE} is set)")
 
 

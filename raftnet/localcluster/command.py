@@ -364,7 +364,7 @@ def _parser() -> argparse.ArgumentParser:
                         help="automatically restart a node that exits")
     parser.add_argument("--secret", metavar="FILE", type=_secret_path, action="append",
                         help="require TLS and tokens, using this file from `raftnet secret new`; "
-                        "to change the secret, pass the option twice, new file first (default: "
+                        "to rotate the secret, pass the option twice, new file first (default: "
                         f"${SECRET_VARIABLE})")
     web = parser.add_mutually_exclusive_group()
     web.add_argument("--web-port", metavar="PORT", type=_whole(1, PORT_MAX),

@@ -190,7 +190,7 @@ def _parser() -> argparse.ArgumentParser:
                         "and rejoin as a new node)")
     parser.add_argument("--secret", metavar="FILE", type=_path, action="append",
                         help="require TLS and tokens, using this file from `raftnet secret new`; "
-                        "to change the secret, pass the option twice, new file first (default: "
+                        "to rotate the secret, pass the option twice, new file first (default: "
                         "$RAFTNET_SECRET_FILE)")
     parser.add_argument("--insecure", action="store_true",
                         help="trust everyone who can reach this node: without --secret, allow a "

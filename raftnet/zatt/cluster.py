@@ -195,7 +195,7 @@ def configure(client: Client, action: str, place: Place) -> dict[str, Any]:
                 raise
             # The client's advice is the command line of a node that serves no zatt client.
             raise RefusedError(error.code, f"{address} {_WAS_ELSEWHERE[error.code]}: stop it, "
-                               "delete its data directory, restart it, and add it again") from error
+                               "start it with a new data directory, and add it again") from error
     else:
         client.remove(address)
     return {"type": "result", "success": True}

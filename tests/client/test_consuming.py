@@ -129,7 +129,7 @@ class MessagesTest(ConsumerCase):
                 raise self
         for error, text in ((ValueError(), "ValueError"), (KeyError("x"), "KeyError: 'x'"),
                             (ValueError("\ud800"), "ValueError: ?"),
-                            (WorseError(), "WorseError: (its text cannot be had)")):
+                            (WorseError(), "WorseError: (message unavailable)")):
             self.assertEqual(reason_of(error), text)
 
 

@@ -95,7 +95,7 @@ class PoolTest(CommandLineCase):
         self.assertEqual(pool.returncode, 0, out)
         left = [(message.message, *(event.text for event in message.history))
                 for message in self.queue.inspect()[1]]
-        self.assertEqual(left[0], (b"sleep 60", b"its workers were stopped before it was done"))
+        self.assertEqual(left[0], (b"sleep 60", b"the pool stopped before the job finished"))
         self.assertEqual([(text, *filter(None, why)) for text, *why in left[1:]], [(b"never",)] * 2)
         lines = out.splitlines()
         for line in ("mqclient: started 2 workers on jobs", "ValueError: no route",

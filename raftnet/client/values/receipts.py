@@ -194,7 +194,7 @@ def reason_of(error: BaseException) -> str:
     try:
         text = " ".join(str(error).split())
     except Exception:  # noqa: BLE001  # its own fault, and no reason to lose the message
-        text = "(its text cannot be had)"
+        text = "(message unavailable)"
     text = text.encode("utf-8", "replace").decode()
     return f"{type(error).__name__}: {text}" if text else type(error).__name__
 

@@ -135,7 +135,7 @@ class WorkerPool:
 
     def _cut_off(self) -> None:
         for worker in self._workers:
-            worker.cut_off = "its workers were stopped before it was done"
+            worker.cut_off = "the pool stopped before the job finished"
             if worker.process is not None and worker.thread.is_alive():
                 worker.process.kill()
 

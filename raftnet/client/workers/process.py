@@ -83,9 +83,9 @@ class WorkerProcess:
         self._pipe.close()
         code = self._process.exitcode
         if code is None:
-            return WorkerDiedError("the worker process does not end")
+            return WorkerDiedError("the worker process did not exit")
         if code >= 0:
-            return WorkerDiedError(f"the worker process ended with status {code}")
+            return WorkerDiedError(f"the worker process exited with status {code}")
         name = f"signal {-code}"
         with contextlib.suppress(ValueError):
             name = signal.Signals(-code).name
