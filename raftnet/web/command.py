@@ -191,7 +191,7 @@ def _parser() -> argparse.ArgumentParser:
                         f"${URL_VARIABLE}, then ${SERVERS_VARIABLE}, then {SERVERS_DEFAULT})")
     parser.add_argument("--secret", metavar="FILE", type=read_path, action="append",
                         help=f"the cluster's secret file (default: ${SECRET_VARIABLE}). While you "
-                        "change the secret, pass both the new and the old file. With a secret or a "
+                        "rotate the secret, pass both the new and the old file. With a secret or a "
                         "URL, every request except /healthz needs a token")
     parser.add_argument("--listen", metavar="ADDRESS", type=_place, default=(_HOST, _PORT),
                         help="address to listen on, as HOST:PORT or PORT; port 0 picks a free port "

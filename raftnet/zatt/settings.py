@@ -74,10 +74,12 @@ class Plan(NamedTuple):
 def parser() -> argparse.ArgumentParser:
     """Of zattd's command line."""
     made = RepeatWarningParser(
-        prog="zattd", description="Run a raftnet node for programs written for zatt. Accepts the "
-                                  "command line and configuration files of the original zattd.",
-        epilog="The options of `raftnet node` (--memory, --bind, ...) are also accepted, on the "
-               "command line and in the configuration file.")
+        prog="zattd", formatter_class=argparse.RawDescriptionHelpFormatter,
+        description="Run a raftnet node for programs written for zatt. Accepts the command line\n"
+                    "and configuration files of the original zattd.",
+        epilog="The options of `raftnet node` (--memory, --bind, ...) are also accepted, on\n"
+               "the command line and in the configuration file.\n\n"
+               "examples:\n  zattd -c zatt.conf --id 0\n  zattd -s storage --port 5254")
     add = made.add_argument
     add("-c", "--config", metavar="PATH", help="JSON configuration file that lists the nodes "
         f"(default: {_CONFIG_NAME} in the storage directory, if it exists)")

@@ -1,4 +1,4 @@
-"""The help of every program fits 80 columns. tests/cli checks the commands of mqclient.py."""
+"""The help of every program. tests/cli/test_help.py checks the commands of mqclient.py."""
 
 import os
 import subprocess
@@ -8,12 +8,14 @@ import unittest
 from tests.systems.test_oldpython import SCRIPTS
 from tools.processes import ROOT
 
-PROGRAMS = [*([script] for script in SCRIPTS), ["-m", "raftnet.zatt.zattd"],
+PROGRAMS = [*([script] for script in SCRIPTS), ["tools/exactlyonceworker.py"],
+            ["-m", "raftnet.zatt.zattd"],
             *(["-m", "raftnet", *words] for words in ([], ["cluster"], ["node"], ["web"]))]
+OVERVIEWS = (["mqclient.py"], ["-m", "raftnet"])        # each of their commands has examples
 
 
 class Help(unittest.TestCase):
-    def test_it_fits_80_columns(self):
+    def test_it_fits_80_columns_and_has_an_example(self):
         for program in PROGRAMS:
             with self.subTest(program):
                 text = subprocess.run(
@@ -22,6 +24,8 @@ class Help(unittest.TestCase):
                     capture_output=True, text=True).stdout
                 self.assertIn("usage: ", text)
                 self.assertEqual([line for line in text.splitlines() if len(line) > 80], [])
+                if program not in OVERVIEWS:
+                    self.assertRegex(text, r"(?s)\nexamples?:\n.*(\.py|raftnet|zattd)")
 
 
 if __name__ == "__main__":
