@@ -62,7 +62,8 @@ async def _objects(entries: AsyncIterator[Entry]) -> AsyncIterator[list[dict[str
 
 ROUTES = (
     Route("GET", "/log", read_log, "read the committed commands in the replicated log",
-          {200: Answer("one line per command: INDEX.N TERM COMMAND",
+          {200: Answer("one line per command: INDEX.N TERM COMMAND, where N is the command's "
+                       "zero-based position in its log entry",
                        LINES | as_json(listed("LoggedCommand")))},
           (Parameter("from", _positive, "index of the first log entry to return", _NUMBER),
            Parameter("limit", _positive, "maximum number of log entries", _NUMBER), nodes.NODE)),

@@ -24,7 +24,7 @@ const isLed = ({nodes}) => !nodes || nodes.some(node => node.leads);
 // Figures of that time are shown, and nobody tells newer ones.
 export const outdated = (moment, time) =>
   !isLed(moment) &&
-  h("p", {class: "error"}, `Data from ${clock(time)}: the cluster has no leader.`);
+  h("p", {class: "error"}, `Last updated at ${clock(time)}. The cluster has no leader.`);
 
 export async function read(path, headers) {
   try {

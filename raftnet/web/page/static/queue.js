@@ -330,7 +330,11 @@ export function open([path], redraw) {
       "details",
       {},
       h("summary", {}, "Settings"),
-      h("p", {class: "about"}, "For ttl and the size and delivery limits, 0 means unlimited."),
+      h(
+        "p",
+        {class: "about"},
+        "For delivery-limit, ttl, max-messages and max-bytes, 0 means unlimited.",
+      ),
       h(
         "dl",
         {class: "settings"},
