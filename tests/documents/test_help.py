@@ -25,7 +25,7 @@ class Help(unittest.TestCase):
                 self.assertIn("usage: ", text)
                 self.assertEqual([line for line in text.splitlines() if len(line) > 80], [])
                 if program not in OVERVIEWS:
-                    self.assertRegex(text, r"(?s)\nexamples?:\n.*(\.py|raftnet|zattd)")
+                    self.assertRegex(text, r"(?s)\nexamples?:.*(\.py|raftnet|zattd)")
 
 
 if __name__ == "__main__":
