@@ -117,8 +117,8 @@ def cluster(program: str, port: int, web_port: int, home: str,
     try:
         with open(path, encoding="utf-8") as shown:
             text = []
-            wait_until(lambda: text.append(shown.read()) or " leads" in "".join(text), READY_S,
-                       "a leader")
+            wait_until(lambda: text.append(shown.read()) or "raftnet: ready" in "".join(text),
+                       READY_S, "a leader")
         yield
     finally:
         process.send_signal(signal.SIGINT)
