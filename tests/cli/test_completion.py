@@ -132,7 +132,8 @@ class Helping(CommandLineCase):
         self.assertEqual(set(placed), set(parsers.commands_of(PARSER)) - UNLISTED)
         lines = self.run_in_process("help")[1].splitlines()
         self.assertLess(len(lines), 24)
-        self.assertLessEqual(max(map(width, lines)), 79)
+        for line in (*lines, *PARSER.format_help().splitlines()):
+            self.assertLessEqual(width(line), 79, line)
         with_summaries = self.run_in_process("help all")[1]
         for name in set(parsers.commands_of(parsers.build_prompt_parser())) - UNLISTED:
             self.assertRegex(" ".join(lines), rf" {name}\b")

@@ -5,12 +5,14 @@ played in this process."""
 import contextlib
 import io
 import json
+import re
 import unittest
+from pathlib import Path
 
 from raftnet.cli import parsers
 from raftnet.client import Client
 from raftnet.client.values.checks import reason_text
-from raftnet.client.values.statuses import check_status
+from raftnet.client.values.statuses import LIMIT_MEANING, check_status
 from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.machine import settings
 from raftnet.report.jsonforms import default_dead_letter
@@ -354,14 +356,17 @@ class WordsTest(unittest.TestCase):
                     do()
 
     def test_every_limit_of_a_status_has_a_meaning(self):
-        (rows,) = DOCUMENT.tables["Limits"]
-        for row in rows:
-            name = row["name"].strip("`")
-            if "status LIMIT" in row["what it limits"]:
-                with self.subTest(name):
-                    text = str(self.refusal(Status.LIMIT, f"such: 1 to {name}".encode()))
-                    self.assertRegex(text, rf"^LIMIT: .*\d.* \({name}\)$")
-                    self.assertNotIn("such", text)
+        source = "".join(path.read_text("utf-8")
+                         for path in Path(settings.__file__).parent.glob("*.py"))
+        names = set(re.findall(r'\bb"(?:[^"\n]* )?(\w+_max|priorities)"', source))
+        names -= {"messages_max", "bytes_max"}      # these come with the status FULL
+        self.assertEqual(names, set(LIMIT_MEANING))
+        for name in names:
+            with self.subTest(name):
+                self.assertIn(f"`{name}`", DOCUMENT.text)
+                text = str(self.refusal(Status.LIMIT, f"such: 1 to {name}".encode()))
+                self.assertRegex(text, rf"^LIMIT: .*\d.* \({name}\)$")
+                self.assertNotIn("such", text)
         self.assertEqual(str(self.refusal(Status.LIMIT, b"of a newer_max")),
                          "LIMIT: of a newer_max")
         self.assertEqual(str(self.refusal(Status.LIMIT, b"")), "LIMIT: the request exceeds a limit")

@@ -46,7 +46,7 @@ class TestLeaders(unittest.TestCase):
         clock = "12:00:00.250"
         self.enterContext(mock.patch("tests.partitions.leaders.time", wraps=time, **{
             "time.return_value": now, "monotonic.return_value": 100.0}))
-        found = elections(f"[x:1] [{clock}] candidate term 6: vote for term 7 asked of 2 nodes\n"
+        found = elections(f"[x:1] [{clock}] candidate term 6: requested votes for term 7\n"
                           f"[x:1] [{clock}] leader term 7: elected leader\n")
         self.assertEqual([(e.address, e.term) for e in found], [("x:1", 7)])
         self.assertAlmostEqual(found[0].won_s, 98.0)

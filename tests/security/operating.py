@@ -41,13 +41,15 @@ class RoundsTest(unittest.TestCase):
             node.start().wait_ready(WAIT_S)
 
     def why(self, files, *parts, lines=1):
-        """Wait until `why` says these parts; an election may come before that."""
+        """Wait until `why` prints these texts or patterns; an election may come first."""
         said = []
 
         def look():
             said[:] = run("-s", ",".join(self.cluster.addresses), "why",
                           *(f"--secret={file}" for file in files))
-            return said[1].count("\n") == lines and all(part in said[1] for part in parts)
+            return said[1].count("\n") == lines and all(
+                part in said[1] if isinstance(part, str) else part.search(said[1])
+                for part in parts)
         with self.subTest(parts, said=said):
             wait_until(look, WAIT_S / 2, "why says so")
             self.assertEqual(said[0], 0 if "all is well" in parts else 1)
@@ -89,8 +91,8 @@ class RoundsTest(unittest.TestCase):
                      "token url")
         url = self.token("url", "shop", "--secret", new)
         self.restart(two, new)
-        self.why([new], f"accepted by {last.address};", "restart the listed nodes",
-                 "only --secret NEW")
+        self.why([new], f"accepted by {last.address};", "only --secret NEW",
+                 re.compile("(second round:|their new URLs,) restart the listed nodes"))
         self.restart([last], new)
         self.why([new], "all is well")
         self.assertEqual(run("-s", url, "dequeue", "-n", "2"), (0, "x\ny\n", ""))

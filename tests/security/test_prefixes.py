@@ -8,6 +8,7 @@ from raftnet.config import Config
 from raftnet.errors import ErrorCode
 from raftnet.wire import commands, kvcommands, queuecommands, queueresults, requests
 from raftnet.wire.commands import Status
+from raftnet.wire.describevalues import describe_name
 from raftnet.wire.frames import Kind
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.operations import Operation
@@ -27,9 +28,11 @@ SESSION = b"s" * 16
 
 def without_echo(refusal: bytes, sent: bytes) -> bytes:
     """Remove the foreign name that a refusal quotes, if the client itself has just sent one."""
-    if b"FOREIGN" not in sent:
-        return refusal
-    return re.sub(rb"(may not (?:watch|run `[a-z_ ]+` on) .*?)FOREIGN(?=.*: use )", rb"\1", refusal)
+    echo = re.search(rb"may not (?:watch|run `[a-z_ ]+` on) (.*FOREIGN.*): use ", refusal)
+    if echo and any(describe_name(sent[at + 1:at + 1 + size]).encode() == echo[1]
+                    for at, size in enumerate(sent)):
+        return refusal.replace(echo[1], b"", 1)
+    return refusal
 
 
 class PrefixCase(TokenCase):

@@ -60,7 +60,7 @@ class RoundsTest(unittest.TestCase):
         play = Play()
         play.kill(3)
         line = findings([BOTH_WAYS] * 2, play=play)[-1].line
-        self.assertNotIn("start the second round", line)
+        self.assertNotRegex(line, "start the second round|have their new URLs")
         self.assertIn("the unreachable members", line)
 
     def test_its_own_plain_connection_is_not_a_caller(self):
