@@ -203,11 +203,10 @@ def target_not_reached(now: ClusterView, before: ClusterView | None) -> Iterator
                if asked in leader.target and now.member_at(asked) is None
                and found.address != asked]
     stands = before is None or (before.leader is not None and _place(before) == _place(now))
-    # With silent nodes, target_text would repeat the command that ends the line.
-    progress = ([f"{address} has not joined yet ({now.reason(address)})" for address in silent]
-                or [target_text(leader, now.look.has_credential)])
+    progress = target_text(leader, now.look.has_credential,
+                           {address: now.reason(address) for address in silent})
     text = (f"the membership change to {', '.join(leader.target)} is not finished: "
-            + "; ".join(progress + aliases))
+            + "; ".join([progress, *aliases]))
     advice = "The leader continues the change automatically"
     if silent:
         command = new_node_command(silent[0], now.contact, is_secured=now.look.has_credential)

@@ -304,7 +304,7 @@ class WhyTest(unittest.TestCase):
         before = play.look()
         self.assert_first(self.find(play, before), "target_not_reached", "change to h:1, h:2, h:9",
                           "h:9 has not joined yet (connection refused)",
-                          "python3 node.py h:9 --join h:1")
+                          "to be removed afterwards: h:3", "python3 node.py h:9 --join h:1")
         self.assertEqual(self.findings[0].line.count("node.py"), 1)
         play.node(1).membership_index = 50
         self.assert_first(self.find(play, before), "target_not_reached")     # moves, and cannot

@@ -30,14 +30,20 @@ def held_text(member: MemberStatus, leader: NodeStatus) -> str:
     return text if member.reachable else f"{text}, and is unreachable"
 
 
-def target_text(leader: NodeStatus, is_secured: bool = False) -> str:
-    """How far `members --set` is; "" where it is reached, or nothing was asked for."""
+def target_text(leader: NodeStatus, is_secured: bool = False,
+                reasons: dict[str, str] | None = None) -> str:
+    """How far `members --set` is; "" where it is reached, or nothing was asked for.
+
+    `reasons` says why a new node is unreachable, and replaces the advice on starting it.
+    """
     if not leader.target:
         return ""
     parts = []
     for address in leader.target:
         members = [member for member in leader.members if member.address == address]
-        if not members:
+        if not members and reasons and address in reasons:
+            parts.append(f"{address} has not joined yet ({reasons[address]})")
+        elif not members:
             parts.append(f"{address} has not joined yet (if it is not running, start it: "
                          f"{new_node_command(address, leader.address, is_secured=is_secured)})")
         elif not any(member.voter for member in members):
