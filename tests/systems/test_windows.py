@@ -58,7 +58,7 @@ class WithoutACluster(unittest.TestCase):
             with self.subTest(words):
                 status, output, errors = run(*words)
                 self.assertEqual((status, output), (1, b""))
-                self.assertRegex(errors, rb"\A[^\n]*need[^\n]* Linux, macOS or WSL[^\n]*\n\Z")
+                self.assertRegex(errors, rb"\A[^\n]*requires? Linux, macOS or WSL[^\n]*\n\Z")
 
     def test_the_other_tools(self):
         status, frame, errors = run("tools/encode.py", "enqueue", "-", given=b"hello\r\n")

@@ -149,7 +149,7 @@ class Waits(unittest.TestCase):
     def test_wait_until(self):
         values = iter([None, 0, "", 7])
         self.assertEqual(wait_until(lambda: next(values), ENDS_S, "seven"), 7)
-        with self.assertRaisesRegex(RaftnetError, "timed out after 0.02 s waiting until pigs fly"):
+        with self.assertRaisesRegex(RaftnetError, "timed out after 0.02 s waiting for: pigs fly"):
             wait_until(lambda: False, 0.02, "pigs fly")
 
     def test_free_ports(self):

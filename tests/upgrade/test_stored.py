@@ -242,7 +242,9 @@ class Version3Test(StoredCase):
         self.assertEqual(plot_lines(self.path("plots"), said["time"]), said["lines"])
         with Rings(self.path("plots")) as rings:
             self.assertFalse(rings.begin(bytes.fromhex(said["cluster_id"])))
-            self.assertEqual(Events(rings).all, said["events"])
+            self.assertEqual(Events(rings).all, [       # the dashboard rewords stored outages
+                event | {"text": event["text"].replace(" fell silent", " became unreachable")}
+                for event in said["events"]])
 
 
 if __name__ == "__main__":

@@ -33,7 +33,7 @@ _SETTLED_S = 1.0            # a reader's timeout for a batch, which cannot end w
 _TCP_DELAY_S = 0.25         # a client's TCP acknowledges an answer within this time
 _AGAIN_S = 1.0              # pause before a retry
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
-_GONE = "the client hung up before it had the answer"
+_GONE = "the client disconnected before it received the response"
 _LOG = logging.getLogger("raftnet")
 
 Messages = list[AsyncLeasedMessage]

@@ -39,8 +39,8 @@ _HEADERS: dict[str, tuple[str, Schema]] = {
                       {"type": "string", "pattern": r"^\d{1,18}\.\d+$"})}
 _GIVEN: dict[str, tuple[str, Schema]] = {
     "ETag": ('the version in quotes; "0" if the key does not exist', {"type": "string"}),
-    "Receipt": ("the receipts for /ack, /nack and /extend; omitted if the response has more "
-                "than 100 messages", {"type": "string"}),
+    "Receipt": ("the receipts for /ack, /nack and /extend; omitted for more than 100 messages",
+                {"type": "string"}),
     "Message-Id": ("", {"type": "integer"}),
     "Applied-Index": ("index of the last log entry that the node had applied",
                       {"type": "integer"})}
