@@ -239,7 +239,7 @@ class Demo:
         ids, _ = self.mqclient("-s", follower.address, *words)
         self.check(ids == ["1"], "with redirects allowed, the command enqueued message 1")
         ids = self.enqueue(follower, FIRST[1:])
-        self.check(ids == [2, 3, 4, 5], "the other four were enqueued as messages 2 to 5")
+        self.check(ids == [2, 3, 4, 5], "the other four messages got the ids 2 to 5")
         self.check_redirected(follower)
 
     def check_redirected(self, node: NodeProcess) -> None:
@@ -293,7 +293,7 @@ class Demo:
             found = self.mqclient_at_leader("dequeue", "-q", QUEUE)
             self.check(found == [message], f"dequeue returned {message}")
         ids = self.enqueue(leader, SECOND)
-        self.check(ids == [6, 7, 8], "the three were enqueued as messages 6 to 8")
+        self.check(ids == [6, 7, 8], "the three new messages got the ids 6 to 8")
 
     def restart_stopped(self) -> None:
         """The same command lines; followers again, and nothing in the log about it."""

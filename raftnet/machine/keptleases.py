@@ -144,16 +144,18 @@ def highest_delivery(kept: bytes, count_max: int) -> int:
         results = decode_execute_result(payload) if status == LIST else [(status, payload)]
         for status, payload in results:
             if status == LIST:
-                raise MalformedError("state: nested transaction result")
+                raise MalformedError("invalid snapshot: nested transaction result")
             if status in (LEASED, LEASED_WITH):
                 if len(payload) != _REFERENCE.size:
-                    raise MalformedError("state: a stored lease reply has the wrong length")
+                    raise MalformedError("invalid snapshot: a stored lease reply has the wrong "
+                                         "length")
                 delivery, count = _REFERENCE.unpack(payload)
                 if not (delivery and 1 <= count <= count_max):
-                    raise MalformedError("state: a stored lease reply has invalid delivery numbers")
+                    raise MalformedError("invalid snapshot: a stored lease reply has invalid "
+                                         "delivery numbers")
                 highest = max(highest, delivery + count - 1)
     if not highest:
-        raise MalformedError("state: a stored lease reply contains no leases")
+        raise MalformedError("invalid snapshot: a stored lease reply contains no leases")
     return highest
 
 
@@ -164,7 +166,7 @@ def _results_of(reply: bytes) -> list[Result]:
     count = int.from_bytes(reply[_FORM_AT - 4:_FORM_AT], "big")
     results, end = decode_results(reply, _RESULTS_AT, count)
     if end != len(reply):
-        raise MalformedError("state: unexpected bytes after the results of a reply")
+        raise MalformedError("invalid snapshot: unexpected bytes after the results of a reply")
     return results
 
 

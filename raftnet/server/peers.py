@@ -222,7 +222,7 @@ class Peers:
             peer.asked_ms = now_ms      # slow, and moving
         else:
             self._node.peer_silent(connection.greeting.node_id)
-            connection.close("the other node received everything but did not respond")
+            connection.close("the other node has stopped responding")
 
     def _measure(self, peer: Peer, now_ms: int) -> None:
         """Output waits: what leaves meanwhile is what the path carries."""

@@ -176,7 +176,7 @@ class StrictTest(MachineCase):
         self.pieces = list(encode_state(self.machine))
         self.numbers = [piece[0] for piece in self.pieces]
 
-    def refuse(self, pieces, text: str = "state: "):
+    def refuse(self, pieces, text: str = "invalid snapshot: "):
         with self.assertRaisesRegex(MalformedError, text):
             load(pieces, self.machine)
 

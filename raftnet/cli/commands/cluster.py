@@ -176,8 +176,7 @@ def _print_changed(changed: Changed, output: Output) -> None:
     "Take a snapshot and compact the log. The snapshot includes every write acknowledged so far. "
     "Nodes also take snapshots automatically as their logs grow. Prints one line per node.",
     argument("address", metavar="ADDRESS", nargs="*", type=kinds.node_address,
-             help="the nodes that take a snapshot, one after another, each of its own current "
-             "state (default: the leader)"),
+             help="take a snapshot on each of these nodes in turn (default: the leader)"),
     examples=("snapshot",))
 def snapshot(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Have the leader, or each of the named nodes in turn, make a snapshot."""

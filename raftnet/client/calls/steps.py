@@ -80,7 +80,7 @@ def result_of(command: Command[Result], reply: Reply) -> Result:
     operation = command.command[OPERATION_AT]
     if reply.first_message_id is not None:
         if operation != Code.ENQUEUE:
-            raise MalformedError("the reply belongs to an enqueue")
+            raise MalformedError("unexpected reply: a message id, but nothing was enqueued")
         return command.read(Status.OK, commands.encode_enqueue_result(reply.first_message_id))
     assert reply.results is not None        # the session handles refusals
     status, payload = reply.results[0]

@@ -37,15 +37,15 @@ class CounterLoader:
         executor = self._executor
         executor.leases.next_delivery, executor.kv.version = take(_COUNTERS, piece, offset)
         if self._seen or not executor.leases.next_delivery:
-            raise MalformedError("state: the counters appear twice, or the next delivery number is "
-                                 "0")
+            raise MalformedError("invalid snapshot: the counters appear twice, or the next "
+                                 "delivery number is 0")
         self._seen = True
         return offset + _COUNTERS.size
 
     def end(self) -> None:
         """They were there."""
         if not self._seen:
-            raise MalformedError("state: the counters are missing")
+            raise MalformedError("invalid snapshot: the counters are missing")
 
 
 # --- keys: in order of their names
@@ -76,9 +76,10 @@ class KeyLoader:
         version, expires_ms = take(_KEY, piece, offset)
         value, offset = take_counted(piece, offset + _KEY.size)
         if name <= self._name or not 1 <= version <= kv.version:
-            raise MalformedError("state: keys are out of order, or a key has an invalid version")
+            raise MalformedError("invalid snapshot: keys are out of order, or a key has an invalid "
+                                 "version")
         if len(kv.by_key) >= self._keys_max:
-            raise MalformedError("state: too many keys")
+            raise MalformedError("invalid snapshot: too many keys")
         self._name = name
         kv.restore(name, Item(value, version, expires_ms))
         return offset

@@ -110,18 +110,18 @@ class MessageLoader:
             if sent_ms != self._sent_ms:
                 self._sent_ms = sent_ms
             if sent_ms > self._machine.time_ms:
-                raise MalformedError("state: a message's enqueue time is in the future")
+                raise MalformedError("invalid snapshot: a message's enqueue time is in the future")
         if name != self._name:
             self._begin(name)
         if not (1 <= message_id <= place < self._executor.next_message_id
                 and priority < self._config.priorities):
-            raise MalformedError("state: a message has an invalid position or priority")
+            raise MalformedError("invalid snapshot: a message has an invalid position or priority")
         order = ((_LEASED, delivery, 0) if where == _LEASED else
                  (_DELAYED, until_ms, place) if where == _DELAYED else (_READY, priority, place))
         if (order <= self._order or not _LEASED <= where <= _READY or where != _LEASED
                 and (delivery or taken_ms or consumer or where == _READY and until_ms)):
-            raise MalformedError("state: messages are out of order, or a message has invalid "
-                                 "fields")
+            raise MalformedError("invalid snapshot: messages are out of order, or a message has "
+                                 "invalid fields")
         # A message with a new place was delayed or redriven, at the latest when this was saved.
         ready_ms = self._machine.time_ms if place != message_id and not origin else 0
         message = Message(place, message_id, body, priority, deliveries, expires_ms, origin,
@@ -142,11 +142,11 @@ class MessageLoader:
     def _check_history(self, history: tuple[Event, ...]) -> None:
         machine = self._machine
         if len(history) > self._config.history_max:
-            raise MalformedError("state: a message's history is too long")
+            raise MalformedError("invalid snapshot: a message's history is too long")
         for event in history:
             if not (event.taken_ms <= event.ended_ms <= machine.time_ms
                     and 1 <= event.index <= machine.applied_index and event.reason in _REASONS):
-                raise MalformedError("state: invalid event in a message's history")
+                raise MalformedError("invalid snapshot: invalid event in a message's history")
 
     def _shared(self, history: tuple[Event, ...]) -> tuple[Event, ...]:
         """The same, with one object for equal texts, as there mostly was where they came to be: a
@@ -165,17 +165,17 @@ class MessageLoader:
         before = len(self._places)
         self._places.add(place)
         if len(self._places) == before:
-            raise MalformedError("state: two messages have the same position")
+            raise MalformedError("invalid snapshot: two messages have the same position")
 
     def _lend(self, message: Message, deadline_ms: int, delivery: int, taken_ms: int,
               consumer: bytes) -> None:
         leases = self._executor.leases
         if not (1 <= delivery < leases.next_delivery and delivery not in leases.by_delivery
                 and len(leases.by_delivery) < self._config.leases_max):
-            raise MalformedError("state: a delivery number is duplicated or invalid")
+            raise MalformedError("invalid snapshot: a delivery number is duplicated or invalid")
         if not (message.deliveries and taken_ms <= self._machine.time_ms
                 and taken_ms <= deadline_ms <= self._deadline_ms_max):
-            raise MalformedError("state: invalid lease")
+            raise MalformedError("invalid snapshot: invalid lease")
         place, priority = message.place, message.priority
         self._keep(place)
         if place > self._highest.get(priority, 0):
@@ -188,7 +188,7 @@ class MessageLoader:
 
     def _delay(self, message: Message, due_ms: int) -> None:
         if not 1 <= due_ms <= self._due_ms_max:
-            raise MalformedError("state: invalid delay")
+            raise MalformedError("invalid snapshot: invalid delay")
         self._keep(message.place)
         self._queue.delay(due_ms, message)
 
@@ -197,18 +197,20 @@ class MessageLoader:
         if self._order[0] != _READY:
             self._check_leased()
         if queue.waiters is not None:
-            raise MalformedError("state: a dequeue is waiting on a queue that has messages")
+            raise MalformedError("invalid snapshot: a dequeue is waiting on a queue that has "
+                                 "messages")
         if not (message.deliveries or message.expires_ms or message.origin or message.history
                 or place != message.id):
-            raise MalformedError("state: a plain message is in the section for messages with "
-                                 "attributes")
+            raise MalformedError("invalid snapshot: a plain message is in the section for messages "
+                                 "with attributes")
         self._keep(place)
         if self._order[:2] != (_READY, priority):
             level = self._level(priority)
             self._run, self._behind = [0], iter(level.ids if level is not None else ())
         self._pass_plain(place)
         if place < self._highest.get(priority, 0) and not message.deliveries:
-            raise MalformedError("state: an undelivered message comes before a delivered message")
+            raise MalformedError("invalid snapshot: an undelivered message comes before a "
+                                 "delivered message")
         queue.put(place, message, priority)
 
     def _pass_plain(self, place: int) -> None:
@@ -218,7 +220,7 @@ class MessageLoader:
             run = self._run = list(islice(self._behind, _RUN_PLACES))
         at = bisect_left(run, place)
         if at < len(run) and run[at] == place:
-            raise MalformedError("state: two messages have the same position")
+            raise MalformedError("invalid snapshot: two messages have the same position")
 
     def _level(self, priority: int) -> Level | None:
         """Of the queue, where it has plain messages of that priority."""
@@ -228,7 +230,8 @@ class MessageLoader:
 
     def _begin(self, name: bytes) -> None:
         if name < self._name:
-            raise MalformedError("state: the queues in the message section are out of order")
+            raise MalformedError("invalid snapshot: the queues in the message section are out of "
+                                 "order")
         self._finish()
         self._name = name
         self._queue = self._executor.queues.make(name)
@@ -241,7 +244,8 @@ class MessageLoader:
         for priority, place in self._highest.items():
             level = self._level(priority)
             if level is not None and level.ids and level.ids[0] <= place:
-                raise MalformedError("state: a leased message comes after a ready message")
+                raise MalformedError("invalid snapshot: a leased message comes after a ready "
+                                     "message")
 
     def _finish(self) -> None:
         if self._queue is None:

@@ -68,13 +68,13 @@ class SettingsLoader:
             offset += _EXPIRED.size
         settings = Settings(dead_letter, *numbers, expired)
         if name <= self._name or executor.configured >= config.settings_max:
-            raise MalformedError("state: queue settings are out of order, or too many queues are "
-                                 "configured")
+            raise MalformedError("invalid snapshot: queue settings are out of order, or too many "
+                                 "queues are configured")
         if (max(settings.ttl_ms, settings.dedup_window_ms) > config.ttl_ms_max
                 or max(settings.backoff_ms, settings.backoff_max_ms) > config.delay_ms_max
                 or settings.overflow > max(Overflow) or expired > max(Expired)
                 or dead_letter == name):
-            raise MalformedError("state: invalid queue settings")
+            raise MalformedError("invalid snapshot: invalid queue settings")
         self._name = name
         queue = executor.queues.make(name)
         queue.settings = settings
@@ -117,15 +117,15 @@ class LevelLoader:
         priority = piece[offset] if offset < len(piece) else 0
         ids, messages, offset = take_column(piece, offset + 1)
         if not 1 <= priority < executor.config.priorities:
-            raise MalformedError("state: messages have an invalid priority")
+            raise MalformedError("invalid snapshot: messages have an invalid priority")
         if (name, priority) > self._last:
             self._begin(name, priority)
         elif (name, priority) != self._last or not first:
-            raise MalformedError("state: priorities are out of order")
+            raise MalformedError("invalid snapshot: priorities are out of order")
         level = self._level
         if not (ids and ascending(ids) and ids[-1] < executor.next_message_id
                 and ids[0] > (level.ids[-1] if level.ids else 0)):
-            raise MalformedError("state: messages are out of order")
+            raise MalformedError("invalid snapshot: messages are out of order")
         level.ids.extend(ids)
         level.messages.extend(messages)
         self._queue.size_bytes += sum(map(len, messages))
@@ -135,7 +135,8 @@ class LevelLoader:
         self._last = (name, priority)
         self._queue = queue = self._executor.queues.make(name)
         if queue.waiters is not None:
-            raise MalformedError("state: a dequeue is waiting on a queue that has messages")
+            raise MalformedError("invalid snapshot: a dequeue is waiting on a queue that has "
+                                 "messages")
         if queue.levels is None:
             queue.levels = {}
         self._level = queue.levels[priority] = Level()
@@ -173,13 +174,15 @@ class WaitLeaseLoader:
         consumer, offset = take_text(piece, offset + _WAIT_LEASE.size)
         wait = self._waits.pending.get((session, sequence))
         if wait is None or wait.number <= self._number or not 1 <= lease_ms <= self._lease_ms_max:
-            raise MalformedError("state: a waiting lease request is unknown or out of order")
+            raise MalformedError("invalid snapshot: a waiting lease request is unknown or out of "
+                                 "order")
         self._number = wait.number
         wait.lease_ms, wait.consumer = lease_ms, consumer
         if self._has_form:
             form = piece[offset:offset + 1]
             if form not in (b"\0", b"\1"):
-                raise MalformedError("state: a waiting lease request has an invalid result form")
+                raise MalformedError("invalid snapshot: a waiting lease request has an invalid "
+                                     "result form")
             wait.tells_sent = form == b"\1"
             offset += 1
         return offset
@@ -225,9 +228,9 @@ class DedupLoader:
         if (order <= self._order or dedup_id in self._dedup.by_id
                 or not 1 <= message_id < executor.next_message_id
                 or not 1 <= expires_ms <= self._expires_ms_max):
-            raise MalformedError("state: deduplication ids are out of order")
+            raise MalformedError("invalid snapshot: deduplication ids are out of order")
         if executor.dedup_count >= executor.config.dedup_ids_max:
-            raise MalformedError("state: too many deduplication ids")
+            raise MalformedError("invalid snapshot: too many deduplication ids")
         self._order = order
         self._dedup.add(dedup_id, message_id, expires_ms)
         executor.dedup_count += 1
@@ -235,7 +238,8 @@ class DedupLoader:
 
     def _begin(self, name: bytes) -> None:
         if name < self._name:
-            raise MalformedError("state: the queues in the deduplication section are out of order")
+            raise MalformedError("invalid snapshot: the queues in the deduplication section are "
+                                 "out of order")
         self._finish()
         self._name = name
         self._dedup = self._executor.queues.make(name).dedup = Dedup()

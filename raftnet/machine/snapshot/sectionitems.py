@@ -50,7 +50,7 @@ def take_column(piece: bytes, offset: int) -> tuple[tuple[int, ...], list[bytes]
     table = start
     start += _COLUMN_ROW_BYTES * count
     if start > len(piece):
-        raise MalformedError("state: an item is truncated")
+        raise MalformedError("invalid snapshot: an item is truncated")
     fields = struct.unpack_from(f">{count}Q{count}I", piece, table)
     values = []
     append = values.append
@@ -59,14 +59,14 @@ def take_column(piece: bytes, offset: int) -> tuple[tuple[int, ...], list[bytes]
         append(piece[start:stop])
         start = stop
     if start > len(piece):      # then at least one of the slices was too short
-        raise MalformedError("state: a message or a reply is truncated")
+        raise MalformedError("invalid snapshot: a message or a reply is truncated")
     return fields[:count], values, start
 
 
 def take(layout: struct.Struct, piece: bytes, offset: int) -> tuple:
     """The numbers of that layout, without an offset."""
     if offset + layout.size > len(piece):
-        raise MalformedError("state: an item is truncated")
+        raise MalformedError("invalid snapshot: an item is truncated")
     return layout.unpack_from(piece, offset)
 
 
@@ -74,7 +74,7 @@ def take_text(piece: bytes, offset: int) -> tuple[bytes, int]:
     """0 to 255 bytes with their number before them."""
     end = offset + 1 + (piece[offset] if offset < len(piece) else 0)
     if end > len(piece):
-        raise MalformedError("state: a text is truncated")
+        raise MalformedError("invalid snapshot: a text is truncated")
     return piece[offset + 1:end], end
 
 
@@ -84,7 +84,7 @@ def take_counted(piece: bytes, offset: int) -> tuple[bytes, int]:
     start = offset + _U32.size
     end = start + length
     if end > len(piece):
-        raise MalformedError("state: a message or a value is truncated")
+        raise MalformedError("invalid snapshot: a message or a value is truncated")
     return piece[start:end], end
 
 
@@ -97,7 +97,7 @@ def take_name(piece: bytes, offset: int) -> tuple[bytes, int]:
     """The name of a queue, or a key."""
     end = offset + 1 + (piece[offset] if offset < len(piece) else 0)
     if not offset + 1 < end <= len(piece):
-        raise MalformedError("state: a name is truncated or empty")
+        raise MalformedError("invalid snapshot: a name is truncated or empty")
     return piece[offset + 1:end], end
 
 

@@ -72,11 +72,11 @@ class _QueueLoader:
             self._name = name
             self._queue = self._queues.make(name)
         elif name != self._name or not first:
-            raise MalformedError("state: queues are out of order")
+            raise MalformedError("invalid snapshot: queues are out of order")
         queue = self._queue
         if not (ids and ascending(ids) and ids[-1] < self._next_message_id
                 and ids[0] > (queue.ids[-1] if queue.ids else 0)):
-            raise MalformedError("state: messages are out of order")
+            raise MalformedError("invalid snapshot: messages are out of order")
         queue.restore(ids, messages)
         return offset
 

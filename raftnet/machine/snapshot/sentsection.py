@@ -55,20 +55,20 @@ class SentLoader:
         if (name, priority) > self._last:
             self._begin(name, priority)
         elif (name, priority) != self._last or not self._is_full:
-            raise MalformedError("state: enqueue times are out of order")
+            raise MalformedError("invalid snapshot: enqueue times are out of order")
         if not 1 <= count <= RUNS_MAX:
-            raise MalformedError("state: an item has too many enqueue times, or none")
+            raise MalformedError("invalid snapshot: an item has too many enqueue times, or none")
         self._is_full = count == RUNS_MAX
         for many, ms in zip(numbers[:count], numbers[count:], strict=True):
             place = next(self._places, 0)
             if not (place and many and self._ms < ms <= self._time_ms):
-                raise MalformedError("state: enqueue times refer to missing messages or do not "
-                                     "increase")
+                raise MalformedError("invalid snapshot: enqueue times refer to missing messages or "
+                                     "do not increase")
             if ms:
                 self._sent.extend((place, ms))
             self._ms = ms
             if many > 1 and next(islice(self._places, many - 2, None), 0) == 0:
-                raise MalformedError("state: there are more enqueue times than messages")
+                raise MalformedError("invalid snapshot: there are more enqueue times than messages")
         return offset + _HEAD.size + layout.size
 
     def _begin(self, name: bytes, priority: int) -> None:
@@ -77,7 +77,8 @@ class SentLoader:
         queue = self._queues.by_name.get(name)
         level = queue if not priority else queue and (queue.levels or {}).get(priority)
         if queue is None or not level or not level.ids:
-            raise MalformedError("state: there are enqueue times for a queue without messages")
+            raise MalformedError("invalid snapshot: there are enqueue times for a queue without "
+                                 "messages")
         self._places = iter(level.ids)
         self._sent = no_times()
         self._ms = -1
@@ -88,7 +89,7 @@ class SentLoader:
 
     def _finish(self) -> None:
         if next(self._places, 0) or self._last[0] and not self._ms:
-            raise MalformedError("state: enqueue times are missing for some messages")
+            raise MalformedError("invalid snapshot: enqueue times are missing for some messages")
 
     def end(self) -> None:
         """The last priority is whole."""

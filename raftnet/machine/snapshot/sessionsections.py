@@ -50,12 +50,13 @@ class WaitLoader:
         session, first, deadline_ms, number, count = take(_WAIT, piece, offset)
         name, offset = take_name(piece, offset + _WAIT.size)
         if not self._number < number < self._waits.next_number or not count:
-            raise MalformedError("state: waiting requests are out of order")
+            raise MalformedError("invalid snapshot: waiting requests are out of order")
         if (session, first) in self._waits.pending:
-            raise MalformedError("state: a waiting request appears twice")
+            raise MalformedError("invalid snapshot: a waiting request appears twice")
         queue = self._queues.make(name)
         if queue.messages:
-            raise MalformedError("state: a dequeue is waiting on a queue that has messages")
+            raise MalformedError("invalid snapshot: a dequeue is waiting on a queue that has "
+                                 "messages")
         self._number = number
         wait = Wait(session, first, deadline_ms, number, name, count)
         self._waits.restore(wait)
@@ -104,12 +105,12 @@ class SessionLoader:
             self._session.last = head[1]
             self._reply_bytes = 0
         elif not (first and firsts):
-            raise MalformedError("state: a session appears twice")
+            raise MalformedError("invalid snapshot: a session appears twice")
         session = self._session
         assert session is not None
         if firsts and not (ascending(firsts) and firsts[-1] <= session.last and
                            firsts[0] > (session.firsts[-1] if session.firsts else 0)):
-            raise MalformedError("state: stored replies are out of order")
+            raise MalformedError("invalid snapshot: stored replies are out of order")
         self._reply_bytes += sum(map(len, found))
         if not all(replies):
             self._mark_waiting(head[0], session, firsts, replies)
@@ -125,13 +126,13 @@ class SessionLoader:
         for place, reply in enumerate(replies):
             if not reply:
                 if (session_id, firsts[place]) not in self._pending:
-                    raise MalformedError("state: a waiting request has no queue")
+                    raise MalformedError("invalid snapshot: a waiting request has no queue")
                 replies[place] = None
                 session.waiting += 1
 
     def _check_leases(self, reply: bytes) -> None:
         if self._machine.state_version < SPARING_SINCE:
-            raise MalformedError("state: a stored reply needs a newer state version")
+            raise MalformedError("invalid snapshot: a stored reply needs a newer state version")
         self._highest_delivery = max(self._highest_delivery, keptleases.highest_delivery(
             reply, self._machine.executor.config.dequeue_count_max))
 
@@ -139,9 +140,9 @@ class SessionLoader:
         """The last session is whole; and every wait was one of theirs, every delivery was given."""
         self._add()
         if self._highest_delivery >= self._machine.executor.leases.next_delivery:
-            raise MalformedError("state: a stored reply refers to a future delivery")
+            raise MalformedError("invalid snapshot: a stored reply refers to a future delivery")
         if self._waiting != len(self._pending):
-            raise MalformedError("state: a waiting request has no session")
+            raise MalformedError("invalid snapshot: a waiting request has no session")
 
     def _add(self) -> None:
         """The session that was begun is whole."""
@@ -152,7 +153,7 @@ class SessionLoader:
         place = (True, 0, session_id) if session.waiting else (False, used_ms, b"")
         if (session_id in self._sessions.by_id or place < self._before or not last
                 or used_ms > self._time_ms or session_id in (NO_SESSION, INTERNAL_SESSION)):
-            raise MalformedError("state: sessions are out of order")
+            raise MalformedError("invalid snapshot: sessions are out of order")
         self._before = place
         self._waiting += session.waiting
         self._sessions.restore(session_id, session, self._reply_bytes)
@@ -181,9 +182,10 @@ class ClosedLoader:
         closed = self._sessions.closed
         if (not self._before_ms <= closed_ms <= self._time_ms or len(closed) >= self._closed_max
                 or closed.last(session_id) or session_id in (NO_SESSION, INTERNAL_SESSION)):
-            raise MalformedError("state: closed sessions are out of order, or there are too many")
+            raise MalformedError("invalid snapshot: closed sessions are out of order, or there are "
+                                 "too many")
         if last and session_id in self._sessions.by_id:
-            raise MalformedError("state: a session is both open and closed")
+            raise MalformedError("invalid snapshot: a session is both open and closed")
         self._before_ms = closed_ms
         closed.add(session_id, last, closed_ms)
         return offset + ROW.size
@@ -192,4 +194,4 @@ class ClosedLoader:
         """The session that was loaded last became one of the others only now."""
         for session_id in islice(reversed(self._sessions.by_id), 1):
             if self._sessions.closed.last(session_id):
-                raise MalformedError("state: a session is both open and closed")
+                raise MalformedError("invalid snapshot: a session is both open and closed")

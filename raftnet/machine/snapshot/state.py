@@ -56,17 +56,19 @@ class StateLoader:
         Raises MalformedError, also for a layout or a state of a version that is not known here.
         """
         if len(piece) < _PIECE.size:
-            raise MalformedError("state: a piece has no header")
+            raise MalformedError("invalid snapshot: a piece has no header")
         number, count = _PIECE.unpack_from(piece)
         if not self._number:
             self._begin(number, count, piece)
         elif number <= _HEAD_SECTION or self._number == _END_SECTION:
-            raise MalformedError("state: a piece comes before the header or after the end")
+            raise MalformedError("invalid snapshot: a piece comes before the header or after the "
+                                 "end")
         elif number == _END_SECTION:
             for loader in self._loaders.values():
                 loader.end()
             if piece != _end(self._totals):
-                raise MalformedError("state: the totals at the end do not match the pieces")
+                raise MalformedError("invalid snapshot: the totals at the end do not match the "
+                                     "pieces")
         else:
             self._load(number, count, piece)
         self._number = number
@@ -74,43 +76,44 @@ class StateLoader:
     def finish(self) -> Machine:
         """The machine; raises MalformedError where pieces are missing."""
         if self._number != _END_SECTION:
-            raise MalformedError("state: the end section is missing")
+            raise MalformedError("invalid snapshot: the end section is missing")
         return self._machine
 
     def _begin(self, number: int, count: int, piece: bytes) -> None:
         if number != _HEAD_SECTION or count != 1 or len(piece) < _PIECE.size + _U16.size:
-            raise MalformedError("state: the header section is missing")
+            raise MalformedError("invalid snapshot: the header section is missing")
         (version,) = _U16.unpack_from(piece, _PIECE.size)
         if version != LAYOUT_VERSION:
             raise MalformedError(
-                f"state: the data has layout {version}, but this raftnet reads layout "
+                f"the snapshot has layout {version}, but this raftnet reads layout "
                 f"{LAYOUT_VERSION}: use {'a newer' if version > LAYOUT_VERSION else 'an older'} "
                 "version of raftnet")
         if len(piece) != _PIECE.size + _HEAD.size:
-            raise MalformedError("state: the header has the wrong size")
+            raise MalformedError("invalid snapshot: the header has the wrong size")
         machine = self._machine
         (_, machine.applied_index, machine.digest, machine.time_ms, machine.state_version,
          machine.executor.next_message_id, machine.executor.waits.next_number
          ) = _HEAD.unpack_from(piece, _PIECE.size)
         if not 1 <= machine.state_version <= STATE_VERSION:
             raise MalformedError(
-                f"state: the data has state version {machine.state_version}, but this raftnet only "
-                f"supports up to version {STATE_VERSION}: upgrade raftnet")
+                f"the snapshot has state version {machine.state_version}, but this "
+                f"raftnet only supports up to version {STATE_VERSION}: upgrade raftnet")
         for section in sections_of(machine):
             self._loaders[section.number] = section.loader(machine)
             self._totals[section.number] = 0
 
     def _load(self, number: int, count: int, piece: bytes) -> None:
         if number < self._number or number not in self._loaders:
-            raise MalformedError(f"state: unexpected section {number} after section {self._number}")
+            raise MalformedError(f"invalid snapshot: unexpected section {number} after section "
+                                 f"{self._number}")
         if not 1 <= count <= PIECE_ITEMS_MAX:
-            raise MalformedError(f"state: a piece has an invalid item count ({count})")
+            raise MalformedError(f"invalid snapshot: a piece has an invalid item count ({count})")
         item, offset = self._loaders[number].item, _PIECE.size
         for place in range(count):
             offset = item(piece, offset, place == 0)
         if offset != len(piece):
-            raise MalformedError(f"state: {len(piece) - offset} unexpected bytes after the items "
-                                 "of a piece")
+            raise MalformedError(f"invalid snapshot: {len(piece) - offset} unexpected bytes after "
+                                 "the items of a piece")
         self._totals[number] += count
 
 

@@ -36,15 +36,15 @@ class TokenLoader:
         if not table.serial:
             (table.serial,) = take(_SERIAL, piece, offset)
             if not table.serial:
-                raise MalformedError("state: the highest token serial number is 0")
+                raise MalformedError("invalid snapshot: the highest token serial number is 0")
             return offset + _SERIAL.size
         row, offset = take_row(piece, offset)
         serial = serial_of(row.id)
         if row.name <= self._name or not 1 <= serial <= table.serial or serial in self._serials:
-            raise MalformedError("state: tokens are out of order, or a token has an invalid serial "
-                                 "number")
+            raise MalformedError("invalid snapshot: tokens are out of order, or a token has an "
+                                 "invalid serial number")
         if len(table.by_name) >= TOKENS_MAX:
-            raise MalformedError(f"state: more than {TOKENS_MAX} tokens")
+            raise MalformedError(f"invalid snapshot: more than {TOKENS_MAX} tokens")
         self._name = row.name
         self._serials.add(serial)
         table.add(row)
