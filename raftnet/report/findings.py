@@ -34,7 +34,12 @@ def may_fail(now: ClusterView) -> str:
 
 def reachable_text(now: ClusterView) -> str:
     """Return how many voters are reachable, and how many more may fail."""
-    return f"{len(now.heard_voters)} of {len(now.voters)} voters are reachable ({may_fail(now)})"
+    return f"{voters_are(len(now.heard_voters), now)} reachable ({may_fail(now)})"
+
+
+def voters_are(count: int, now: ClusterView) -> str:
+    """Return the start of a sentence, such as "1 of 3 voters is"."""
+    return f"{count} of {len(now.voters)} voters {'is' if count == 1 else 'are'}"
 
 
 def _earlier(before: ClusterView | None, member: MemberStatus,

@@ -224,8 +224,8 @@ def _no_quorum(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
     missing = [member for member in now.voters if not now.runs(member) and member not in lost]
     count = now.needed - len(now.running_voters)
     who = "; ".join(f"{member.address} ({now.why_missing(member)})" for member in missing)
-    yield Finding("no_quorum", f"no quorum: {len(now.running_voters)} of {len(now.voters)} voters "
-                  f"are running and {now.needed} are needed{rule}, so no write can be committed; "
+    yield Finding("no_quorum", f"no quorum: {findings.voters_are(len(now.running_voters), now)} "
+                  f"running and {now.needed} are needed{rule}, so no write can be committed; "
                   f"missing: {who}", f"Start at least {count} of the missing nodes, each "
                   f"{AS_BEFORE}", address=missing[0].address)
 

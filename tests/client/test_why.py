@@ -132,7 +132,7 @@ class WhyTest(unittest.TestCase):
         play.kill(2)
         play.kill(1, 4_000)
         self.assert_first(self.find(play), "no_quorum",
-                          "1 of 3 voters are running and 2 are needed",
+                          "1 of 3 voters is running and 2 are needed",
                           "h:1 (connection refused, no response for 4 s)",
                           "h:2 (connection refused, no response for 3 min 5 s)",
                           "Start at least 1 of")
@@ -415,7 +415,7 @@ class WhyTest(unittest.TestCase):
         play = Play()
         self.heal(play, 7)              # and was removed meanwhile, as who it was
         self.assert_found(self.find(play, play.look()), "heals")
-        self.assertNotIn("voters are reachable", self.findings[0].line)
+        self.assertNotIn(" reachable (", self.findings[0].line)
         play = Play(5)
         play.kill(1)
         self.heal(play, 2)
