@@ -59,6 +59,11 @@ class MixedCase(unittest.TestCase):
         return os.path.join(FOLDER, self.release.commit, program)
 
 
+# A healthy `why` in the released README, and today. Scripts may rely only on "all is well".
+HEALTHY = ("leads in term ..., 3 of 3 voters are reachable, 1 more may fail;",
+           "is the leader in term ..., 3 of 3 voters are reachable (tolerates 1 failure),")
+
+
 @programs.for_each_release
 class ReadmeTest(MixedCase):
     """Its first use and its Python, with each mixture of programs."""
@@ -71,7 +76,8 @@ class ReadmeTest(MixedCase):
             with Terminal(self.folder(client)) as terminal:
                 for block in found:
                     if block.heading == self.release.first_use:
-                        terminal.read(block._replace(language=blocks.CONSOLE))
+                        text = block.text if client == OLD else block.text.replace(*HEALTHY)
+                        terminal.read(block._replace(language=blocks.CONSOLE, text=text))
             if client == OLD:
                 return          # another test runs the Python with the same library and nodes
             with Terminal() as terminal:
