@@ -11,43 +11,30 @@ from raftnet.raft.types import (
     Append, AppendReply, Heartbeat, HeartbeatReply, Message, Outgoing, PreVote, PreVoteReply, Role,
     TimeoutNow, Vote, VoteReply)
 
-_LOGGED_TIMINGS = {"as the leader announced": "set by the leader", "the floor": "the minimum",
-                   "the network was slower a moment ago": "the network was slow recently"}
-
 
 def _name(state: NodeState, node_id: int) -> str:
     member = state.raft.membership.member(node_id)
     return member.address if member is not None else f"node {node_id:016x}"
 
 
-def timing_text(state: NodeState) -> str:
-    """Why heartbeat interval and election timeout are as they are. These words are in STATUS_REPLY
-    and `status --json`, where programs may compare them."""
+def timing_text(state: NodeState, readable: bool = False) -> str:
+    """Why heartbeat interval and election timeout are as they are. `readable` selects the words for
+    the log. The others are in STATUS_REPLY and `status --json`, where programs may compare them."""
     raft = state.raft
     timing, floor = raft.timing, state.config.raft.election_timeout_ms
     if timing.announced_ms:
-        return "as the leader announced"
+        return "set by the leader" if readable else "as the leader announced"
     link = timing.links.get(timing.bottleneck)
     if raft.election_timeout_ms <= floor:
-        return "the floor"
+        return "the minimum" if readable else "the floor"
     if link is None or link.need_ms < raft.election_timeout_ms * 3 // 4:
-        return "the network was slower a moment ago"
+        return f"the network was {'slow recently' if readable else 'slower a moment ago'}"
     loss = f", {link.loss_permille / 10:g} % lost" if link.loss_permille else ""
     where = state.address_of(timing.bottleneck)
+    if readable:
+        return f"RTT to {where} is {link.usual_ms} ms, 90th percentile {link.slow_ms} ms{loss}"
     return (f"round trips to {where} take {link.usual_ms} ms, one in ten over {link.slow_ms} "
             f"ms{loss}")
-
-
-def _logged_timing(state: NodeState) -> str:
-    """Return `timing_text` in the words of the log."""
-    text = timing_text(state)
-    if text in _LOGGED_TIMINGS:
-        return _LOGGED_TIMINGS[text]
-    timing = state.raft.timing
-    link = timing.links[timing.bottleneck]
-    loss = f", {link.loss_permille / 10:g} % loss" if link.loss_permille else ""
-    return (f"RTT to {state.address_of(timing.bottleneck)} is {link.usual_ms} ms, 90th percentile "
-            f"{link.slow_ms} ms{loss}")
 
 
 def log_times(state: NodeState, told: tuple[int, int]) -> tuple[int, int]:
@@ -58,7 +45,7 @@ def log_times(state: NodeState, told: tuple[int, int]) -> tuple[int, int]:
     if times != told:
         kind = "announced times" if raft.timing.announced_ms else "times"
         state.actions.say(kind, "heartbeat interval %d ms, election timeout %d-%d ms (%s)",
-                          times[0], times[1], 2 * times[1], _logged_timing(state))
+                          times[0], times[1], 2 * times[1], timing_text(state, readable=True))
     return times
 
 
