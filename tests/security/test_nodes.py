@@ -97,9 +97,10 @@ class OptionTest(NodesCase):
 
 class JoiningTest(NodesCase):
     def warning(self, node):
-        """Return the node's only warning, once it has one."""
+        """Return the node's only warning, once it has one. Pauses on a busy machine are ignored."""
         (line,) = wait_until(lambda: [line for line in node.log_text().splitlines()
-                                      if "WARNING" in line], LIMIT_S, "a warning")
+                                      if "WARNING" in line and "process was paused" not in line],
+                             LIMIT_S, "a warning")
         return line
 
     def test_only_a_node_with_the_secret_joins(self):
