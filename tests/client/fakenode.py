@@ -126,7 +126,7 @@ class FakeCluster:
         return data + crc32(data).to_bytes(4, "big")
 
     def _now_ms(self) -> int:
-        return int((clock() - self._started) * 1000)
+        return 1 + int((clock() - self._started) * 1000)    # a send time of 0 means "unknown"
 
     def internal(self, command: bytes) -> None:
         """Apply one of the leader's own commands."""
