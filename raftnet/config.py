@@ -59,7 +59,7 @@ class MachineConfig:
     listings_per_request_max: int = 10      # QUEUES in one request: each may sort all names
     lease_ms_max: int = 43_200_000          # half a day; an EXTEND counts anew
     leases_max: int = 2_000_000             # of all queues
-    receipts_per_command_max: int = 10_000  # of one ACK, NACK or EXTEND
+    receipts_per_command_max: int = 10_000  # of one ACK, NACK or the like
     delay_ms_max: int = 2_592_000_000       # 30 days; also of a back-off
     ttl_ms_max: int = 31_536_000_000        # a year; of messages, keys and deduplication
     priorities: int = 8                     # of messages: 0, the ordinary one, to 7

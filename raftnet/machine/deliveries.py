@@ -10,7 +10,7 @@ each kind of what is due, in the order of (time, number); the next entries do th
 from operator import attrgetter
 
 from raftnet.machine.deadlines import DueQueues
-from raftnet.machine.eventcounts import (DELIVERY_LIMIT, DONE, EXPIRED, add_events,
+from raftnet.machine.eventcounts import (DELIVERY_LIMIT, DONE, EXPIRED, RELEASED, add_events,
                                          count_events)
 from raftnet.machine.handlers import LIMIT, OK, REPLY_FULL, Result
 from raftnet.machine.leases import Lease
@@ -24,6 +24,7 @@ from raftnet.wire.queueresults import (Event, Reason, encode_lease_result,
 
 _DROP = int(Expired.DROP)
 _LEASE_EXPIRED, _TTL_EXPIRED = int(Reason.LEASE_EXPIRED), int(Reason.TTL_EXPIRED)
+_REJECTED = int(Reason.REJECTED)
 # What a leased message costs beside its bytes: MESSAGE_OVERHEAD_BYTES, delivery, deliveries.
 LEASED_OVERHEAD_BYTES = MESSAGE_OVERHEAD_BYTES + 12
 TOLD_OVERHEAD_BYTES = LEASED_OVERHEAD_BYTES + 12        # and when it was sent, and a length
@@ -241,8 +242,11 @@ class Deliveries:
 
     def give_back(self, lease: Lease, ended_ms: int, reason: int, text: bytes,
                   delay_ms: int | None) -> bool:
-        """The delivery ended without success: the message comes back after `delay_ms` (None: the
-        queue's back-off), or is a dead letter, which is the answer, or its time has ended."""
+        """End a delivery without success, and return whether the message became a dead letter.
+
+        Otherwise it comes back after `delay_ms` (None: the queue's backoff), unless its time to
+        live has ended. `reason` is a Reason, or RELEASED if the delivery is not to be counted.
+        """
         queue = self.finish(lease)
         ready: list[Message] = []
         is_dead = self._come_back(lease, queue, self._rules(lease.queue, queue), ended_ms, reason,
@@ -298,16 +302,21 @@ class Deliveries:
         executor = self._executor
         name, message = lease.queue, lease.message
         settings, dead = rules
-        event = Event(lease.taken_ms, ended_ms, executor.index, message.deliveries, reason,
-                      lease.consumer, text)
         count_events(executor, queue, reason)
-        if dead and 0 < settings.delivery_limit <= message.deliveries:
-            count_events(executor, queue, DELIVERY_LIMIT)
-            self.bury(name, dead, message, event)
-            return True
-        message = Message(message.place, message.id, message.body, message.priority,
-                          message.deliveries, message.expires_ms, message.origin,
-                          self._with_event(message, event), message.sent_ms, message.ready_ms)
+        if reason == RELEASED:
+            deliveries, history = message.deliveries - 1, message.history
+        else:
+            deliveries = message.deliveries
+            event = Event(lease.taken_ms, ended_ms, executor.index, deliveries, reason,
+                          lease.consumer, text)
+            if dead and (reason == _REJECTED or 0 < settings.delivery_limit <= deliveries):
+                count_events(executor, queue, DELIVERY_LIMIT)
+                self.bury(name, dead, message, event)
+                return True
+            history = self._with_event(message, event)
+        message = Message(message.place, message.id, message.body, message.priority, deliveries,
+                          message.expires_ms, message.origin, history, message.sent_ms,
+                          message.ready_ms)
         if delay_ms is None:
             delay_ms = min(settings.backoff_max_ms, settings.backoff_ms
                            << min(message.deliveries - 1, _DOUBLINGS_MAX))

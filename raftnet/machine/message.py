@@ -1,9 +1,9 @@
 """Message: one that is more than an id and its bytes.
 
 Rules: never changed; what happens to a message makes a new one of it, so that undoing means to put
-the old one back. An ordinary message (queue.py) becomes one with its first delivery. Ready in a
-queue, none of these is plain: a plain one has no deliveries, expiry, origin, history, and its place
-is its id. When it was sent, senttimes.py knows.
+the old one back. An ordinary message (queue.py) becomes one with its first delivery. A plain
+message has no deliveries, expiry, origin or history, and its place is its id; senttimes.py knows
+when it was sent. A ready Message looks like a plain one only after a RELEASE.
 """
 
 from raftnet.wire.queueresults import Event

@@ -10,6 +10,7 @@ from itertools import islice
 
 from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
+from raftnet.machine.eventcounts import RELEASED
 from raftnet.machine.handlers import (EMPTY, IN_USE, LIMIT, OK, REPLY_FULL, STALE, Prepared,
                                       Result, handles)
 from raftnet.machine.leases import Lease
@@ -21,7 +22,7 @@ from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Description, Outcome, Reason
 
 _, _STALE, _DEAD_LETTERED = map(int, Outcome)       # 0 is DONE
-_NACKED = int(Reason.NACKED)
+_NACKED, _REJECTED = int(Reason.NACKED), int(Reason.REJECTED)
 _DEAD_LETTER = int(Setting.DEAD_LETTER)
 _ONE_DONE = (OK, queueresults.encode_outcomes_result(b"\0"))
 _DESCRIPTION_BYTES = 122            # of DESCRIBE beside the dead-letter queue's name
@@ -86,7 +87,19 @@ class QueueOperations:
         delay_ms, reason, receipts = queuecommands.decode_nack(command)
         if delay_ms is not None and delay_ms > self._config.delay_ms_max:
             return LIMIT, b"delay_ms_max"
-        return self._receipts(self._nack, receipts, (delay_ms, reason))
+        return self._receipts(self._give_back, receipts, (_NACKED, reason, delay_ms))
+
+    @handles(Operation.RELEASE)
+    def _prepare_release(self, command: bytes) -> Prepared:
+        delay_ms, receipts = queuecommands.decode_release(command)
+        if delay_ms > self._config.delay_ms_max:
+            return LIMIT, b"delay_ms_max"
+        return self._receipts(self._give_back, receipts, (RELEASED, b"", delay_ms))
+
+    @handles(Operation.REJECT)
+    def _prepare_reject(self, command: bytes) -> Prepared:
+        reason, receipts = queuecommands.decode_reject(command)
+        return self._receipts(self._give_back, receipts, (_REJECTED, reason, None))
 
     @handles(Operation.EXTEND)
     def _prepare_extend(self, command: bytes) -> Prepared:
@@ -172,15 +185,16 @@ class QueueOperations:
                 acknowledge(lease)
         return self._outcomes(outcomes)
 
-    def _nack(self, receipts: list[tuple[int, int]], how: tuple[int | None, bytes]) -> Result:
-        delay_ms, text = how
+    def _give_back(self, receipts: list[tuple[int, int]],
+                   how: tuple[int, bytes, int | None]) -> Result:
+        reason, text, delay_ms = how
         deliveries = self._deliveries
         if len(receipts) == 1:
             lease = deliveries.held(*receipts[0])
             if lease is None:
                 return self._outcomes(bytearray((_STALE,)))
             return self._outcomes(bytearray((_DEAD_LETTERED if deliveries.give_back(
-                lease, self._executor.now_ms, _NACKED, text, delay_ms) else 0,)))
+                lease, self._executor.now_ms, reason, text, delay_ms) else 0,)))
         outcomes = bytearray(len(receipts))
         found: dict[int, tuple[int, Lease]] = {}        # by delivery: each ends once
         for at, (message_id, delivery) in enumerate(receipts):
@@ -190,7 +204,7 @@ class QueueOperations:
             else:
                 found[delivery] = at, lease
         leases = [lease for _, lease in found.values()]
-        answers = deliveries.give_back_all(leases, _NACKED, text, delay_ms)
+        answers = deliveries.give_back_all(leases, reason, text, delay_ms)
         for (at, _), is_dead in zip(found.values(), answers):
             if is_dead:
                 outcomes[at] = _DEAD_LETTERED

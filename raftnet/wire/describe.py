@@ -139,6 +139,16 @@ def _nack(command: bytes, readable: bool = False) -> str:
     return _receipts(receipts) + text
 
 
+def _release(command: bytes, readable: bool = False) -> str:
+    delay_ms, receipts = queuecommands.decode_release(command)
+    return _receipts(receipts) + (f" delay {describe_time(delay_ms, readable)}" if delay_ms else "")
+
+
+def _reject(command: bytes) -> str:
+    reason, receipts = queuecommands.decode_reject(command)
+    return _receipts(receipts) + (f" reason {describe_bytes(reason)}" if reason else "")
+
+
 def _extend(command: bytes, readable: bool = False) -> str:
     lease_ms, receipts = queuecommands.decode_extend(command)
     return f"{_receipts(receipts)} to {describe_time(lease_ms, readable)}"
@@ -291,6 +301,8 @@ _TEXTS = {
     Operation.LEASE_WITH: _Texts(_lease, results.delivered_with),
     Operation.ACK: _Texts(_ack, results.outcomes, {Status.STALE: results.outcomes}),
     Operation.NACK: _Texts(_nack, results.outcomes, {Status.STALE: results.outcomes}),
+    Operation.RELEASE: _Texts(_release, results.outcomes, {Status.STALE: results.outcomes}),
+    Operation.REJECT: _Texts(_reject, results.outcomes, {Status.STALE: results.outcomes}),
     Operation.EXTEND: _Texts(_extend, results.outcomes, {Status.STALE: results.outcomes}),
     Operation.CONFIGURE: _Texts(_configure, results.in_hex),
     Operation.DELETE_QUEUE: _Texts(_name, results.in_hex),
@@ -314,8 +326,8 @@ _TEXTS = {
 }
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (
-    _dequeue, _enqueue_with, _lease, _nack, _extend, _configure, _purge_with, _redrive_with,
-    _kv_put, _token_put, _list, results.delivered_with, results.description,
+    _dequeue, _enqueue_with, _lease, _nack, _release, _extend, _configure, _purge_with,
+    _redrive_with, _kv_put, _token_put, _list, results.delivered_with, results.description,
     results.description_with, results.lease_list, results.inspected, results.inspected_with)}
 
 

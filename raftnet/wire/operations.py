@@ -154,6 +154,10 @@ class Operation(IntEnum):
     TIME = Row(33, 1, "time", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), hidden=True)
     TOKENS = Row(34, 4, "token list", Cost(Per.LISTED), Memory.NONE, Rule(Role.ADMIN), reads=True)
     FORBIDDEN = Row(35, 4, "forbidden", Cost(Per.COMMAND), Memory.NONE, _on())
+    RELEASE = Row(36, 4, "release", Cost(Per.RECEIPT, 250), Memory.NONE,
+                  _on(Field.U64, Field.RECEIPTS))
+    REJECT = Row(37, 4, "reject", Cost(Per.RECEIPT, 300), Memory.NONE,
+                 _on(Field.TEXT, Field.RECEIPTS))
 
 
 ROWS = tuple(operation.row for operation in Operation)

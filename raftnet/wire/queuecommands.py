@@ -12,6 +12,8 @@ receipt is u64 message id, u64 delivery):
     LEASE, LEASE_WITH   name, u32 count, u32 wait_ms, u64 lease_ms, text consumer
     ACK           u32 count, that many receipts
     NACK          u64 delay_ms, text reason, u32 count, that many receipts
+    RELEASE       u64 delay_ms, u32 count, that many receipts
+    REJECT        text reason, u32 count, that many receipts
     EXTEND        u64 lease_ms, u32 count, that many receipts
     CONFIGURE     name, u8 count, count x (u8 setting, u64 value), text where DEAD_LETTER is one
     DELETE_QUEUE, DESCRIBE, DESCRIBE_WITH   name
@@ -234,6 +236,28 @@ def decode_nack(command: bytes) -> tuple[int | None, bytes, list[tuple[int, int]
     (delay_ms,), offset = take(_U64, command, 1)
     reason, offset = take_text(command, offset)
     return None if delay_ms == QUEUE_BACKOFF else delay_ms, reason, take_receipts(command, offset)
+
+
+def encode_release(receipts: list[tuple[int, int]], delay_ms: int = 0) -> bytes:
+    """Return the messages after `delay_ms`, without counting the delivery. Result: outcomes."""
+    return encode_command(Operation.RELEASE, _U64.pack(delay_ms), encode_receipts(receipts))
+
+
+def decode_release(command: bytes) -> tuple[int, list[tuple[int, int]]]:
+    """Return (delay_ms, receipts)."""
+    (delay_ms,), offset = take(_U64, command, 1)
+    return delay_ms, take_receipts(command, offset)
+
+
+def encode_reject(receipts: list[tuple[int, int]], reason: bytes = b"") -> bytes:
+    """Move the messages to the dead-letter queue at once. Result: outcomes."""
+    return encode_command(Operation.REJECT, encode_text(reason), encode_receipts(receipts))
+
+
+def decode_reject(command: bytes) -> tuple[bytes, list[tuple[int, int]]]:
+    """Return (reason, receipts)."""
+    reason, offset = take_text(command, 1)
+    return reason, take_receipts(command, offset)
 
 
 def encode_extend(receipts: list[tuple[int, int]], lease_ms: int) -> bytes:

@@ -21,7 +21,7 @@ class Outcome(IntEnum):
 
     DONE = 0
     STALE = 1               # that delivery's lease has ended, or never was
-    DEAD_LETTERED = 2       # nacked at the delivery limit
+    DEAD_LETTERED = 2       # rejected, or nacked at the delivery limit
 
 
 class Reason(IntEnum):
@@ -32,6 +32,7 @@ class Reason(IntEnum):
     TTL_EXPIRED = 3
     OVERFLOW = 4
     REDRIVEN = 5
+    REJECTED = 6
 
 
 class Leased(NamedTuple):
@@ -210,7 +211,7 @@ def decode_lease_with_result(payload: bytes) -> tuple[int, list[LeasedWith]]:
 
 
 def encode_outcomes_result(outcomes: list[int] | bytes) -> bytes:
-    """The result of ACK, NACK and EXTEND: u32 count, a byte for each receipt."""
+    """Encode the result of a command on receipts: u32 count, a byte for each receipt."""
     return _U32.pack(len(outcomes)) + bytes(outcomes)
 
 

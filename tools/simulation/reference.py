@@ -21,7 +21,8 @@ from raftnet.wire.watches import encode_sizes
 from tools.simulation.referencesessions import Kept, ReferenceSessions, Session
 from tools.simulation.referencestate import Result, State, Wait
 
-_RECEIPT_OPERATIONS = (Operation.ACK, Operation.NACK, Operation.EXTEND)
+_RECEIPT_OPERATIONS = (Operation.ACK, Operation.NACK, Operation.RELEASE, Operation.REJECT,
+                       Operation.EXTEND)
 _LIST_OPERATIONS = (Operation.EXECUTE, Operation.TRANSACT)
 _LIST_BYTES = 4             # what a list costs beside the results in it
 # What undoes a list, which has the same status then; and what makes it ABORTED (STALE: any

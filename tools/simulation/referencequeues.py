@@ -34,6 +34,7 @@ class Message:
     origin: bytes = b""
     history: tuple[Event, ...] = ()
     sent_ms: int = 0            # 0: not known
+    released: bool = False      # by a RELEASE; REDRIVE_WITH no longer skips it for free
 
 
 @dataclass
@@ -336,17 +337,28 @@ class ReferenceQueues:
         or it is a dead letter; or its time has ended meanwhile."""
         name, message = lease.queue, lease.message
         del self.leases[lease.delivery]
-        queue = self.make(name)
+        self.make(name)
         event = Event(lease.taken_ms, ended_ms, self.index, message.deliveries, int(reason),
                       lease.consumer, text)
         dead, limit = self.dead_letters_of(name), self.setting(name, Setting.DELIVERY_LIMIT)
-        if dead and 0 < limit <= message.deliveries:
+        if dead and (reason == Reason.REJECTED or 0 < limit <= message.deliveries):
             self.bury(name, dead, message, event)
             return Outcome.DEAD_LETTERED
         message = replace(message, history=self.with_event(message, event))
         if delay_ms is None:
             delay_ms = min(self.setting(name, Setting.BACKOFF_MAX_MS),
                            self.setting(name, Setting.BACKOFF_MS) * 2 ** (message.deliveries - 1))
+        return self.come_back(name, message, delay_ms)
+
+    def release(self, lease: Lease, delay_ms: int) -> Outcome:
+        """End a delivery without counting it or recording an event."""
+        del self.leases[lease.delivery]
+        message = replace(lease.message, deliveries=lease.message.deliveries - 1, released=True)
+        return self.come_back(lease.queue, message, delay_ms)
+
+    def come_back(self, name: bytes, message: Message, delay_ms: int) -> Outcome:
+        """Return a message to its queue, now or after a delay, unless its time to live is over."""
+        queue = self.make(name)
         if 0 < message.expires_ms <= self.now_ms:
             self.time_out(name, message)
         elif delay_ms:

@@ -92,6 +92,8 @@ class State(ReferenceKeys, ReferenceQueues, ReferenceTokens):
             Operation.LEASE: self._prepare_lease,
             Operation.ACK: self._prepare_ack,
             Operation.NACK: self._prepare_nack,
+            Operation.RELEASE: self._prepare_release,
+            Operation.REJECT: self._prepare_reject,
             Operation.EXTEND: self._prepare_extend,
             Operation.CONFIGURE: self._prepare_configure,
             Operation.DELETE_QUEUE: self._prepare_delete_queue,
@@ -291,6 +293,17 @@ class State(ReferenceKeys, ReferenceQueues, ReferenceTokens):
             return _limit(b"delay_ms_max")
         return self._receipts(receipts, lambda lease: self.give_back(
             lease, self.now_ms, Reason.NACKED, text, delay_ms))
+
+    def _prepare_release(self, command: bytes) -> Prepared:
+        delay_ms, receipts = queuecommands.decode_release(command)
+        if delay_ms > self.config.delay_ms_max:
+            return _limit(b"delay_ms_max")
+        return self._receipts(receipts, lambda lease: self.release(lease, delay_ms))
+
+    def _prepare_reject(self, command: bytes) -> Prepared:
+        text, receipts = queuecommands.decode_reject(command)
+        return self._receipts(receipts, lambda lease: self.give_back(
+            lease, self.now_ms, Reason.REJECTED, text, None))
 
     def _prepare_extend(self, command: bytes) -> Prepared:
         lease_ms, receipts = queuecommands.decode_extend(command)
@@ -551,9 +564,9 @@ class State(ReferenceKeys, ReferenceQueues, ReferenceTokens):
 
 
 def is_plain(message: Message) -> bool:
-    """Nothing ever happened to it but that it was enqueued, without a time to live."""
-    return not (message.deliveries or message.expires_ms or message.origin or message.history
-                or message.place != message.id)
+    """Tell whether the message was only enqueued, without a time to live."""
+    return not (message.released or message.deliveries or message.expires_ms or message.origin
+                or message.history or message.place != message.id)
 
 
 def _messages(messages: list[Message]) -> bytes:

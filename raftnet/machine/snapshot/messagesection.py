@@ -19,6 +19,7 @@ from raftnet.machine.queue import Level, Queue
 from raftnet.machine.snapshot.sectionitems import (name_item, take, take_counted, take_name,
                                                    take_text)
 from raftnet.machine.sortedset import SortedSet
+from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event, Reason, encode_history, take_history
 
 # Where it is, place, id, priority, deliveries, expiry, due or deadline, delivery, taken; then
@@ -27,6 +28,7 @@ _MESSAGE = struct.Struct(">BQQBIQQQQ")
 _U32 = struct.Struct(">I")
 _SENT = struct.Struct(">Q")
 SENT_SINCE = 3          # the version of the replicated state
+_RELEASE_SINCE, _REJECT_SINCE = Operation.RELEASE.row.since, Operation.REJECT.row.since
 _LEASED, _DELAYED, _READY = 1, 2, 3         # where a message is, in this order
 _REASONS = frozenset(map(int, Reason))
 _TEXTS_MAX = 1_000      # different ones of histories that are remembered while loading
@@ -76,6 +78,8 @@ class MessageLoader:
         self._deadline_ms_max = later(machine.time_ms, executor.config.lease_ms_max)
         self._due_ms_max = later(machine.time_ms, executor.config.delay_ms_max)
         self._tells_sent = machine.state_version >= SENT_SINCE
+        self._reasons = (_REASONS if machine.state_version >= _REJECT_SINCE
+                         else _REASONS - {Reason.REJECTED})
         self._sent_ms = 0               # of the last message: mostly the same object serves
         self._name = b""                # of the queue of the last item
         self._queue: Queue | None = None
@@ -145,7 +149,8 @@ class MessageLoader:
             raise MalformedError("invalid snapshot: a message's history is too long")
         for event in history:
             if not (event.taken_ms <= event.ended_ms <= machine.time_ms
-                    and 1 <= event.index <= machine.applied_index and event.reason in _REASONS):
+                    and 1 <= event.index <= machine.applied_index
+                    and event.reason in self._reasons):
                 raise MalformedError("invalid snapshot: invalid event in a message's history")
 
     def _shared(self, history: tuple[Event, ...]) -> tuple[Event, ...]:
@@ -199,7 +204,9 @@ class MessageLoader:
         if queue.waiters is not None:
             raise MalformedError("invalid snapshot: a dequeue is waiting on a queue that has "
                                  "messages")
-        if not (message.deliveries or message.expires_ms or message.origin or message.history
+        # After a RELEASE, a message that was delivered may have a count of 0.
+        maybe_delivered = message.deliveries or self._machine.state_version >= _RELEASE_SINCE
+        if not (maybe_delivered or message.expires_ms or message.origin or message.history
                 or place != message.id):
             raise MalformedError("invalid snapshot: a plain message is in the section for messages "
                                  "with attributes")
@@ -208,7 +215,7 @@ class MessageLoader:
             level = self._level(priority)
             self._run, self._behind = [0], iter(level.ids if level is not None else ())
         self._pass_plain(place)
-        if place < self._highest.get(priority, 0) and not message.deliveries:
+        if place < self._highest.get(priority, 0) and not maybe_delivered:
             raise MalformedError("invalid snapshot: an undelivered message comes before a "
                                  "delivered message")
         queue.put(place, message, priority)

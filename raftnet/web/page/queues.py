@@ -24,6 +24,7 @@ _COLUMNS = ("ready", "leased", "delayed", "waiting", "dead_letters")
 _REASONS: dict[int, str] = {
     Reason.LEASE_EXPIRED: "The lease expired.",
     Reason.NACKED: "The consumer returned the message (nack).",
+    Reason.REJECTED: "The consumer rejected the message.",
     Reason.TTL_EXPIRED: "The time to live (TTL) expired.",
     Reason.OVERFLOW: "The queue was full.",
     Reason.REDRIVEN: "Retried from the dead-letter queue."}
