@@ -24,7 +24,10 @@ each of which has its own help():
 For asyncio, use AsyncClient and AsyncQueue, which have the same methods. They return
 AsyncLeasedMessage, AsyncConsumer, AsyncLock, AsyncLeadership and AsyncWatching.
 
-Every exception is a subclass of RaftnetError, with a one-line message that explains what to do:
+A job can raise Reject(reason) to make its message a dead letter, or Retry(delay_s) to have it
+retried later. Both work in a worker's function and inside `with message:`.
+
+Every error is a subclass of RaftnetError, with a one-line message that explains what to do:
 
     MalformedError      an argument is invalid
     RefusedError        the request was not executed; `code` is an ErrorCode
@@ -48,6 +51,7 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
 from raftnet.client.queue import Moved, Queue
+from raftnet.client.values.endings import Reject, Retry
 from raftnet.client.values.messages import Enqueued, KeyItem, Message, Purged, QueueSize
 from raftnet.client.values.receipts import AsyncLeasedMessage, LeasedMessage, Receipt
 from raftnet.client.watching import Watching
@@ -81,8 +85,8 @@ __all__ = [
     "LeasedMessage", "Limit", "Lock", "LockError", "MalformedError",
     "MemberStatus", "Message", "Moved", "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome",
     "Overflow", "PeerStatistics", "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError",
-    "Reason", "Receipt", "RefusedError", "Role", "Setting", "StateRefusedError", "Statistics",
-    "Status", "StorageError", "Table", "TokenRow", "Watching"]
+    "Reason", "Receipt", "RefusedError", "Reject", "Retry", "Role", "Setting", "StateRefusedError",
+    "Statistics", "Status", "StorageError", "Table", "TokenRow", "Watching"]
 
 # Pickles of released versions, and their running worker pools, name these modules.
 sys.modules.update({f"{__name__}.{old}": sys.modules[moved.__module__] for old, moved in (

@@ -20,6 +20,7 @@ from raftnet.client.core.resume import Resume
 from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
 from raftnet.client.queue import Queue
+from raftnet.client.values.endings import checked_ending
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.payloads import json_data
 from raftnet.client.values.receipts import Receipts
@@ -46,7 +47,7 @@ class Client(Runner):
         with Client(["10.0.0.1:5001", "10.0.0.2:5001"]) as client:
             client.queue("jobs").enqueue("hello")
 
-    messages            queue (see Queue), queues; ack, nack, extend for leased ones
+    messages            queue (see Queue), queues; ack, nack, reject, release, extend
     keys                kv, or kv_get, kv_put, kv_cas, kv_delete, kv_list; watch
     one at a time       lock, leadership
     all or nothing      execute
@@ -144,7 +145,21 @@ class Client(Runner):
              reason: str = "") -> list[Outcome]:
         """The messages come back after `delay_s`, at once to the head of their queue; None: after
         the queue's back-off, longer with each delivery. `reason` stands in their history."""
-        return self._perform(leases.nack_of_program(self._caller, receipts_, delay_s, reason))
+        return self._perform(leases.settle_of_program(
+            self._caller, receipts_, checked_ending("nack", delay_s, reason)))
+
+    def reject(self, receipts_: Receipts, reason: str = "") -> list[Outcome]:
+        """Make the messages dead letters now, with `reason` in their history: DEAD_LETTERED. A
+        message whose queue has no dead-letter queue is retried after the backoff instead: DONE.
+        Raises RefusedError if a node is too old for this."""
+        return self._perform(leases.settle_of_program(
+            self._caller, receipts_, checked_ending("reject", 0.0, reason)))
+
+    def release(self, receipts_: Receipts, delay_s: Time = 0.0, reason: str = "") -> list[Outcome]:
+        """Give back messages whose jobs were not started. Unlike nack, this does not count as an
+        attempt. If a node is too old for this, nack is sent instead; only that stores `reason`."""
+        return self._perform(leases.settle_of_program(
+            self._caller, receipts_, checked_ending("release", delay_s, reason)))
 
     def extend(self, receipts_: Receipts, lease_s: Time) -> list[Outcome]:
         """The leases end `lease_s` seconds from now, whenever they would have."""

@@ -9,6 +9,7 @@ An operation is a dict with one verb; texts are strings, times are seconds, "5m"
     {"lease": QUEUE, "seconds": S}                  more: "count", "consumer"
     {"ack": RECEIPT}                                a receipt ("ID:DELIVERY"), or a list of them
     {"nack": RECEIPT}                               more: "delay" (S or "backoff"), "reason"
+    {"reject": RECEIPT}                             more: "reason"
     {"extend": RECEIPT, "seconds": S}
     {"put": KEY, "value": TEXT}                     more: "ttl"; "json": VALUE instead of "value"
     {"get": KEY}  {"delete": KEY}

@@ -115,8 +115,8 @@ class Faced:
         _loop.run(self.target.__aenter__)
         return self
 
-    def __exit__(self, *error: object) -> None:
-        _loop.run(lambda: self.target.__aexit__(*error))
+    def __exit__(self, *error: object) -> bool | None:
+        return _loop.run(lambda: self.target.__aexit__(*error))
 
     def __iter__(self) -> Self:
         return self

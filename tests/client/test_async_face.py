@@ -8,6 +8,7 @@ from tests.client import (
     asyncface,
     test_client,
     test_consuming,
+    test_endings,
     test_late,
     test_link,
     test_reaching,
@@ -83,6 +84,11 @@ class MessagesTest(OnAsyncClient, test_consuming.MessagesTest):
     test_it_is_as_plain_as_it_was = None
     test_what_is_no_receipt = None
     test_a_reason_of_any_exception = None
+
+
+class SettlingTest(OnAsyncClient, test_endings.SettlingTest):
+    module = test_consuming
+    test_a_pool_learns_how_the_program_settled = None       # a callback would block the event loop
 
 
 @briefly("test_no_answer_counts_at_the_beginning_only",

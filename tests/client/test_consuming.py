@@ -20,7 +20,7 @@ from raftnet.client import (
 )
 from raftnet.client.blocking import stopping
 from raftnet.client.calls import consuming
-from raftnet.client.values.receipts import reason_of
+from raftnet.client.values.endings import reason_of
 from raftnet.errors import ErrorCode
 from raftnet.wire.operations import Operation
 from tests.client import fakenode

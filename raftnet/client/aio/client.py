@@ -27,7 +27,7 @@ class AsyncClient(AsyncRunner):
         async with AsyncClient(["10.0.0.1:5001", "10.0.0.2:5001"]) as client:
             await client.queue("jobs").enqueue("hello")
 
-    messages            queue (see AsyncQueue), queues; ack, nack, extend for leased ones
+    messages            queue (see AsyncQueue), queues; ack, nack, reject, release, extend
     keys                kv_get, kv_put, kv_cas, kv_delete, kv_list; watch
     one at a time       lock, leadership
     all or nothing      execute
@@ -107,6 +107,8 @@ class AsyncClient(AsyncRunner):
 
     ack = awaited(Client.ack)
     nack = awaited(Client.nack)
+    reject = awaited(Client.reject)
+    release = awaited(Client.release)
     extend = awaited(Client.extend)
 
     kv_get = awaited(Client.kv_get)

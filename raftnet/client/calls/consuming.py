@@ -1,7 +1,7 @@
 """The requests of a consume() loop over the messages of a queue.
 
 By default a message is acknowledged when the next one is asked for, unless its `with` block is open
-or the program has called nack. With `auto_ack` off the program settles every message, and the loop
+or the program gives it back. With `auto_ack` off the program settles every message, and the loop
 waits while `prefetch` of them are unsettled. The caller extends the leases in `held`, and calls
 `held.leave` when the loop ends, however that happens: a closed generator cannot send anything.
 
@@ -99,7 +99,7 @@ class ConsumeLoop:
         if message.settled or not self._auto_ack:
             return False
         message._auto_acked = True      # first: another thread may be entering its block just now
-        if message._in_block or message._settled_by == "nack":
+        if message._in_block or message._settled_by not in ("", "ack"):
             message._auto_acked = False
         return message._auto_acked
 

@@ -1,13 +1,17 @@
 """Transactions: lists of operations that are executed atomically."""
 
-import functools
-from typing import Any
+from typing import Any, Literal
 
+from raftnet.client.calls import leases
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Steps, in_newest_form
 from raftnet.client.calls.transactions import Reader, decode_outcomes, encode_list
-from raftnet.client.values.receipts import as_messages, note_outcomes, read_leased
+from raftnet.client.values.checks import queue_name
+from raftnet.client.values.endings import Verb, checked_ending
+from raftnet.client.values.receipts import as_messages, note_outcomes
 from raftnet.client.values.times import to_seconds
+
+_LEASE_VERBS: tuple[Verb | Literal["extend"], ...] = ("ack", "nack", "reject", "extend")
 
 
 def execute(caller: CallerState, operations: list[dict], when: list[dict] | None) -> Steps[list]:
@@ -32,14 +36,16 @@ def execute(caller: CallerState, operations: list[dict], when: list[dict] | None
 
 
 def _reader_of_lease(caller: CallerState, operation: dict) -> Reader:
-    """Return a decoder whose messages know their client and the length of their lease."""
-    return functools.partial(read_leased, client=caller.client_state.client(),
-                             lease_s=to_seconds(operation["seconds"], "seconds"))
+    return leases.reader(caller, queue_name(operation["lease"]),
+                         to_seconds(operation["seconds"], "seconds"))
 
 
 def _note_settled(caller: CallerState, operation: dict, outcome: Any) -> None:
-    """Record the outcomes on the messages that were passed to ack, nack or extend."""
-    for verb in ("ack", "nack", "extend"):
+    """Record the outcomes on the messages whose leases the operation settled or extended."""
+    for verb in _LEASE_VERBS:
         if verb in operation:
+            delay = operation.get("delay", 0.0)
+            ending = None if verb == "extend" else checked_ending(
+                verb, None if delay == "backoff" else delay, operation.get("reason", ""))
             messages = as_messages(operation[verb], caller.client_state.handed_over)
-            note_outcomes(messages, outcome, ends=verb != "extend")
+            note_outcomes(messages, outcome, ending)

@@ -1,10 +1,18 @@
-"""Leases: lease, and ack, nack and extend, which return an outcome for each receipt."""
+"""Leases: taking, extending and settling them. The last two return an outcome for each receipt."""
 
 import functools
+from collections.abc import Callable
 
 from raftnet.client.calls import dequeues
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, ItemSteps, Steps, in_newest_form
+from raftnet.client.calls.steps import (
+    Command,
+    ItemSteps,
+    Operation,
+    Steps,
+    in_newest_form,
+    needing_version_4,
+)
 from raftnet.client.values.checks import (
     check_count,
     check_request_bytes,
@@ -12,6 +20,7 @@ from raftnet.client.values.checks import (
     reason_text,
     short_text,
 )
+from raftnet.client.values.endings import ACK, Ending, checked_ending
 from raftnet.client.values.receipts import (
     LeasedMessage,
     Receipts,
@@ -22,8 +31,9 @@ from raftnet.client.values.receipts import (
     parse_receipts,
     read_leased,
 )
+from raftnet.client.values.statuses import is_too_old
 from raftnet.client.values.times import Time, to_seconds
-from raftnet.errors import MalformedError
+from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire import queuecommands, queueresults
 from raftnet.wire.queueresults import Outcome
 
@@ -50,7 +60,7 @@ def lease_once(caller: CallerState, queue: bytes, lease_s: float, count: int, wa
     [] if the wait ends without a message, for any reason."""
     name, lease_ms = _consumer(consumer), milliseconds(lease_s, "lease_s")
     command = queuecommands.encode_lease(queue, lease_ms, count, round(wait_s * 1000), name)
-    read = functools.partial(read_leased, client=caller.client_state.client(), lease_s=lease_s)
+    read = reader(caller, queue, lease_s)
     return in_newest_form(caller, command, lambda form: Command(form, read, wait_s, command))
 
 
@@ -73,10 +83,16 @@ def _taking(caller: CallerState, queue: bytes, lease_s: Time,
 
         # a process that resumes the request has a different default name
         marked = queuecommands.encode_lease(queue, lease_ms, wanted, 0, given)
-        read = functools.partial(read_leased, client=caller.client_state.client(), lease_s=lease_s)
-        return dequeues.take(encode, marked, read, count, wait_s, caller)
+        return dequeues.take(encode, marked, reader(caller, queue, lease_s), count, wait_s, caller)
 
     return take
+
+
+def reader(caller: CallerState, queue: bytes,
+           lease_s: float) -> Callable[[int, bytes], list[LeasedMessage]]:
+    """Return a decoder whose messages know their client, their queue and their lease's length."""
+    return functools.partial(read_leased, client=caller.client_state.client(), lease_s=lease_s,
+                             queue=queue.decode("utf-8", "surrogateescape"))
 
 
 def _consumer(name: str | None) -> bytes:
@@ -91,43 +107,85 @@ def ack_of_program(caller: CallerState, receipts: Receipts) -> Command[list[Outc
     return command
 
 
-def nack_of_program(caller: CallerState, receipts: Receipts, delay_s: Time | None,
-                    reason: str) -> Command[list[Outcome]]:
-    """Give messages back at the program's request, and notify their consume() loops."""
+def settle_of_program(caller: CallerState, receipts: Receipts,
+                      ending: Ending) -> Operation[list[Outcome]]:
+    """Settle messages at the program's request, and notify their consume() loops."""
     receipts = as_messages(receipts, caller.client_state.handed_over)
-    command = nack(receipts, delay_s, reason)
-    note_settling(receipts, "nack")
-    return command
+    operation = settle(caller, receipts, ending)
+    note_settling(receipts, ending.verb)
+    return operation
 
 
 def ack(receipts: Receipts) -> Command[list[Outcome]]:
     """Acknowledge the messages."""
-    return _settle(queuecommands.encode_ack(parse_receipts(receipts)), receipts)
+    return _command(queuecommands.encode_ack(parse_receipts(receipts)), receipts, ACK)
 
 
 def nack(receipts: Receipts, delay_s: Time | None, reason: str) -> Command[list[Outcome]]:
-    """Give the messages back to their queue."""
+    """Give the messages back to their queue. The delivery counts as an attempt."""
+    ending = checked_ending("nack", delay_s, reason)
     delay_ms = None if delay_s is None else milliseconds(delay_s, "delay_s")
-    pairs = parse_receipts(receipts)
-    return _settle(queuecommands.encode_nack(pairs, delay_ms, reason_text(reason)), receipts)
+    command = queuecommands.encode_nack(parse_receipts(receipts), delay_ms, reason_text(reason))
+    return _command(command, receipts, ending)
+
+
+def release(receipts: Receipts, delay_s: Time = 0.0, reason: str = "") -> Steps[list[Outcome]]:
+    """Give the messages back without counting an attempt. An older cluster gets a nack with
+    `reason` instead."""
+    fallback = nack(receipts, delay_s, reason)
+    command = queuecommands.encode_release(parse_receipts(receipts),
+                                           milliseconds(delay_s, "delay_s"))
+    # Not in_newest_form: after a refusal it would also avoid forms that the cluster does know.
+    return _or_else(_command(command, receipts, checked_ending("release", delay_s, reason)),
+                    fallback)
+
+
+def _or_else(newer: Command[list[Outcome]], older: Command[list[Outcome]]) -> Steps[list[Outcome]]:
+    try:
+        return (yield newer)
+    except RefusedError as error:
+        if not is_too_old(error):
+            raise
+    return (yield older)
+
+
+def reject(receipts: Receipts, reason: str) -> Steps[list[Outcome]]:
+    """Make the messages dead letters now. Raises RefusedError on an older cluster."""
+    command = queuecommands.encode_reject(parse_receipts(receipts), reason_text(reason))
+    return needing_version_4(_command(command, receipts, checked_ending("reject", 0.0, reason)),
+                             "reject requires")
+
+
+def settle(caller: CallerState, receipts: Receipts, ending: Ending) -> Operation[list[Outcome]]:
+    """Send any Ending."""
+    verb, delay_s, reason = ending
+    if verb == "ack":
+        return ack(receipts)
+    if verb == "nack":
+        return nack(receipts, delay_s, reason)
+    if verb == "release":
+        return release(receipts, delay_s or 0.0, reason)
+    return reject(receipts, reason)
 
 
 def extend(receipts: Receipts, lease_s: Time) -> Command[list[Outcome]]:
     """Make the leases end `lease_s` from now."""
-    pairs = parse_receipts(receipts)
-    return _settle(queuecommands.encode_extend(pairs, milliseconds(lease_s, "lease_s")), receipts,
-                   ends=False)
+    command = queuecommands.encode_extend(parse_receipts(receipts),
+                                          milliseconds(lease_s, "lease_s"))
+    return _command(command, receipts, None)
 
 
-def _settle(command: bytes, receipts: Receipts, ends: bool = True) -> Command[list[Outcome]]:
+def _command(command: bytes, receipts: Receipts, ending: Ending | None) -> Command[list[Outcome]]:
     check_request_bytes(len(command))
-    return Command(command, functools.partial(_read_outcomes, receipts, ends))
+    return Command(command, functools.partial(_read_outcomes, receipts, ending))
 
 
-def _read_outcomes(receipts: Receipts, ends: bool, _: int, payload: bytes) -> list[Outcome]:
+def _read_outcomes(receipts: Receipts, ending: Ending | None, _: int,
+                   payload: bytes) -> list[Outcome]:
     found = queueresults.decode_outcomes_result(payload)
     count = len(receipts) if isinstance(receipts, list) else 1
     if len(found) != count or max(found) > max(Outcome):
         raise MalformedError(f"the reply has {len(found)} outcomes for {count} receipts")
-    note_outcomes(receipts, found, ends)
-    return list(map(Outcome, found))
+    outcomes = list(map(Outcome, found))
+    note_outcomes(receipts, outcomes, ending)
+    return outcomes

@@ -8,8 +8,8 @@ from collections.abc import Callable, Generator, Iterable
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from raftnet.client.calls.state import CallerState
-from raftnet.client.values.statuses import check_status
-from raftnet.errors import ErrorCode, MalformedError, RefusedError
+from raftnet.client.values.statuses import check_status, is_too_old
+from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
@@ -99,7 +99,19 @@ def in_newest_form(caller: CallerState, command: bytes, ask: Callable[[bytes], R
         try:
             return (yield ask(newest))
         except RefusedError as error:
-            if error.code != ErrorCode.UNKNOWN_KIND:
+            if not is_too_old(error):
                 raise
         caller.client_state.newest_refused()
     return (yield ask(command))
+
+
+def needing_version_4(request: Request, subject: str) -> Steps[Any]:
+    """Send a request that older clusters refuse. The error then begins with `subject`."""
+    try:
+        return (yield request)
+    except RefusedError as error:
+        if not is_too_old(error):
+            raise
+        raise RefusedError(error.code, f"{subject} state version 4, which at least one node does "
+                           "not support: upgrade raftnet on all nodes (`status` shows their "
+                           "versions)", status=error.status) from error

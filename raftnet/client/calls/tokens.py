@@ -3,11 +3,18 @@
 from typing import TYPE_CHECKING, Any
 
 from raftnet.client.calls.cluster import leader_status
-from raftnet.client.calls.steps import Command, Question, Request, Steps, read
+from raftnet.client.calls.steps import (
+    Command,
+    Question,
+    Request,
+    Steps,
+    needing_version_4,
+    read,
+)
 from raftnet.client.core.endpoint import SECRET_VARIABLE, Endpoint
 from raftnet.client.values.checks import milliseconds, short_text
 from raftnet.client.values.times import Time
-from raftnet.errors import ErrorCode, MalformedError, RefusedError, StateRefusedError
+from raftnet.errors import MalformedError, RefusedError, StateRefusedError
 from raftnet.input.redaction import hide_tokens
 from raftnet.security.credentials import format_url
 from raftnet.wire import tokens
@@ -96,11 +103,4 @@ def _secret_of(endpoint: Endpoint) -> "Secret":
 
 
 def _send(request: Request) -> Steps[Any]:
-    try:
-        return (yield request)
-    except RefusedError as error:
-        if error.code != ErrorCode.UNKNOWN_KIND:
-            raise
-        raise RefusedError(error.code, "tokens require state version 4, which at least one node "
-                           "does not support: upgrade raftnet on all nodes (`status` shows their "
-                           "versions)", status=error.status) from error
+    return needing_version_4(request, "tokens require")

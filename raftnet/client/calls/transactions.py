@@ -175,6 +175,10 @@ def _nack(receipts, delay=0, reason="") -> tuple[bytes, Reader]:
                                      reason_text(reason)), _read_outcomes
 
 
+def _reject(receipts, reason="") -> tuple[bytes, Reader]:
+    return queuecommands.encode_reject(_receipts(receipts), reason_text(reason)), _read_outcomes
+
+
 def _extend(receipts, seconds) -> tuple[bytes, Reader]:
     lease_ms = bounded_milliseconds(seconds, "seconds", "lease_ms_max")
     return queuecommands.encode_extend(_receipts(receipts), lease_ms), _read_outcomes
@@ -233,6 +237,7 @@ _VERBS = {
     "lease": (_lease, ("count", "consumer"), ("seconds",)),
     "ack": (_ack, (), ()),
     "nack": (_nack, ("delay", "reason"), ()),
+    "reject": (_reject, ("reason",), ()),
     "extend": (_extend, (), ("seconds",)),
     "put": (_put, ("value", "json", "ttl"), ()),
     "get": (_get, (), ()),

@@ -18,6 +18,7 @@ _MACHINE = MachineConfig()
 _BYTES_MAX = _LIMITS.message_bytes_max
 COUNT_MAX = 0xFFFFFFFF
 U64_MAX = 0xFFFF_FFFF_FFFF_FFFF
+REASON_BYTES_MAX = _LIMITS.queue_name_bytes_max
 _CUT = b"..."
 _SECONDS_MAX = 1e12             # the machine's own limits are far below
 _ZERO_TYPES = (float, int)
@@ -83,15 +84,15 @@ def short_text(text: str | bytes, what: str) -> bytes:
     return data
 
 
-def reason_text(text: str | bytes) -> bytes:
-    """The reason of a nack as bytes; what is longer than 255 is cut, between two characters, and
-    ends in dots, as it is written for people. Raises MalformedError for what is no text."""
+def reason_text(text: str | bytes, bytes_max: int = REASON_BYTES_MAX) -> bytes:
+    """Encode the reason of a nack or reject. A longer one is cut between two characters, and ends
+    in dots. Raises MalformedError if it is not a string."""
     if not isinstance(text, (str, bytes)):
         raise MalformedError(f"reason must be a string, not {text!r}")
     data = text if isinstance(text, bytes) else to_bytes(text)
-    if len(data) <= _LIMITS.queue_name_bytes_max:
+    if len(data) <= bytes_max:
         return data
-    end = _LIMITS.queue_name_bytes_max - len(_CUT)
+    end = bytes_max - len(_CUT)
     for at in range(end, end - 4, -1):
         if data[at] & 0xC0 != 0x80:         # the first byte of a character, or no UTF-8
             end = at

@@ -14,7 +14,9 @@ from typing import Any
 
 from raftnet.client.core.logs import warn
 from raftnet.client.values.checks import U64_MAX
+from raftnet.client.values.endings import Ending, ending_after, is_request, reason_of
 from raftnet.client.values.messages import Message
+from raftnet.client.values.statuses import is_too_old
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.wire import queueresults
@@ -28,8 +30,9 @@ class _Taken(Message):
     """What a leased message knows besides. No fields: it is printed, compared, pickled and made a
     dict of without them."""
 
-    __slots__ = ("client", "lease_s", "settled", "lost", "_in_block", "_settled_by", "_auto_acked",
-                 "_handed_over", "_on_settled", "__weakref__")
+    __slots__ = ("client", "lease_s", "settled", "lost", "queue", "_in_block", "_settled_by",
+                 "_auto_acked", "_handed_over", "_in_pool", "_ending", "_outcome", "_on_settled",
+                 "__weakref__")
 
     def note_end(self, lost: bool = False) -> None:
         """It is settled; `lost`: others have settled it."""
@@ -50,16 +53,20 @@ class _Leased(_Taken):
     def __post_init__(self) -> None:
         self.client: Any = None
         self.lease_s = 0.0
+        self.queue = ""
         self.settled = self.lost = False
         self._in_block = False          # its `with` block is open
-        self._settled_by = ""           # "ack" or "nack", once the program has called that
+        self._settled_by = ""           # an Ending's verb, once the program has called that method
         self._auto_acked = False        # its consume() loop has acknowledged it, or is doing so
         self._handed_over = False       # a loop with auto_ack=False has yielded it
+        self._in_pool = False           # a worker pool's function was called with it
+        self._ending: Ending | None = None      # the request that settled it
+        self._outcome: Outcome | None = None    # the answer to that request
         self._on_settled: Callable[[Any], None] | None = None
 
     def __reduce__(self) -> tuple:
         fields = self.id, self.data, self.delivery, self.deliveries, self.sent
-        slots = (None, {"_auto_acked": True}) if self._auto_acked else None     # a copy warns too
+        slots = None, {"queue": self.queue, "_auto_acked": self._auto_acked}    # a copy warns too
         return _restore, (fields, self.lease_s, self.settled, self.lost, type(self)), slots
 
     @property
@@ -85,10 +92,18 @@ class _Leased(_Taken):
         self._warn_if_auto_acked("entered its `with` block")
 
     def _needs_settling(self, error: BaseException | None) -> bool:
-        """Return whether the end of its block has to send an ack or a nack."""
+        """Return whether the end of its block has to settle it."""
         if self.settled and error is not None:
             self._warn_if_auto_acked(f"failed with {reason_of(error)!r}")
+        if self._in_pool and not isinstance(error, Exception | None):
+            return False                # only the pool knows why the job was interrupted
         return not self.settled
+
+    def _send(self, ending: Ending) -> Any:
+        """Call the client's nack, release or reject. An AsyncClient returns an awaitable."""
+        if ending.verb == "reject":
+            return self._taker.reject(self, ending.reason)
+        return getattr(self._taker, ending.verb)(self, ending.delay_s, ending.reason)
 
 
 class LeasedMessage(_Leased):
@@ -97,9 +112,10 @@ class LeasedMessage(_Leased):
         with message:                   # acknowledged at the end; after an exception it comes back
             work(message.text)          # later, and its history has the exception
 
-    Whatever takes a receipt takes the message itself, too. `client`: who took it, `lease_s`: for
-    how long. `settled`: it was acknowledged or given back, as far as this object has seen. `lost`:
-    its lease ended before that, and others get it.
+    The block handles Reject and Retry, so they do not propagate. Every method that takes a receipt
+    also takes the message. `client` leased it from the queue named `queue`, for `lease_s`.
+    `settled`: it was acknowledged, rejected or given back, as far as this object has seen. `lost`:
+    its lease ended before that, and other consumers get it.
     """
 
     __slots__ = ()
@@ -112,6 +128,10 @@ class LeasedMessage(_Leased):
         """It comes back after `delay_s`; None: after the queue's back-off."""
         return self._taker.nack(self, delay_s, reason)[0]
 
+    def reject(self, reason: str = "") -> Outcome:
+        """Make it a dead letter now; see Client.reject."""
+        return self._taker.reject(self, reason)[0]
+
     def extend(self, lease_s: Time | None = None) -> Outcome:
         """Its lease ends `lease_s` from now; None: as long as it was at first."""
         return self._taker.extend(self, self.lease_s if lease_s is None else lease_s)[0]
@@ -120,17 +140,27 @@ class LeasedMessage(_Leased):
         self._enter()
         return self
 
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> bool:
         try:
-            if not self._needs_settling(error):
-                return
-            if error is None:
-                self.ack()
-                return
-            with contextlib.suppress(RaftnetError):     # it comes back when its lease ends
-                self.nack(_delay_after(error), reason_of(error))
+            if self._needs_settling(error):
+                if error is None:
+                    self.ack()
+                else:
+                    self._settle_after(error)
         finally:
             self._in_block = False
+        return is_request(error)
+
+    def _settle_after(self, error: BaseException) -> None:
+        ending = ending_after(error, self._in_pool)
+        try:
+            self._send(ending)
+        except RaftnetError as failure:     # the message comes back when its lease ends
+            if ending.verb == "reject" and is_too_old(failure):
+                with contextlib.suppress(RaftnetError):
+                    self.nack(None, ending.reason)
+            if is_request(error):           # otherwise `error` propagates
+                raise
 
 
 class AsyncLeasedMessage(_Leased):
@@ -150,6 +180,10 @@ class AsyncLeasedMessage(_Leased):
         """It comes back after `delay_s`; None: after the queue's back-off."""
         return (await self._taker.nack(self, delay_s, reason))[0]
 
+    async def reject(self, reason: str = "") -> Outcome:
+        """Make it a dead letter now; see Client.reject."""
+        return (await self._taker.reject(self, reason))[0]
+
     async def extend(self, lease_s: Time | None = None) -> Outcome:
         """Its lease ends `lease_s` from now; None: as long as it was at first."""
         return (await self._taker.extend(self, self.lease_s if lease_s is None else lease_s))[0]
@@ -158,23 +192,27 @@ class AsyncLeasedMessage(_Leased):
         self._enter()
         return self
 
-    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> bool:
         try:
-            if not self._needs_settling(error):
-                return
-            if error is None:
-                await self.ack()
-                return
-            with contextlib.suppress(RaftnetError):
-                await self.nack(_delay_after(error), reason_of(error))
+            if self._needs_settling(error):
+                if error is None:
+                    await self.ack()
+                else:
+                    await self._settle_after(error)
         finally:
             self._in_block = False
+        return is_request(error)
 
-
-def _delay_after(error: BaseException) -> float | None:
-    """When the message comes back. What is no Exception (Ctrl-C, a cancelled task, the end of the
-    program) says nothing about it."""
-    return None if isinstance(error, Exception) else 0.0
+    async def _settle_after(self, error: BaseException) -> None:
+        ending = ending_after(error, self._in_pool)
+        try:
+            await self._send(ending)
+        except RaftnetError as failure:     # the message comes back when its lease ends
+            if ending.verb == "reject" and is_too_old(failure):
+                with contextlib.suppress(RaftnetError):
+                    await self.nack(None, ending.reason)
+            if is_request(error):           # otherwise `error` propagates
+                raise
 
 
 def _restore(fields: tuple, lease_s: float, settled: bool, lost: bool,
@@ -189,16 +227,6 @@ Receipt = str | tuple[int, int] | LeasedMessage | AsyncLeasedMessage
 Receipts = Receipt | Sequence[Receipt]      # one, or a list
 
 
-def reason_of(error: BaseException) -> str:
-    """An exception in one line, for the history of a message."""
-    try:
-        text = " ".join(str(error).split())
-    except Exception:  # noqa: BLE001  # its own fault, and no reason to lose the message
-        text = "(message unavailable)"
-    text = text.encode("utf-8", "replace").decode()
-    return f"{type(error).__name__}: {text}" if text else type(error).__name__
-
-
 def as_messages(receipts: Receipts, known: Mapping[tuple[int, int], _Leased]) -> Receipts:
     """Replace each receipt by its message, if that is among the `known` ones."""
     found = receipt_list(receipts)
@@ -208,24 +236,24 @@ def as_messages(receipts: Receipts, known: Mapping[tuple[int, int], _Leased]) ->
 
 
 def note_settling(receipts: Receipts, verb: str) -> None:
-    """Let the messages among the receipts know that the program calls "ack" or "nack"."""
+    """Let the messages among the receipts know that the program is settling them."""
     for message in receipt_list(receipts):
         if isinstance(message, _Leased):
             message._settled_by = verb
             message._warn_if_auto_acked(f"was passed to {verb}()")
 
 
-def note_outcomes(receipts: Receipts, outcomes: Iterable[int], ends: bool) -> None:
-    """Let the messages among the receipts know what became of them. `ends`: it was an ack or a
-    nack."""
+def note_outcomes(receipts: Receipts, outcomes: Iterable[Outcome], ending: Ending | None) -> None:
+    """Record the outcomes on the messages among the receipts. `ending` is None for an extension."""
     for message, outcome in zip(receipt_list(receipts), outcomes):
         is_lost = outcome == Outcome.STALE
-        if isinstance(message, _Leased) and not message.settled and (ends or is_lost):
+        if isinstance(message, _Leased) and not message.settled and (ending or is_lost):
+            message._ending, message._outcome = ending, outcome
             message.note_end(is_lost)
 
 
 def read_leased(status: int, payload: bytes, client: object = None,
-                lease_s: float = 0.0) -> list[LeasedMessage]:
+                lease_s: float = 0.0, queue: str = "") -> list[LeasedMessage]:
     """The messages of a lease's result, [] where there were none. `client`: who took them; with an
     AsyncClient they are AsyncLeasedMessages. The payload tells which form it has: an older program
     may have sent the request that is resumed."""
@@ -240,7 +268,7 @@ def read_leased(status: int, payload: bytes, client: object = None,
                      now - (now_ms - leased.sent_ms) / 1000 if leased.sent_ms else None)
                 for leased in found]
     for message in messages:
-        message.client, message.lease_s = client, lease_s
+        message.client, message.lease_s, message.queue = client, lease_s, queue
     return messages
 
 
