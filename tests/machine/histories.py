@@ -44,7 +44,7 @@ class Work:
         choose = self.random.choice
         kinds = ["enqueue"] * 3 + ["enqueue_with"] * 5 + ["dequeue"] * 2 + ["lease"] * 6 + (
             ["ack"] * 3 + ["nack"] * 5 + ["extend", "configure", "delete_queue", "purge", "redrive",
-                                          "looking", "key", "key"])
+                                          "looking", "key", "key", "release", "release", "reject"])
         kind = choose(kinds if listed else kinds + ["list"] * 8)
         return getattr(self, f"_{kind}")(choose(QUEUES))
 
@@ -92,6 +92,12 @@ class Work:
         choose = self.random.choice
         return queuecommands.encode_nack(self._receipts(), choose((0, 0, 0, 7, 50, None)),
                                          choose((b"", b"no")))
+
+    def _release(self, _):
+        return queuecommands.encode_release(self._receipts(), self.random.choice((0, 0, 0, 7, 50)))
+
+    def _reject(self, _):
+        return queuecommands.encode_reject(self._receipts(), self.random.choice((b"", b"bad")))
 
     def _extend(self, _):
         return queuecommands.encode_extend(self._receipts(), self.random.choice((1, 30, 80)))

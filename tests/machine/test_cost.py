@@ -83,6 +83,8 @@ class TestGuess(WorkCase):
                 (queuecommands.encode_lease(b"q", 1000, 1000), 100_000),
                 (queuecommands.encode_ack(receipts), 50_000),
                 (queuecommands.encode_nack(receipts), 100_000),
+                (queuecommands.encode_release(receipts), 100_000),
+                (queuecommands.encode_reject(receipts), 100_000),
                 (queuecommands.encode_extend(receipts, 1000), 50_000),
                 (queuecommands.encode_purge(b"q", 1000), 50_000),
                 (queuecommands.encode_redrive(b"q", b"", 1000), 100_000),
@@ -177,6 +179,14 @@ class TestCount(WorkCase):
         self.assert_counted(queuecommands.encode_ack(out[:300]))
         self.assert_counted(queuecommands.encode_nack(out[300:600]))
         self.assert_counted(queuecommands.encode_nack(out[600:], 50, b"why"))
+
+    def test_release_and_reject(self) -> None:
+        self.apply(body_of(queuecommands.encode_lease(b"q", 10**6, 900)))
+        out = [(lease.message.id, delivery) for delivery, lease in
+               self.machine.executor.leases.by_delivery.items()]
+        self.assert_counted(queuecommands.encode_release(out[:300]))
+        self.assert_counted(queuecommands.encode_release(out[300:600], 50))
+        self.assert_counted(queuecommands.encode_reject(out[600:], b"why"))
 
     def test_who_waits(self) -> None:
         wait = commands.encode_dequeue(b"w", 1, 1000)

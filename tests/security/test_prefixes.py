@@ -69,10 +69,14 @@ class ReceiptsTest(PrefixCase):
         deadline_ms = lease.deadline_ms
         for encode in (queuecommands.encode_ack,
                        lambda receipts: queuecommands.encode_nack(receipts, HOUR_MS, b"why"),
+                       lambda receipts: queuecommands.encode_release(receipts, HOUR_MS),
+                       lambda receipts: queuecommands.encode_reject(receipts, b"why"),
                        lambda receipts: queuecommands.encode_extend(receipts, 2 * HOUR_MS)):
-            outcomes = self.ok("shop", encode([foreign, self.lease(b"shop.q"), foreign]))
+            command = encode([foreign, self.lease(b"shop.q"), foreign])
+            outcomes = self.ok("shop", command)
+            own = Outcome.DEAD_LETTERED if command[4] == Operation.REJECT else Outcome.DONE
             self.assertEqual(queueresults.decode_outcomes_result(outcomes),
-                             [Outcome.STALE, Outcome.DONE, Outcome.STALE])
+                             [Outcome.STALE, own, Outcome.STALE])
             self.assertEqual(self.status("shop", commands.encode_execute([encode([foreign])])),
                              Status.ABORTED)
         self.assertIs(self.machine.executor.leases.by_delivery.get(foreign[1]), lease)

@@ -27,7 +27,8 @@ ALLOWED_KINDS = {
     "admin": _UNPREFIXED | {Kind.REQUEST, Kind.CHANGE, Kind.TAKE_SNAPSHOT, Kind.READ_SNAPSHOT}}
 FOR_ROOT = {Operation.TOKEN_PUT, Operation.CANCEL, Operation.TIME}
 FOR_ADMINS = {Operation.TOKEN_DELETE, Operation.TOKENS}
-NAMELESS = {Operation.ACK, Operation.NACK, Operation.EXTEND, Operation.CLOSE, Operation.QUEUES}
+NAMELESS = {Operation.ACK, Operation.NACK, Operation.RELEASE, Operation.REJECT, Operation.EXTEND,
+            Operation.CLOSE, Operation.QUEUES}
 
 
 def is_allowed(client, operation, name):

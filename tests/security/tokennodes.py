@@ -33,6 +33,7 @@ def samples(name, receipt, second=None):
         queuecommands.encode_enqueue_with(name, [b"three"], 1, dedup_ids=[b"id"]),
         queuecommands.encode_lease(name, HOUR_MS), queuecommands.encode_ack([receipt]),
         queuecommands.encode_nack([receipt], 0, b"reason"),
+        queuecommands.encode_release([receipt]), queuecommands.encode_reject([receipt], b"reason"),
         queuecommands.encode_extend([receipt], HOUR_MS),
         queuecommands.encode_configure(name, {Setting.DELIVERY_LIMIT: 1,
                                               Setting.DEAD_LETTER: second}),

@@ -106,6 +106,13 @@ QUEUE_LAYOUTS = {
         queuecommands.decode_nack, lambda delay_ms, reason, receipts:
         queuecommands.encode_nack(receipts, delay_ms, reason), "delay_ms reason receipts",
         ("count",), **RECEIPTS),
+    ("RELEASE",): of_command(
+        queuecommands.decode_release, lambda delay_ms, receipts:
+        queuecommands.encode_release(receipts, delay_ms), "delay_ms receipts", ("count",),
+        **RECEIPTS),
+    ("REJECT",): of_command(
+        queuecommands.decode_reject, lambda reason, receipts:
+        queuecommands.encode_reject(receipts, reason), "reason receipts", ("count",), **RECEIPTS),
     ("EXTEND",): of_command(
         queuecommands.decode_extend, lambda lease_ms, receipts:
         queuecommands.encode_extend(receipts, lease_ms), "lease_ms receipts", ("count",),

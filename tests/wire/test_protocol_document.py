@@ -282,6 +282,8 @@ class TablesTest(unittest.TestCase):
             Operation.LEASE: queuecommands.encode_lease(b"q", 1_000),
             Operation.ACK: queuecommands.encode_ack([(1, 1)]),
             Operation.NACK: queuecommands.encode_nack([(1, 1)]),
+            Operation.RELEASE: queuecommands.encode_release([(1, 1)]),
+            Operation.REJECT: queuecommands.encode_reject([(1, 1)]),
             Operation.EXTEND: queuecommands.encode_extend([(1, 1)], 1_000),
             Operation.CONFIGURE: queuecommands.encode_configure(b"q", {2: 1}),
             Operation.DELETE_QUEUE: queuecommands.encode_delete_queue(b"q"),
