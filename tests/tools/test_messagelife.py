@@ -131,6 +131,27 @@ class ChosenTest(LifeCase):
                   "purged entry 10.0 time 5000 ms")
         self.assertEqual((self.lives[2].other, self.lives[2].events), (4, []))
 
+    def test_released_and_rejected(self):
+        self.follow(1)
+        lease = queuecommands.encode_lease(b"q", 100)
+        self.do(commands.encode_enqueue(b"q", [b"m"]))
+        self.do(lease, queuecommands.encode_release([(1, 1)]))
+        self.do(lease, queuecommands.encode_release([(1, 2)], 30))
+        self.do(lease, queuecommands.encode_reject([(1, 3)], b"bad"), at=40)
+        self.do(queuecommands.encode_lease(b"q.dead", 100), queuecommands.encode_reject([(1, 4)]))
+        self.told(1, "came entry 1.0 time 0 ms",
+                  "leased entry 2.0 time 0 ms delivery 1 until 100 ms",
+                  "released entry 2.1 time 0 ms delivery 1",
+                  "leased entry 3.0 time 0 ms delivery 2 until 100 ms",
+                  "released entry 3.1 time 0 ms delivery 2, delayed until 30 ms",
+                  "ready entry 4 time 40 ms its delay is over",
+                  "leased entry 4.0 time 40 ms delivery 3 until 140 ms",
+                  'rejected entry 4.1 time 40 ms delivery 3 "bad"',
+                  "dead entry 4.1 time 40 ms queue q.dead from q, it was rejected",
+                  "leased entry 5.0 time 40 ms queue q.dead delivery 4 until 140 ms",
+                  "rejected entry 5.1 time 40 ms queue q.dead delivery 4, delayed until 1040 ms",
+                  "waits after entry 5 time 40 ms queue q.dead delayed until 1040 ms")
+
     def test_much_in_one_entry(self):
         self.follow(1)
         self.do(commands.encode_enqueue(b"q", [b"m"]),
@@ -231,6 +252,7 @@ class RandomTest(LifeCase):
     # what an event makes of where the message is
     STEPS = {"leased": (("ready",), "leased"), "extended": (("leased",), "leased"),
              "acked": (("leased",), None), "nacked": (("leased",), "ready"),
+             "released": (("leased",), "ready"), "rejected": (("leased",), "ready"),
              "expired": (("leased",), "ready"), "ready": (("delayed",), "ready"),
              "dead": (("ready", "delayed"), "ready"), "redriven": (("ready",), "ready"),
              "taken": (("ready",), None), "purged": (("ready", "delayed", "leased"), None),
@@ -254,13 +276,13 @@ class RandomTest(LifeCase):
                 self.assertIn(where, self.STEPS[event][0], f"{event}:\n{text}")
                 where = self.STEPS[event][1]
                 queue = re.search(r" ms (?:queue (\S+)|another queue)", line)[1]
-            if event == "nacked" and "delayed until" in line:
+            if event in ("nacked", "released", "rejected") and "delayed until" in line:
                 where = "delayed"
             events.append(event)
         self.assertEqual(where, None if spot is None else spot.where, text)
         if spot is not None and queue is not None:
             self.assertEqual(queue.encode()[:50], spot.queue[:50], text)
-        for event in ("leased", "acked", "nacked", "taken"):
+        for event in ("leased", "acked", "nacked", "released", "rejected", "taken"):
             self.assertEqual(events.count(event), self.facts[message_id].count(event),
                              f"{event}:\n{text}")
         return events

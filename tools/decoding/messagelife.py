@@ -25,13 +25,14 @@ from raftnet.wire.queueresults import Event, Reason
 from tools.decoding.messagespot import (IS_DELAYED, IS_LEASED, IS_READY, Spot, delivery, find,
                                         is_at, position)
 from tools.decoding.messagetouches import (ACKED, CAME, EXTENDED, LEASED, NACKED, PURGED, REDRIVEN,
-                                           TAKEN, Touch, touches)
+                                           REJECTED, RELEASED, TAKEN, Touch, touches)
 from tools.decoding.readonlydisk import Progress, open_data
 from tools.decoding.statetext import applying, certainty_lines
 
 WAITS, GONE, EXPIRED, DEAD, READY = "waits", "gone", "expired", "dead", "ready"
 INDENT = "    "
 _MOVES = {Reason.TTL_EXPIRED: "its time to live ended", Reason.OVERFLOW: "its queue was full"}
+_RECORDED_AS = {NACKED: Reason.NACKED, REJECTED: Reason.REJECTED}       # in the message's history
 
 
 def message_lines(path: str, message_id: int, index: int | None) -> Iterator[str]:
@@ -219,21 +220,22 @@ class _Story:
             self._at = at._replace(until_ms=later(self._time_ms, touch.span_ms))
             self._say(EXTENDED, at.queue, f"{delivery(at)} until {self._at.until_ms} ms "
                       f"{touch.who}", touch.place)
-        elif touch.event == NACKED:
-            if self._told and self._told[0].reason == Reason.NACKED:
+        elif touch.event in (NACKED, RELEASED, REJECTED):
+            if self._told and self._told[0].reason == _RECORDED_AS.get(touch.event):
                 self._told.pop(0)
             text = f" {describe_bytes(touch.text)}" if touch.text else ""
             rest = f"{delivery(at)}{text}"
             self._at = at._replace(where=IS_READY, until_ms=0, delivery=0, consumer=b"")
             if touch.dead:
-                self._say(NACKED, at.queue, f"{rest} {touch.who}", touch.place)
-                self._move(DEAD, "deliveries are at their limit", touch)
+                self._say(touch.event, at.queue, f"{rest} {touch.who}", touch.place)
+                self._move(DEAD, "it was rejected" if touch.event == REJECTED
+                           else "deliveries are at their limit", touch)
                 return
             if touch.span_ms != 0:
                 self._at = self._delayed_by(touch.span_ms)
                 rest += ("" if not self._at.until_ms else
                          f", delayed until {self._at.until_ms} ms")
-            self._say(NACKED, at.queue, f"{rest} {touch.who}", touch.place)
+            self._say(touch.event, at.queue, f"{rest} {touch.who}", touch.place)
 
     def _delayed_by(self, span_ms: int | None) -> Spot:
         """Delayed by so much, or (None) by a back-off that only the state tells."""

@@ -21,6 +21,7 @@ from raftnet.wire.requests import NO_SESSION, REQUEST_HEAD_BYTES
 
 CAME, TAKEN, LEASED, ACKED, NACKED, EXTENDED = (
     "came", "taken", "leased", "acked", "nacked", "extended")
+RELEASED, REJECTED = "released", "rejected"
 # Commands that may have had to do with it: the result does not tell which messages these were.
 PURGED, REDRIVEN = "purged", "redriven"
 
@@ -33,11 +34,11 @@ class Touch(NamedTuple):
     message: bytes = b""        # its bytes, of CAME, TAKEN and LEASED
     place: str = ""             # `index.offset` in the log; the index alone where a wait ended
     who: str = ""               # the request
-    delivery: int = 0           # of LEASED, ACKED, NACKED and EXTENDED
+    delivery: int = 0           # of LEASED, and of the commands on receipts
     deliveries: int = 0         # of LEASED
     span_ms: int | None = 0     # lease, delay of a message that came or of a nack (None: back-off)
-    text: bytes = b""           # consumer of LEASED, reason of NACKED
-    dead: bool = False          # NACKED at the delivery limit
+    text: bytes = b""           # consumer of LEASED, reason of NACKED and REJECTED
+    dead: bool = False          # NACKED or REJECTED into the dead-letter queue
     priority: int = 0           # of CAME
     ttl_ms: int = 0             # of CAME
     leased: bool = False        # PURGED, those under a lease too
@@ -182,6 +183,17 @@ def _of_nack(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
                             message_id)
 
 
+def _of_release(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
+    delay_ms, receipts = queuecommands.decode_release(piece)
+    yield from _of_receipts(Touch(RELEASED, span_ms=delay_ms), receipts, payload, message_id)
+
+
+def _of_reject(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
+    reason, receipts = queuecommands.decode_reject(piece)
+    yield from _of_receipts(Touch(REJECTED, span_ms=None, text=reason), receipts, payload,
+                            message_id)
+
+
 def _of_extend(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
     lease_ms, receipts = queuecommands.decode_extend(piece)
     yield from _of_receipts(Touch(EXTENDED, span_ms=lease_ms), receipts, payload, message_id)
@@ -224,7 +236,7 @@ def _of_transact(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touc
 _TOUCHES = {
     Operation.ENQUEUE: _of_enqueue, Operation.ENQUEUE_WITH: _of_enqueue_with,
     Operation.DEQUEUE: _of_dequeue, Operation.LEASE: _of_lease, Operation.LEASE_WITH: _of_lease,
-    Operation.ACK: _of_ack,
+    Operation.ACK: _of_ack, Operation.RELEASE: _of_release, Operation.REJECT: _of_reject,
     Operation.NACK: _of_nack, Operation.EXTEND: _of_extend, Operation.PURGE: _of_purge,
     Operation.PURGE_WITH: _of_purge_with, Operation.REDRIVE_WITH: _of_redrive_with,
     Operation.REDRIVE: _of_redrive, Operation.EXECUTE: _of_execute,
