@@ -46,6 +46,7 @@ class Variant:
     # of RaftConfig, SnapshotConfig and, with workers, MachineConfig
     limits: dict[str, int] = field(default_factory=dict)
     workers: int = 0                        # without them the replicated state stays at version 1
+    with_endings: bool = False              # the workers also send RELEASE and REJECT
 
     @contextmanager
     def applied(self) -> Iterator[None]:
@@ -66,7 +67,7 @@ class Variant:
                 network, every_ms, kinds = self.profile
                 profile = Profile(NetworkProfile(**network), every_ms, kinds)
             cluster = SimulatedCluster(seed, self.nodes, profile=profile, workers=self.workers,
-                                       with_tokens=False)
+                                       with_tokens=False, with_endings=self.with_endings)
             try:
                 cluster.run(run_ms)
             except AssertionError as error:

@@ -7,11 +7,12 @@ with workers.
 from unittest.mock import patch
 
 from raftnet.machine import deliveries, keptleases, kvoperations, transactions
-from raftnet.machine.executor import Executor
+from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.enqueues import Enqueues
+from raftnet.machine.eventcounts import RELEASED
+from raftnet.machine.executor import Executor
 from raftnet.machine.kv import KeyValue
 from raftnet.machine.leases import Leases
-from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.message import Message
 from raftnet.machine.moves import Moves
 from raftnet.machine.queue import Queue
@@ -93,6 +94,14 @@ def _same_pause(real):
             delay_ms = settings.backoff_ms if settings is not None else 1_000
         return real(life, lease, ended_ms, reason, text, delay_ms)
     return give_back
+
+
+def _release_counted(real):
+    def _come_back(life, lease, queue, rules, ended_ms, reason, *rest):
+        if reason == RELEASED:
+            lease.message = _changed(lease.message, deliveries=lease.message.deliveries + 1)
+        return real(life, lease, queue, rules, ended_ms, reason, *rest)
+    return _come_back
 
 
 def _plainly(real):
@@ -231,9 +240,10 @@ def _goes_on(watches, machine):
         machine.executor.queue_watch = set(watches._topics[WatchWhat.QUEUE])
 
 
-def _work(name: str, broken: str, patches, profile=_CALM, limits=None) -> Variant:
+def _work(name: str, broken: str, patches, profile=_CALM, limits=None,
+          with_endings: bool = False) -> Variant:
     return Variant(name, broken, patches, run_ms=_RUN_MS, profile=profile, limits=limits or {},
-                   workers=3)
+                   workers=3, with_endings=with_endings)
 
 
 VARIANTS = [
@@ -256,6 +266,10 @@ VARIANTS = [
           lambda: [wrapped(Deliveries, "give_back", _no_dead_letters)]),
     _work("back-off that does not grow", "a message comes back after the same time each time",
           lambda: [wrapped(Deliveries, "give_back", _same_pause)]),
+    _work("release counts the attempt", "a released message keeps its higher delivery count",
+          lambda: [wrapped(Deliveries, "_come_back", _release_counted)], with_endings=True),
+    _work("rejected message retried", "a rejected message comes back after the backoff",
+          lambda: [patch.object(deliveries, "_REJECTED", None)], with_endings=True),
     _work("waiting lease served plainly", "who waits for a lease gets the message for good",
           lambda: [wrapped(Executor, "_serve", _plainly)]),
     _work("waiters served newest first", "who came last is served first",

@@ -76,10 +76,12 @@ class SimulatedCluster:
     def __init__(self, seed: int, count: int = 3, clients: int = 3, profile: Profile | None = None,
                  network: NetworkProfile | None = None,
                  echo: Callable[[str], None] | None = None, workers: int | None = None,
-                 with_tokens: bool = True):
+                 with_tokens: bool = True, with_endings: bool | None = None):
         self.seed = seed
         # Workers also change the table of tokens. With the other seeds, recorded runs stay equal.
         self.has_tokens = with_tokens and seed % 4 == 3
+        # Workers also send RELEASE and REJECT. None: in the runs that have tokens.
+        self.has_endings = self.has_tokens if with_endings is None else with_endings
         self.scheduler = Scheduler(seed)
         self.chosen = random.Random(f"snapshots {seed}")    # other draws stay as they are
         self.config = draw_config(seed)

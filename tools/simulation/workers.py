@@ -44,6 +44,7 @@ _WORK = (("enqueue", 10), ("enqueue_with", 16), ("dequeue", 3), ("lease", 22), (
          ("READ", 14))
 _WORDS = tuple(word for word, share in _WORK for _ in range(share))
 _TOKEN_PERCENT = 12         # in a cluster with tokens
+_ENDING_PERCENT = 60        # of the nacks are a RELEASE or REJECT, in a cluster that has these
 _SINGLE_WORDS = tuple(word for word in _WORDS if word.islower())
 
 
@@ -52,6 +53,7 @@ class SimulatedWorker(Caller):
 
     def __init__(self, cluster, number: int):
         self._has_tokens = cluster.has_tokens
+        self._has_endings = cluster.has_endings
         self.sent = 0                       # messages made
         self.done = 0                       # operations that were answered
         # Receipts that it got, also those that it has used: (id, delivery).
@@ -177,6 +179,10 @@ class SimulatedWorker(Caller):
     def _nack(self) -> bytes:
         chance = self.scheduler.chance
         delay_ms = 0 if chance(60) else None if chance(50) else self.scheduler.randint(1, 2_000)
+        if self._has_endings and chance(_ENDING_PERCENT):
+            if chance(60):
+                return queuecommands.encode_release(self._held(), delay_ms or 0)
+            return queuecommands.encode_reject(self._held(), b"bad" if chance(50) else b"")
         return queuecommands.encode_nack(self._held(), delay_ms, b"why" if chance(50) else b"")
 
     def _extend(self) -> bytes:
