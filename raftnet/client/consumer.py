@@ -71,12 +71,12 @@ class _LeaseKeeper:
         """Give back what the loop still holds, and end once the program has settled the rest."""
         if self._forks != forks.count:
             return
-        command = self._held.leave()
+        operation = self._held.leave()
         self._has_left, self._held.on_change = True, self._end_if_done
         self._end_if_done()
-        if command is not None:
+        if operation is not None:
             with contextlib.suppress(RaftnetError):
-                self._client._perform_within(command, END_S)
+                self._client._perform_within(operation, END_S)
 
     def _end_if_done(self) -> None:
         if not self._held:

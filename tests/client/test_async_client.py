@@ -156,7 +156,7 @@ class CancelledTest(AsyncCase):
         await self.until(lambda: len(self.left()) == 2)
         self.assertEqual(self.left(), ["a", "b"])
         (again,) = await self.queue.lease(60)
-        self.assertEqual((again.text, again.deliveries), ("a", 2))
+        self.assertEqual((again.text, again.deliveries), ("a", 1))
 
     async def test_the_answer_came_in_the_same_moment(self) -> None:
         self.enterContext(mock.patch.object(cancelled, "PARK_S", LIMIT_S))

@@ -167,6 +167,30 @@ class SettlingTest(test_consuming.ConsumerCase):
                     message.reject()
         self.assertEqual(self.left(), "4")
 
+    def leave_a_loop(self):
+        """Leave a loop at the message 1, while it has prefetched 2."""
+        self.queue.configure(delivery_limit=1)
+        for message in self.queue.consume():
+            if message.text == "1":
+                break
+
+    def test_leaving_a_loop_counts_only_the_current_message(self):
+        self.leave_a_loop()
+        self.assertEqual((self.left(), self.reasons(), self.dead()), ("234", [], [("1", "")]))
+
+    def test_leaving_a_loop_on_an_older_cluster_counts_all(self):
+        self.cluster.machine.state_version = 3
+        self.leave_a_loop()
+        self.assertEqual((self.left(), self.dead()), ("34", [("1", ""), ("2", "")]))
+
+    def test_stopping_a_loop_makes_no_dead_letters(self):
+        self.queue.configure(delivery_limit=1)
+        consumer = self.queue.consume()
+        for message in consumer:
+            if message.text == "1":
+                consumer.stop()
+        self.assertEqual((self.left(), self.dead()), ("234", []))
+
     def test_a_message_knows_its_queue(self):
         ((step,),) = self.client.execute([{"lease": "jobs", "seconds": 60}])
         messages = [step, *self.queue.lease(60), self.queue.dequeue(lease_s=60),

@@ -66,10 +66,10 @@ class DefaultTest(HandingOverCase):
             if message.text == "1":
                 message.__enter__()
                 break
-        self.assertEqual((self.leased(), self.dead()), (1, "2"), "2 was prefetched, and given back")
+        self.assertEqual((self.leased(), self.dead()), (1, ""), "2 was prefetched, and released")
         self.now.let_pass_with(Operation.EXTEND, 8)
         message.__exit__(None, None, None)
-        self.assertEqual((message.lost, self.left(), self.dead()), (False, "34", "2"))
+        self.assertEqual((message.lost, self.left(), self.dead()), (False, "234", ""))
 
     def test_a_message_that_the_loop_has_acknowledged_warns(self):
         entered, failed, nacked, acked, listed = self.queue.consume(wait_s=0)
@@ -148,8 +148,9 @@ class WithoutAutoAckTest(HandingOverCase):
             if message.text == "1":
                 break
             message.ack()
-        self.assertEqual((self.leased(), self.dead()), (1, "2"))
+        self.assertEqual((self.leased(), self.dead()), (1, ""))
         self.assertEqual(message.ack().name, "DONE")
+        self.assertEqual(self.left(), "234")
 
     def assert_extended_no_more(self):
         """Step the cluster's time by less than a lease, so that any extension would keep it."""

@@ -19,7 +19,7 @@ from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.slots import CallSlot
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls import returns
-from raftnet.client.calls.steps import OPERATION_AT, Command, result_of
+from raftnet.client.calls.steps import OPERATION_AT, Command, Steps, follow, result_of
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import RESEND_S
@@ -188,8 +188,7 @@ class CancelledCalls:
         assert request is not None
         self.link.give_back(slot)
         try:
-            for command in returns.give_back(request, payload):
-                await self.run_internal(command)
+            await follow(returns.give_back(request, payload), self.run_internal)
         except (RaftnetError, asyncio.CancelledError) as error:
             if request.command[OPERATION_AT] == Operation.DEQUEUE:      # a lease expires anyway
                 self._report([request], "removed messages that could not all be returned to the "
@@ -216,13 +215,14 @@ class CancelledCalls:
         link.give_back(slot)
         return found
 
-    def run_in_background(self, command: Command) -> asyncio.Task[None]:
-        """Run a command in its own task for at most END_S, even if the caller is cancelled."""
-        return self._start(self._run_quietly(command))
+    def run_in_background(self, operation: Command | Steps) -> asyncio.Task[None]:
+        """Run commands in their own task, each for at most END_S, even if the caller is
+        cancelled."""
+        return self._start(self._run_quietly(operation))
 
-    async def _run_quietly(self, command: Command) -> None:
+    async def _run_quietly(self, operation: Command | Steps) -> None:
         with contextlib.suppress(RaftnetError):
-            await self.run_internal(command, END_S)
+            await follow(operation, lambda command: self.run_internal(command, END_S))
 
     # --- reporting lost messages
 

@@ -15,7 +15,7 @@ from typing import Any, Self, cast
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.calls import leases
 from raftnet.client.calls.consuming import FULL_WAIT_S, ConsumeLoop
-from raftnet.client.calls.steps import Command, Items
+from raftnet.client.calls.steps import Command, Items, Steps
 from raftnet.client.core import forks
 from raftnet.client.core.logs import warn
 from raftnet.client.values.receipts import AsyncLeasedMessage
@@ -209,15 +209,16 @@ class _LeaseKeeper:
 
     def leave(self) -> None:
         """Return the loop's messages, and stop once the program has settled those it was handed."""
-        command = self._held.leave()
+        operation = self._held.leave()
         self._has_left = True
         self._notice_change()
-        if command is not None:
-            self.finish(command)
+        if operation is not None:
+            self.finish(operation)
 
-    def finish(self, command: Command) -> None:
-        """Send a command in the background; the next call of this task waits for it."""
-        task, unsettled = self.cancelled.run_in_background(command), self._client._caller.unsettled
+    def finish(self, operation: Command | Steps) -> None:
+        """Run an operation in the background; the next call of this task waits for it."""
+        task = self.cancelled.run_in_background(operation)
+        unsettled = self._client._caller.unsettled
 
         async def settle() -> None:
             await asyncio.wait([task])

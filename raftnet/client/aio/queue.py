@@ -23,7 +23,7 @@ class AsyncQueue:
 
     to put in           enqueue, enqueue_batch, enqueue_many, enqueue_stream
     to take for good    dequeue, dequeue_many, dequeue_pieces
-    to take for a time  lease, lease_pieces; then ack, nack and extend of the message
+    to take for a time  lease, lease_pieces; then ack, nack, reject and extend of the message
     a loop of your own  consume
     to look             peek, size, describe, leases, inspect
     as a whole          configure, purge, redrive, delete

@@ -23,6 +23,7 @@ from raftnet.client.calls.steps import (
     ItemSteps,
     Operation,
     Question,
+    follow,
     result_of,
 )
 from raftnet.client.core import forks
@@ -121,20 +122,7 @@ class AsyncRunner(ClientBase):
             return self._send(operation)        # type: ignore[arg-type]
         if kind is Question:
             return self._ask(operation)         # type: ignore[arg-type]
-        return self._follow(operation)
-
-    async def _follow(self, operation: Any) -> Any:
-        try:
-            request = next(operation)
-            while True:
-                try:
-                    found = await (self._send if type(request) is Command else self._ask)(request)
-                except RaftnetError as error:
-                    request = operation.throw(error)
-                else:
-                    request = operation.send(found)
-        except StopIteration as end:
-            return end.value
+        return follow(operation, self._perform)
 
     async def _iterate(self, operation: ItemSteps) -> AsyncIterator[Any]:
         """Yield the operation's items as they arrive."""

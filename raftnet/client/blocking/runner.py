@@ -58,18 +58,19 @@ class Runner(ClientBase):
         pool, self._pool = self._pool, Pool(self._template, self._request_ids)
         pool.close(clock() + limit_s)
 
-    def _perform(self, operation: Any) -> Any:
-        """Send all requests of an operation and return its result."""
+    def _perform(self, operation: Any, send: Callable[[Command], Any] | None = None) -> Any:
+        """Send all requests of an operation and return its result. `send` replaces `_send`."""
         kind = type(operation)
+        send = send or self._send
         if kind is Command:
-            return self._send(operation)
+            return send(operation)
         if kind is Question:
             return self._ask(operation)
         try:
             request = next(operation)
             while True:
                 try:
-                    found = (self._send if type(request) is Command else self._ask)(request)
+                    found = (send if type(request) is Command else self._ask)(request)
                 except RaftnetError as error:
                     request = operation.throw(error)
                 else:
@@ -77,9 +78,10 @@ class Runner(ClientBase):
         except StopIteration as end:
             return end.value
 
-    def _perform_within(self, command: Command, limit_s: float) -> Any:
-        """Send a command with a time limit of `limit_s`, if that is shorter than the client's."""
-        return self._send(command._replace(wait_s=min(0.0, limit_s - self._timeout_s)))
+    def _perform_within(self, operation: Any, limit_s: float) -> Any:
+        """Run an operation with `limit_s` for each command, if the client's limit is longer."""
+        wait_s = min(0.0, limit_s - self._timeout_s)
+        return self._perform(operation, lambda sent: self._send(sent._replace(wait_s=wait_s)))
 
     def _iterate(self, operation: Any, stop: Stop | None = None) -> Iterator[Any]:
         """Yield the operation's items as they arrive. `stop` ends its waits."""

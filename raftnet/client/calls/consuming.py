@@ -69,7 +69,7 @@ class ConsumeLoop:
         """Yield Items of one message each. An Item of None asks the caller to wait for a change in
         `held`, for FULL_WAIT_S at most."""
         # The batch size doubles after each success. It starts at 1 so that a message that crashes
-        # every consumer affects no others: a message that is given back counts as delivered.
+        # every consumer affects no others: each lease that expires counts as an attempt.
         count = 1
         while True:
             room = self._prefetch if self._auto_ack else (yield from self._wait_for_room())
@@ -86,6 +86,7 @@ class ConsumeLoop:
             count = min(2 * count, self._prefetch)
 
     def _turn(self, message: LeasedMessage) -> ItemSteps:
+        message._yielded = True
         if not self._auto_ack:
             message._handed_over = True
             self._caller.client_state.handed_over[message.id, message.delivery] = message

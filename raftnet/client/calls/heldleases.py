@@ -9,7 +9,7 @@ import weakref
 from collections.abc import Callable
 
 from raftnet.client.calls import leases
-from raftnet.client.calls.steps import Command
+from raftnet.client.calls.steps import Command, Steps
 from raftnet.client.core.authentication import is_unauthenticated
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.config import MachineConfig
@@ -53,16 +53,16 @@ class HeldLeases:
             del self._held[key]
         self.on_change()
 
-    def leave(self) -> Command[list[Outcome]] | None:
-        """End the loop. Return the command that gives back all messages but those that the program
-        has to settle, or None if there are none."""
+    def leave(self) -> Steps[None] | None:
+        """End the loop. Return the operation that gives back all messages but those that the
+        program has to settle, or None if there are none."""
         found = [message for message in self.messages()
                  if not message._in_block and not message._handed_over]
         for message in found:
             message._auto_acked = False
             self.drop(message)
         self._of_loop.clear()
-        return leases.nack(found, 0.0, "") if found else None
+        return _give_back(found) if found else None
 
     def extensions(self) -> list[Command[None]]:
         """Return the commands that extend all leases. Call it several times within a lease."""
@@ -108,3 +108,11 @@ class HeldLeases:
             self._say(f"the lease of message {message.id} expired before the job finished, so the "
                       "message may be redelivered; this process or the network may have stalled "
                       f"for more than {self._lease_s:g} s")
+
+
+def _give_back(messages: list[LeasedMessage]) -> Steps[None]:
+    """Count an attempt only for a message that the program saw: it may have ended the loop."""
+    if seen := [message for message in messages if message._yielded]:
+        yield leases.nack(seen, 0.0, "")
+    if unseen := [message for message in messages if not message._yielded]:
+        yield from leases.release(unseen)

@@ -1,14 +1,12 @@
 """Messages that a cancelled dequeue or lease took: which call may adopt them, and how they are
 returned to their queue.
 
-A leased message keeps its position. A dequeued one is enqueued as a new message with the highest
-priority, so that it is delivered next again.
+A leased message keeps its position, and uses no attempt. A dequeued one is enqueued as a new
+message with the highest priority, so that it is delivered next again.
 """
 
-from collections.abc import Iterator
-
 from raftnet.client.calls import enqueues, leases
-from raftnet.client.calls.steps import OPERATION_AT, Command
+from raftnet.client.calls.steps import OPERATION_AT, Command, Steps
 from raftnet.client.values.receipts import read_leased
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire import commands
@@ -46,11 +44,11 @@ def can_adopt(request: Command, taken: Command) -> bool:
     return queue == its_queue and its_count <= count
 
 
-def give_back(taken: Command, payload: bytes) -> Iterator[Command]:
-    """Yield the commands that return the messages of a result to their queue, in order."""
+def give_back(taken: Command, payload: bytes) -> Steps[None]:
+    """Return the messages of a result to their queue, in order."""
     if taken.command[OPERATION_AT] != Operation.DEQUEUE:
         found = read_leased(Status.OK, payload)
-        yield leases.nack([message.receipt for message in found], 0.0, _REASON)
+        yield from leases.release([message.receipt for message in found], 0.0, _REASON)
         return
     queue, _, _ = commands.decode_dequeue(taken.command[OPERATION_AT:])
     piece: list[str | bytes] = []

@@ -4,12 +4,12 @@ A generator yields one request at a time, is sent its result or thrown its error
 own result. A request's `read` function raises MalformedError if the reply does not fit.
 """
 
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Awaitable, Callable, Generator, Iterable
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from raftnet.client.calls.state import CallerState
 from raftnet.client.values.statuses import check_status, is_too_old
-from raftnet.errors import MalformedError, RefusedError
+from raftnet.errors import MalformedError, RaftnetError, RefusedError
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
@@ -87,6 +87,23 @@ def result_of(command: Command[Result], reply: Reply) -> Result:
     if status:
         check_status(status, payload, operation)
     return command.read(status, payload)
+
+
+async def follow(operation: Any, perform: Callable[[Any], Awaitable[Any]]) -> Any:
+    """Await `perform` for each request of an operation, and return the operation's result."""
+    if type(operation) is Command:
+        return await perform(operation)
+    try:
+        request = next(operation)
+        while True:
+            try:
+                found = await perform(request)
+            except RaftnetError as error:
+                request = operation.throw(error)
+            else:
+                request = operation.send(found)
+    except StopIteration as end:
+        return end.value
 
 
 def in_newest_form(caller: CallerState, command: bytes, ask: Callable[[bytes], Request],

@@ -31,8 +31,8 @@ class _Taken(Message):
     dict of without them."""
 
     __slots__ = ("client", "lease_s", "settled", "lost", "queue", "_in_block", "_settled_by",
-                 "_auto_acked", "_handed_over", "_in_pool", "_ending", "_outcome", "_on_settled",
-                 "__weakref__")
+                 "_auto_acked", "_yielded", "_handed_over", "_in_pool", "_ending", "_outcome",
+                 "_on_settled", "__weakref__")
 
     def note_end(self, lost: bool = False) -> None:
         """It is settled; `lost`: others have settled it."""
@@ -58,6 +58,7 @@ class _Leased(_Taken):
         self._in_block = False          # its `with` block is open
         self._settled_by = ""           # an Ending's verb, once the program has called that method
         self._auto_acked = False        # its consume() loop has acknowledged it, or is doing so
+        self._yielded = False           # its consume() loop has passed it to the program
         self._handed_over = False       # a loop with auto_ack=False has yielded it
         self._in_pool = False           # a worker pool's function was called with it
         self._ending: Ending | None = None      # the request that settled it

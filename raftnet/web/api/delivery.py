@@ -1,8 +1,8 @@
 """Delivers messages to HTTP clients that take them.
 
 Messages stay leased until the response has arrived. Then they are acknowledged; if it does not
-arrive they are returned to the queue, so a client that disconnects loses nothing. The lease is
-extended while a slow client reads.
+arrive they are released, so a client that disconnects loses no message and uses no attempt. The
+lease is extended while a slow client reads.
 
 An acknowledgement costs the nodes as much as the lease did, and hardly more for a hundred messages,
 so acknowledgements are batched briefly, and no client waits for one. Any later request other than a
@@ -11,8 +11,8 @@ commands of one connection in order. A read of a queue is not a command, so it w
 batch to complete (`settled`). It also waits for responses that were just sent: the client may have
 read one and be asking on another connection while its TCP still delays the ACK.
 
-If no node answers, acks and nacks are retried until one does. If that takes longer than the lease,
-a message that was taken may be delivered again, and a warning is logged.
+If no node answers, acks and releases are retried until one does. If that takes longer than the
+lease, a message that was taken may be delivered again, and a warning is logged.
 """
 
 import asyncio
@@ -109,7 +109,7 @@ class Acks:
         """Return messages to their queue. This continues if the caller is cancelled, and a web
         process that stops waits for it."""
         await asyncio.shield(self._start(_settle(
-            lambda: self.client.nack(messages, 0.0, _GONE),
+            lambda: self.client.release(messages, 0.0, _GONE),
             "cannot return messages to their queue before their leases expire", may_be_stale=True)))
 
     async def send(self) -> None:
