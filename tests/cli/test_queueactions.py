@@ -48,6 +48,26 @@ class ActionsTest(unittest.TestCase):
         self.assertEqual((status, json.loads(out)), (1, [
             {"receipt": "1:3", "outcome": "done"}, {"receipt": "2:2", "outcome": "stale"}]))
 
+    def test_reject(self):
+        self.run_words("enqueue", "a", "b", "c")
+        self.run_words("dequeue", "--lease", "60", "-n", "3")
+        self.assertEqual(self.run_words("reject", "1:1", "--reason", "no address"),
+                         (0, "1:1 dead-lettered\n", ""))
+        status, out, _ = self.run_words("--json", "reject", "1:1", "2:2")
+        self.assertEqual((status, [each["outcome"] for each in json.loads(out)]),
+                         (1, ["stale", "dead_lettered"]))
+        self.assertEqual(self.run_words("execute", '[{"reject": "3:3", "reason": "step"}]'),
+                         (0, '{"outcomes": ["dead_lettered"]}\n', ""))
+        self.assertRegex(self.run_words("inspect", "-q", "default.dead")[1],
+                         r"(?s)rejected .*: no address\n.*rejected .*: step\n")
+
+    def test_reject_without_a_dead_letter_queue(self):
+        self.run_words("enqueue", "-q", "jobs.dead", "a")
+        self.run_words("dequeue", "-q", "jobs.dead", "--lease", "60")
+        status, out, err = self.run_words("reject", "1:1")
+        self.assertEqual((status, out), (0, "1:1 returned\n"))
+        self.assertRegex(err, r"\A.* will be retried .* no dead-letter queue; set one with .*\n\Z")
+
     def test_an_expired_lease_is_stale_and_the_message_comes_back(self):
         self.run_words("enqueue", "x")
         self.assertEqual(self.run_words("dequeue", "--lease", "0.05")[1], "1:1\tx\n")
@@ -177,8 +197,8 @@ class ActionsTest(unittest.TestCase):
 
     def test_every_command_explains_itself(self):
         out = parsers.build_parser().format_help()
-        for name in ("ack", "nack", "extend", "describe", "leases", "inspect", "configure", "purge",
-                     "delete", "redrive", "execute", "kv", "watch"):
+        for name in ("ack", "nack", "reject", "extend", "describe", "leases", "inspect",
+                     "configure", "purge", "delete", "redrive", "execute", "kv", "watch"):
             with self.subTest(name):
                 self.assertRegex(out, rf"(\n|  )  {name} +\w")
                 self.assertEqual(self.run_words(name, "--help")[0], 0)

@@ -72,6 +72,12 @@ class ResumptionTest(unittest.TestCase):
                 self.assertIn(result, (None, out))
                 self.assertEqual(self.cluster.machine.executor.next_message_id, executed, before)
 
+    def test_reject_takes_its_token(self):
+        self.run_words("enqueue", "a")
+        self.run_words("dequeue", "--lease", "60")
+        self.assertEqual(self.run_words("reject", "1:1", "--resume", self.unknown("reject", "1:1")),
+                         (0, "1:1 dead-lettered\n", ""))
+
     def test_reading_commands_take_none(self):
         token = self.unknown("enqueue", "-q", "Y", "x")
         for words in (["size"], ["peek"], ["kv", "get", "k"], ["queues"], ["describe"],

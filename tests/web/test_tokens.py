@@ -142,6 +142,20 @@ class Routes(unittest.TestCase):
             WEB.root.kv_put("in.k", "seen")
             self.assertIn(b"seen", next(line for line in stream if line.startswith(b"data")))
 
+    def test_the_prefix_applies_to_reject(self):
+        token = WEB.token("rejecting", "write", "own.")
+        for name in ("own.q", "foreign.q"):
+            WEB.root.queue(name).enqueue("x")
+        own, foreign = (WEB.root.queue(name).lease(600)[0] for name in ("own.q", "foreign.q"))
+        self.assertEqual(WEB.ask(token, "POST", f"/reject/{foreign.receipt}").status, 410)
+        step = f'[{{"reject": "{foreign.receipt}"}}]'
+        self.assertEqual(WEB.ask(token, "POST", "/execute", step).status, 409)
+        self.assertEqual(foreign.ack().name, "DONE")
+        for _ in range(2):
+            answer = WEB.ask(token, "POST", f"/reject/{own.receipt}", idempotency_key="k")
+            self.assertEqual(answer.status, 204)
+        self.assertEqual(WEB.root.queue("own.q.dead").size().messages, 1)
+
     def test_two_tokens_with_one_key_never_see_each_others_reply(self):
         one, other = WEB.token("one"), WEB.token("other")
         take = ("POST", "/queues/keyed/take?wait=20")

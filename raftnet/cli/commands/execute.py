@@ -35,6 +35,7 @@ operations, with their optional fields:
   {"ack": RECEIPT}
   {"nack": RECEIPT}                  "delay": S or "backoff",
                                      "reason" (truncated to 255 bytes)
+  {"reject": RECEIPT}                "reason"
   {"extend": RECEIPT, "seconds": S}
   {"put": KEY, "value": TEXT}        "ttl"
   {"get": KEY}
@@ -44,8 +45,8 @@ operations, with their optional fields:
   {"purge": QUEUE}                   "limit" (maximum number of messages),
                                      "leased": true (also leased messages)
 
-The operations ack, nack and extend also accept a list of receipts. One
-transaction can purge and lease at most 10000 messages in total.
+The operations ack, nack, reject and extend also accept a list of receipts.
+One transaction can purge and lease at most 10000 messages in total.
 
 conditions:
   {"kv": KEY, "equals": TEXT}        the key has this value

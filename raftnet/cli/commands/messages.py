@@ -1,4 +1,4 @@
-"""The commands about messages: enqueue, dequeue, peek, ack, nack, extend."""
+"""The commands about messages: enqueue, dequeue, peek, ack, nack, reject, extend."""
 
 import argparse
 from collections.abc import Callable, Iterator
@@ -27,10 +27,12 @@ REQUEST_MESSAGES_MAX = 1_000
 REQUEST_MESSAGE_BYTES_MAX = 256 * 1024
 _RECEIPTS = argument("receipt", metavar="RECEIPT", nargs="+", type=kinds.receipt,
                      help="a receipt (ID:DELIVERY), as printed by dequeue --lease")
+_REASON = argument("--reason", metavar="TEXT", type=kinds.reason, default="",
+                   help="reason to record in each message's history, truncated to 255 bytes")
 
 
 @COMMANDS.add(
-    "enqueue", (Section.MESSAGES, 1, "add messages to a queue"),
+    "enqueue", (Section.MESSAGES, 0, "add messages to a queue"),
     "Add messages to the end of a queue. Prints the id of each message, one per line.", QUEUE,
     argument("message", metavar="MESSAGE", nargs="+", help="the text of a message, or a single - "
              "to read one message per line from stdin; every argument after -- is a message, even "
@@ -127,7 +129,7 @@ def _resumed_place(resume: tuple[bytes, int, int | None], commands: list[bytes])
 
 
 @COMMANDS.add(
-    "dequeue", (Section.MESSAGES, 2, "receive messages, with or without a lease"),
+    "dequeue", (Section.MESSAGES, 1, "receive messages, with or without a lease"),
     "Remove messages from the head of a queue and print them, one per line. With --lease, each "
     "line has a receipt, a tab and the message. Exits with status 3 if no message is ready.", QUEUE,
     argument("--wait", metavar="TIME", type=kinds.wait, default=0.0,
@@ -203,7 +205,7 @@ def tell_taken(client: Client, pieces: Iterator[list], arguments: argparse.Names
 
 
 @COMMANDS.add(
-    "peek", (Section.MESSAGES, 3, "show messages without removing them"),
+    "peek", (Section.MESSAGES, 2, "show messages without removing them"),
     "Print the first ready messages of a queue without removing them. Exits with status 3 if no "
     "message is ready.", QUEUE,
     argument("-n", dest="count", metavar="COUNT", type=kinds.message_count, default=1,
@@ -222,7 +224,7 @@ def peek(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 @COMMANDS.add(
-    "ack", (Section.MESSAGES, 4, "acknowledge leased messages"),
+    "ack", (Section.MESSAGES, 3, "acknowledge leased messages"),
     "Acknowledge leased messages, which removes them permanently. Prints the outcome for each "
     "receipt. Exits with status 1 if a receipt is stale, for example because its lease has "
     "expired.", _RECEIPTS, resume_option(),
@@ -234,7 +236,7 @@ def ack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 @COMMANDS.add(
-    "nack", (Section.MESSAGES, 5, "return leased messages to the queue for a retry"),
+    "nack", (Section.MESSAGES, 4, "return leased messages to the queue for a retry"),
     "Return leased messages to their queue, so that they are redelivered. By default, a message "
     "returns to its original position immediately. A message that has reached the queue's "
     "delivery-limit moves to the dead-letter queue instead. Exits with status 1 if a receipt is "
@@ -245,9 +247,7 @@ def ack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
            argument("--backoff", action="store_true", help="return the messages to the end of the "
                     "queue after the queue's backoff delay, which doubles with each delivery; "
                     "cannot be combined with --delay")),
-    argument("--reason", metavar="TEXT", type=kinds.reason, default="",
-             help="reason to record in each message's history, truncated to 255 bytes"),
-    _RECEIPTS, resume_option(),
+    _REASON, _RECEIPTS, resume_option(),
     examples=("nack 3:1", "nack --backoff --reason 'connection refused' 3:1"))
 def nack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """The messages are to be delivered again."""
@@ -255,6 +255,25 @@ def nack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     delay = None if arguments.backoff else arguments.delay
     outcomes = client.nack(arguments.receipt, delay, arguments.reason)
     return _tell(arguments, outcomes, "returned", output)
+
+
+@COMMANDS.add(
+    "reject", (Section.MESSAGES, 5, "move leased messages to the dead-letter queue"),
+    "Move leased messages to the dead-letter queue now, without further retries. If a message's "
+    "queue has no dead-letter queue, the message is retried after the backoff instead. Exits with "
+    "status 1 if a receipt is stale, for example because its lease has expired.",
+    _REASON, _RECEIPTS, resume_option(),
+    examples=("reject --reason 'no such customer' 3:1",))
+def reject(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Make the messages dead letters."""
+    check_receipt_count(len(arguments.receipt))
+    outcomes = client.reject(arguments.receipt, arguments.reason)
+    status = _tell(arguments, outcomes, "returned", output)
+    if Outcome.DONE in outcomes:
+        output.say(f"{outcomes.count(Outcome.DONE)} of {len(outcomes)} messages will be retried "
+                   "after the backoff, because the queue has no dead-letter queue; set one with "
+                   "`configure -q QUEUE --dead-letter NAME`")
+    return status
 
 
 @COMMANDS.add(

@@ -93,6 +93,12 @@ async def nack(call: Call) -> Response:
         receipts, given.get("delay", 0.0), given.get("reason", "")))
 
 
+async def reject(call: Call) -> Response:
+    """Make the messages dead letters."""
+    receipts = _receipts(call)
+    return _outcomes(receipts, await call.client.reject(receipts, call.given.get("reason", "")))
+
+
 async def extend(call: Call) -> Response:
     """Extend the leases."""
     receipts = _receipts(call)
@@ -126,6 +132,8 @@ def _delay(text: str) -> float | None:
 
 _STALE = "a receipt is stale"
 _KEY = (IDEMPOTENCY_KEY,)
+_REASON = Parameter("reason", reason_text,
+                    "reason for the failure, stored in the message's history")
 ROUTES = (
     Route("POST", "/queues/{queue}/take", take, "dequeue the next message",
           {200: Answer("the message, with its id in the header `Message-Id`", ANY_BYTES | as_json(
@@ -145,8 +153,10 @@ ROUTES = (
           (Parameter("delay", _delay, "time before the message is redelivered, or `backoff` to use "
                      "the queue's backoff",
                      {"anyOf": [seconds("delay_ms_max"), {"const": "backoff"}]}),
-           Parameter("reason", reason_text,
-                     "reason for the failure, stored in the message's history")), _KEY),
+           _REASON), _KEY),
+    Route("POST", "/reject/{receipts}", reject, "move leased messages to the dead-letter queue "
+          "now; if there is none, they are retried after the backoff",
+          {204: "success", 410: _STALE}, (_REASON,), _KEY),
     Route("POST", "/extend/{receipts}", extend, "extend leases",
           {204: "success", 410: _STALE}, (SECONDS,), _KEY),
 )

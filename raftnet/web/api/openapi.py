@@ -39,7 +39,7 @@ _HEADERS: dict[str, tuple[str, Schema]] = {
                       {"type": "string", "pattern": r"^\d{1,18}\.\d+$"})}
 _GIVEN: dict[str, tuple[str, Schema]] = {
     "ETag": ('the version in quotes; "0" if the key does not exist', {"type": "string"}),
-    "Receipt": ("the receipts for /ack, /nack and /extend; omitted for more than 100 messages",
+    "Receipt": ("the receipts for /ack, /nack, /reject and /extend, if there are at most 100",
                 {"type": "string"}),
     "Message-Id": ("", {"type": "integer"}),
     "Applied-Index": ("index of the last log entry that the node had applied",
@@ -118,7 +118,8 @@ def _answer(status: int, answer: Answer | str) -> dict[str, Any]:
                                      for kind, schema in answer.content.items()}
     if "Receipt" in answer.headers:
         found["links"] = {each: {"operationId": each, "parameters": {
-            "receipts": "$response.header.Receipt"}} for each in ("ack", "nack", "extend")}
+            "receipts": "$response.header.Receipt"}}
+            for each in ("ack", "nack", "reject", "extend")}
     if status >= 400:
         content = {**content, **_PROBLEM}
     return found | ({"content": content} if content else {})

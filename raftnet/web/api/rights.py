@@ -33,7 +33,8 @@ RULES = {name: rule for rule, names in {
         "POST /queues/{queue}", "PUT /queues/{queue}", "DELETE /queues/{queue}",
         "POST /queues/{queue}/take", "POST /queues/{queue}/lease", "POST /queues/{queue}/redrive",
         "DELETE /queues/{queue}/messages", "POST /ack/{receipts}", "POST /nack/{receipts}",
-        "POST /extend/{receipts}", "PUT /kv/{key*}", "DELETE /kv/{key*}", "POST /execute"),
+        "POST /reject/{receipts}", "POST /extend/{receipts}", "PUT /kv/{key*}", "DELETE /kv/{key*}",
+        "POST /execute"),
     Rule(Role.ADMIN): (
         "PUT /cluster/members/{address}", "DELETE /cluster/members/{address}",
         "POST /cluster/leader", "POST /cluster/snapshot"),

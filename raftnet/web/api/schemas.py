@@ -104,6 +104,7 @@ _OPERATIONS: list[Schema] = [
     _exactly({"ack": _RECEIPTS}),
     _exactly({"nack": _RECEIPTS}, {"delay": {"anyOf": [_DELAY, {"const": "backoff"}]},
                                    "reason": _TEXT}),
+    _exactly({"reject": _RECEIPTS}, {"reason": _TEXT}),
     _exactly({"extend": _RECEIPTS, "seconds": _LEASE}),
     _exactly({"put": _NAME, "value": _TEXT}, {"ttl": _TTL}),
     _exactly({"put": _NAME, "json": {}}, {"ttl": _TTL}),

@@ -31,6 +31,28 @@ class MessagesTest(ApiCase):
         answer = await self.post("/ack/1:1")
         self.assertEqual((answer.status, answer.json["code"]), (410, "STALE"))
 
+    async def test_reject(self) -> None:
+        await self.client.queue("jobs").enqueue_batch(["a", "b", "c"])
+        await self.post("/queues/jobs/lease?count=3")
+        self.assertEqual((await self.post("/reject/1:1?reason=no+%3Cb%3E")).status, 204)
+        answer = await self.post("/reject/1:1,2:2")
+        self.assertEqual((answer.status, [each["outcome"] for each in answer.json["outcomes"]]),
+                         (410, ["stale", "dead_lettered"]))
+        self.assertEqual((await self.post("/reject/3")).status, 400)
+        answer = await self.post("/execute", '[{"reject": "3:3", "reason": "step"}]')
+        self.assertEqual(answer.json, [{"outcomes": ["dead_lettered"]}])
+        _, dead = await self.client.queue("jobs.dead").inspect()
+        self.assertEqual([each.history[-1].text for each in dead], [b"no <b>", b"", b"step"])
+
+    async def test_a_response_that_does_not_arrive_uses_no_attempt(self) -> None:
+        queue = self.client.queue("jobs")
+        await queue.configure(delivery_limit=1)
+        await queue.enqueue("a")
+        for route in ("take", "lease"):
+            self.assertEqual((await self.post(f"/queues/jobs/{route}", arrives=False)).body, b"a")
+        self.assertEqual([(each.text, each.deliveries) for each in await queue.lease(60)],
+                         [("a", 1)])
+
     async def test_json(self) -> None:
         answer = await self.post("/queues/jobs", b"\xff", accept=JSON)
         self.assertEqual(answer.json, {"ids": [1]})
