@@ -57,9 +57,20 @@ class CommandParser(RepeatWarningParser):
         return list(dict.fromkeys(found))
 
     def parse_known_args(self, args=None, namespace=None):
-        """As argparse does it."""
+        """Parse the words, except for those of a command to run."""
         self._words = list(args or [])
-        return super().parse_known_args(args, namespace)
+        command = self.get_default("command")
+        if command is None or not command.takes_command:
+            return super().parse_known_args(args, namespace)
+        end = self._words.index("--") if "--" in self._words else len(self._words)
+        own, words = self._words[:end], self._words[end + 1:]
+        asks_help = any(word == "-h" or len(word) > 2 and "--help".startswith(word) for word in own)
+        if not (own and words and words[0] or asks_help):
+            self.exit(WRONG_ARGUMENTS, f"{CLIENT_NAME}: expected a name, then -- and the command "
+                      f"to run, as in: {PROGRAM} {command.examples[0]}\n")
+        parsed, unknown = super().parse_known_args(own, namespace)
+        parsed.words = words
+        return parsed, unknown
 
     def error(self, message: str):
         """Ends the process with status 2."""
@@ -200,6 +211,7 @@ def add_commands(parser: argparse.ArgumentParser, required: bool = False, genera
         listed = {"help": helpformat.first_sentence(command)} if command.summary or parent else {}
         added = within[parent].add_parser(
             name, description=command.description, epilog=helpformat.epilog(command, program),
+            usage="%(prog)s [OPTION...] NAME -- COMMAND..." if command.takes_command else None,
             formatter_class=helpformat.HelpFormatter, **listed)
         added.set_defaults(command=command, action=command.action)
         if general:

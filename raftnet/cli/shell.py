@@ -148,6 +148,9 @@ class Prompt(cmd.Cmd):
 
     def _parse(self, words: list[str]) -> argparse.Namespace | None:
         """None where it was said what is wrong."""
+        if words[0] not in self._commands and words[0] in catalog.COMMANDS:
+            self._output.say(f"{words[0]} does not work at the prompt; run it from your shell")
+            return None
         if words[0] not in self._commands and not words[0].startswith("--sec"):
             like = did_you_mean(words[0], [*self._commands, "exit", _HELP])
             self._output.say(f"{words[0]!r} is not a command{like or '; help lists the commands'}")

@@ -3,6 +3,8 @@ are in lockstate.py. A thread renews them."""
 
 import contextlib
 import threading
+import time
+from collections.abc import Callable
 from typing import Any, Self
 
 from raftnet.client.blocking.repeating import RepeatingThread
@@ -11,8 +13,12 @@ from raftnet.client.calls.locks import LockClaim
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock
 from raftnet.client.lockstate import FREEING_EVENTS, LockState
+from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.times import Time
-from raftnet.errors import RaftnetError
+from raftnet.client.watching import GONE
+from raftnet.errors import NoAnswerError, RaftnetError
+
+_RETRY_S = 0.1
 
 
 class Lock(LockState):
@@ -34,9 +40,8 @@ class Lock(LockState):
     def acquire(self) -> bool:
         """Wait for it; False where `wait_s` is over before."""
         claim, end = self._begin_acquire()
-        while not self._client._perform(claim.take()):
-            if not self._wait_until_free(end):
-                return False
+        if not self._take(claim, end):
+            return False
         self._note_acquired(claim)
         self._renewing = RepeatingThread(lambda: self._renew(claim), self._renew_every_s,
                                          "raftnet lock")
@@ -60,6 +65,12 @@ class Lock(LockState):
         self.release()
         if not held and error is None:
             self._report_loss()
+
+    def _take(self, claim: LockClaim, end: float) -> bool:
+        while not self._client._perform(claim.take()):
+            if not self._wait_until_free(end):
+                return False
+        return True
 
     def _wait_until_free(self, end: float) -> bool:
         """Wait until the lock may be free. Returns False if the time `end` comes first."""
@@ -93,3 +104,55 @@ class Leadership(Lock):
 
     def _report_loss(self) -> None:
         """Raise nothing: the block is expected to check `lost` and end."""
+
+
+class CommandLock(Lock):
+    """The lock of `raftnet lock`, for one use. Once a node has answered, it waits through outages.
+    It watches its key, so it notices a deletion at once. `on_busy` receives the current owner."""
+
+    def __init__(self, client: Any, key: str, ttl_s: Time, wait_s: Time | None,
+                 on_busy: Callable[[str], None]) -> None:
+        super().__init__(client, key, ttl_s, wait_s)
+        self._on_busy = on_busy
+        nodes, nobody = client._nodes, client._nodes.nobody
+        if nobody is not None:      # its text announces a time limit, which then no longer applies
+            nodes.nobody = lambda text: None if nodes.was_reached else nobody(text)
+
+    @property
+    def expiry(self) -> float:
+        """The time of `clock` before which the lock cannot expire."""
+        return self._claim.sure_until
+
+    @property
+    def is_revoked(self) -> bool:
+        """Whether the lock was lost before its expiry."""
+        return self.lost.is_set() and clock() < self.expiry
+
+    def acquire(self) -> bool:
+        """Wait for the lock. Returns False if `wait_s` is over first."""
+        if acquired := super().acquire():
+            threading.Thread(target=self._watch_key, name="raftnet lock", daemon=True).start()
+        return acquired
+
+    def _take(self, claim: LockClaim, end: float) -> bool:
+        while True:
+            try:
+                return super()._take(claim, end)
+            except NoAnswerError:
+                if not self._client._nodes.was_reached or clock() >= end:
+                    raise
+                time.sleep(_RETRY_S)
+
+    def _is_free(self, found: KeyItem | None) -> bool:
+        if not (is_free := super()._is_free(found)):
+            self._on_busy(self._holder)
+        return is_free
+
+    def _watch_key(self) -> None:
+        # If the watch fails or misses the change, the next renewal notices the loss.
+        with contextlib.suppress(RaftnetError):
+            found, owner = self._client.kv_get(self._key), self._claim.owner
+            if found is not None and found.text == owner:
+                with self._client.watch(self._key, from_index=self._client.read_index) as events:
+                    next(event for event in events if event.type != GONE and event.text != owner)
+            self.lost.set()

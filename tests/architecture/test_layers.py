@@ -93,6 +93,7 @@ FLOORS = {
     "raftnet.client.admin": {"raftnet.client.admin", "raftnet.storage.syncing"} | _BLOCKING,
     "raftnet.report": _REPORT,
     "raftnet.cli": {"raftnet.cli"} | _REPORT,
+    "raftnet.cli.supervision": {"raftnet.cli.supervision", "raftnet.server.childprocess"} | _CLIENT,
     "raftnet.cli.display.replayed": {"raftnet.machine"} | _REPORT,
     "raftnet.web": {"raftnet.web", "raftnet.server.descriptors", "raftnet.storage.defaultpaths"}
                    | _REPORT,

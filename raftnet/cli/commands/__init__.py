@@ -46,6 +46,7 @@ class Command:
     examples: tuple[str, ...] = ()      # command lines, without the program's name
     at_prompt: bool = True              # also available at the prompt and in tools/encode.py
     takes_text: bool = False            # an argument may be any text, even one like an option
+    takes_command: bool = False         # the words after -- are not parsed, but become `words`
     creates_names: bool = False         # may create a queue or key, so odd names are refused
     stray_word: Literal["", "message", "port", "queue", "count"] = ""   # its likely meaning
     dead_letter_hint: tuple[int, ...] = ()      # the exit statuses that the hint follows

@@ -9,6 +9,7 @@ from raftnet.cli.commands import (
     execute,
     helptopics,
     keys,
+    lock,
     log,
     messages,
     queues,
@@ -18,8 +19,8 @@ from raftnet.cli.commands import (
     zatt,
 )
 
-_FILES = (messages, queues, execute, keys, log, watch, cluster, security, work, zatt, helptopics,
-          completion)
+_FILES = (messages, queues, execute, keys, log, watch, lock, cluster, security, work, zatt,
+          helptopics, completion)
 COMMANDS = {command.name: command for file in _FILES for command in file.COMMANDS}
 _COLUMNS = 79
 

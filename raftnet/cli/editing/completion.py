@@ -168,6 +168,8 @@ def complete(parser: argparse.ArgumentParser, typed: TypedLine, names: Names | N
             found = [(name, True) for name in options_of(place.parser)]
     elif subcommands(place.parser) is not None:
         found = [(name, True) for name in listed_commands(place.parser)]
+    elif place.only_texts and place.parser.get_default("command").takes_command:
+        found = _files(word)
     else:
         argument = _argument(place)
         found = [] if argument is None else _values(argument, place, word, names)

@@ -30,15 +30,17 @@ _WATCHED = ("key", "prefix", "queue")
 
 def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> list[str]:
     """Return the corrected words, or raise ValueError. `parser` is called only in doubt."""
+    end = words.index("--") if "--" in words else len(words)
+    words, literal = words[:end], words[end:]
     try:
         found = meant_words(words, lambda: names_of(parser()), not TAKE_TEXT.isdisjoint(words))
         if "--resume" in found:
             found = _with_whole_token(found, found.index("--resume") + 1)
         if "enqueue" in found:
-            _refuse_lone_unit(found)
+            _refuse_lone_unit(found + literal)
     except MalformedError as error:
         raise ValueError(str(error)) from error
-    return found
+    return found + literal
 
 
 def _with_whole_token(words: list[str], place: int) -> list[str]:

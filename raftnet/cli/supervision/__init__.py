@@ -1,0 +1,1 @@
+"""Running the command of `raftnet lock`, and stopping it before the lock expires."""
