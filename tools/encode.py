@@ -137,6 +137,11 @@ def _nack(words: argparse.Namespace) -> tuple[int, bytes]:
         short_text(words.reason, "--reason"))])
 
 
+def _reject(words: argparse.Namespace) -> tuple[int, bytes]:
+    return _request(words, [queuecommands.encode_reject(
+        receipts.parse_receipts(words.receipt), short_text(words.reason, "--reason"))])
+
+
 def _extend(words: argparse.Namespace) -> tuple[int, bytes]:
     return _request(words, [queuecommands.encode_extend(
         receipts.parse_receipts(words.receipt), milliseconds(words.lease, "--lease"))])
@@ -328,6 +333,7 @@ _ENCODERS = {
     execute.execute: _execute,
     messages.ack: _ack,
     messages.nack: _nack,
+    messages.reject: _reject,
     messages.extend: _extend,
     queues.configure: _configure,
     queues.delete: _delete,

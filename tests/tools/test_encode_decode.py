@@ -72,6 +72,7 @@ NEWER_WORDS = [
     (["ack", "5:7", "6:8"], f"{_NONE}ack 5:7 6:8"),
     (["nack", "--delay", "1", "--reason", "no", "5:7"],
      f'{_NONE}nack 5:7 delay 1000 ms reason "no"'),
+    (["reject", "--reason", "no", "5:7"], f'{_NONE}reject 5:7 reason "no"'),
     (["nack", "--backoff", "5:7"], f"{_NONE}nack 5:7 backoff"),
     (["extend", "--lease", "9", "5:7"], f"{_NONE}extend 5:7 to 9000 ms"),
     (["configure", "-q", "q", "--ttl", "5", "--overflow", "dead-letter"],
