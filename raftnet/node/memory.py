@@ -3,7 +3,8 @@
 Each node looks at its own. The leader also asks the voters, which hold the same queues and keys.
 Where one of them is nearly full, a request that would make these grow is refused before it is
 proposed; all others go on, so that somebody can make room. Requests come in again only when clearly
-less is in use: else the limit would come and go with every message.
+less is in use: else the limit would come and go with every message. Meanwhile small writes can
+use a reserve (memoryreserve.py).
 
 A voter that is behind, or is not heard, must have room for what the leader has: that is compared
 with its limit too, as it was last told. A node that installs a snapshot holds two states for a
@@ -17,7 +18,9 @@ from typing import NamedTuple
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.node.actionlog import INFO, WARNING
 from raftnet.node.memorygrowth import grows
+from raftnet.node.memoryreserve import Reserve
 from raftnet.node.serving.gateway import Gateway
+from raftnet.node.serving.watches import Watches
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState
 from raftnet.wire.frames import Kind
@@ -29,6 +32,9 @@ from raftnet.wire.memory import (
 )
 
 _MB = 1_000_000
+# While memory is full, the recent changes of keys and the cached log entries may each take this
+# fraction of the limit. A small entry needs several times the memory of its data.
+_CHANGES_DIVISOR, _ENTRIES_DIVISOR = 200, 800
 _ADVICE = "consume or delete messages or keys, or restart the nodes with a higher --memory"
 
 # Gives the bytes that this process has in use. Where these are at least so many as it is given, it
@@ -63,20 +69,29 @@ class _Use(NamedTuple):
 class Memory:
     """One node's. `measure` None: nobody can tell what is in use, and nothing is refused."""
 
-    def __init__(self, state: NodeState, gateway: Gateway, snapshots: Snapshots,
+    def __init__(self, state: NodeState, gateway: Gateway, watches: Watches, snapshots: Snapshots,
                  measure: Measure | None):
         self._state = state
         self._gateway = gateway
+        self._watches = watches
         self._snapshots = snapshots
         self._config = state.config.memory
         self._measure = measure if self._config.limit_bytes else None
         self._used = 0                              # bytes, as seen last
         self._told: dict[str, MemoryUse] = {}       # by other voters; by the address asked
         self._older: set[str] = set()               # those that do not know the question
+        self._asked_term = 0                        # in which the voters were last asked
         self._level = _Level.ROOM
         self._refusal = ""                          # what is said to clients
+        self._reserve = Reserve()
+        self._reserve_end_percent = 0               # of the limit; set when memory becomes full
 
     # --- looking
+
+    @property
+    def is_new_leader(self) -> bool:
+        """Whether `look` is due at once, because a follower may be full."""
+        return self._state.serving_term not in (0, self._asked_term) and self._measure is not None
 
     def look(self) -> int:
         """See what is in use, and ask the voters; the next look is to follow in so many ms."""
@@ -87,7 +102,10 @@ class Memory:
             self._ask()
         else:
             self._told.clear()
+        if self._level == _Level.FULL:
+            self._trim_caches()
         self._see()
+        self._reserve.measured()
         worst = self._judge()
         left_bytes = worst.limit * config.full_percent // 100 - worst.used
         if left_bytes <= 0:
@@ -95,14 +113,24 @@ class Memory:
         return min(max(left_bytes // config.growth_bytes_per_ms, config.look_ms_min),
                    config.look_ms)
 
+    @property
+    def _smallest_limit(self) -> int:
+        return min([self._config.limit_bytes, *(use.limit for use in self._told.values())])
+
+    def _trim_caches(self) -> None:
+        """Shrink the caches that grow with every request, or they would use up the reserve."""
+        self._watches.trim(self._smallest_limit // _CHANGES_DIVISOR)
+        if self._state.raft is not None:
+            self._state.raft.log.trim_memory(self._smallest_limit // _ENTRIES_DIVISOR)
+
     def _see(self) -> None:
         if self._measure is None or self._used and self._snapshots.is_busy:
             return
-        smallest = min([self._config.limit_bytes, *(use.limit for use in self._told.values())])
-        self._used = self._measure(smallest * self._config.warn_percent // 100)
+        self._used = self._measure(self._smallest_limit * self._config.warn_percent // 100)
 
     def _ask(self) -> None:
-        """Ask the voters that are heard. What the others said last still counts."""
+        """Ask the reachable voters, or all at the start of a term. The last answers of the others
+        still count."""
         state = self._state
         raft = state.raft
         assert raft is not None, "it leads"
@@ -111,9 +139,10 @@ class Memory:
         for address in [each for each in self._told if each not in others]:
             del self._told[address]
         for address, node_id in others.items():
-            if address not in self._older and raft.progress[node_id].heard_within(
-                    raft.timeout_of(node_id), raft.now_ms):
+            is_heard = raft.progress[node_id].heard_within(raft.timeout_of(node_id), raft.now_ms)
+            if address not in self._older and (is_heard or self.is_new_leader):
                 state.links.send_frame(address, Kind.MEMORY, b"")
+        self._asked_term = state.serving_term
 
     # --- questions and answers
 
@@ -160,6 +189,13 @@ class Memory:
                  for address, use in self._told.items()]
         worst = max(uses, key=lambda use: use.percent)
         before, self._level = self._level, self._level_at(worst.percent)
+        if before != _Level.FULL or not state.serving_term:
+            # The reserve starts at the usage that this leader found, because a fast producer
+            # overshoots full_percent of a small limit between two measurements.
+            self._reserve_end_percent = min(worst.percent + config.reserve_percent, 100)
+        self._reserve.free_bytes = min(use.limit * self._reserve_end_percent // 100 - use.used
+                                       for use in uses)
+        self._reserve.keys_only_bytes = worst.limit * config.keys_only_percent // 100
         again_percent = config.full_percent - config.margin_percent
         self._refusal = (f"memory is full ({worst.text}), and usage must fall below "
                          f"{again_percent} %: {_ADVICE}")
@@ -186,4 +222,6 @@ class Memory:
 
     def _why_refused(self, body: bytes) -> str:
         """For the gateway: "" where that request may come in."""
-        return self._refusal if grows(body, self._state.machine) else ""
+        machine = self._state.machine
+        is_refused = grows(body, machine) and not self._reserve.admit(body, machine)
+        return self._refusal if is_refused else ""

@@ -65,7 +65,7 @@ class Replica:
         self.access = Access(state, self.gateway, self.watches)
         self.snapshots = Snapshots(state, self.gateway)
         self.reads = Reads(state, self.gateway, self.watches, self.snapshots, self.access, clock)
-        self.memory = Memory(state, self.gateway, self.snapshots, measure)
+        self.memory = Memory(state, self.gateway, self.watches, self.snapshots, measure)
         self.figures = Figures(state, self.gateway, self.watches, self.reads, self.memory,
                                ask_server)
         self.questions = Questions(state, self.gateway, self.figures, clock)
@@ -239,7 +239,7 @@ class Replica:
             self.member_requests.tick()
             self.snapshots.tick()
             self._times = log_times(state, self._times)
-            if state.now_ms >= self._look_ms:
+            if state.now_ms >= self._look_ms or self.memory.is_new_leader:
                 self._look_ms = state.now_ms + self.memory.look()
                 self.figures.look()
                 self._silent = log_silence(state, self._silent)

@@ -43,7 +43,8 @@ _SHARED = {f"raftnet.node.{name}" for name in (
 # All of a node but replica.py, which holds the parts together: no part knows that.
 _NODE = ({f"raftnet.node.{name}" for name in (
     "state", "serving", "membership", "snapshots", "applier", "leadership", "messagecheck",
-    "raftevents", "progresslog", "memory", "memorygrowth", "access", "prefixes", "rights")}
+    "raftevents", "progresslog", "memory", "memorygrowth", "memoryreserve", "access", "prefixes",
+    "rights")}
          | _SHARED | _MACHINE | _STORAGE)
 _INPUT = {"raftnet.input", "raftnet.wire.address"} | _GROUND
 _SECURITY = {"raftnet.security"} | _INPUT

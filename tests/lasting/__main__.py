@@ -8,6 +8,7 @@
 - fulldisk: a disk that is full (root), and calls that fail (strace)
 - restore: backup and restore
 - fullmemory: nodes with little memory are filled, restarted full, and drained
+- reserve: workers that take locks and store results drain a backlog that has filled the memory
 - capacity: how much fits into nodes with little memory, by the size of its values
 - queues: very many queues, a very deep one, very many leases that end at once: memory, stalls
 - busy: clients that ask for as much as they may at once: the turns of the loop, the puts of others
@@ -44,6 +45,7 @@ from tests.lasting.measures import AVAILABLE
 from tests.lasting.openpages import OpenPagesFailure, OpenPagesRun
 from tests.lasting.passing import Passing
 from tests.lasting.queues import QueuesFailure, QueuesRun
+from tests.lasting.reserve import ReserveRun
 from tests.lasting.restart import RestartFailure, RestartRun
 from tests.lasting.restore import RestoreFailure, RestoreRun
 from tests.lasting.soak import SoakFailure, SoakRun
@@ -163,6 +165,13 @@ def _full_memory(arguments) -> None:
         _tell("SKIPPED: what a process takes is read from /proc")
 
 
+def _reserve(arguments) -> None:
+    if AVAILABLE:
+        ReserveRun(_tell).run()
+    else:
+        _tell("SKIPPED: what a process takes is read from /proc")
+
+
 def _capacity(arguments) -> None:
     if AVAILABLE:
         measure_capacity(arguments.memory, _tell)
@@ -222,7 +231,7 @@ PARTS = {"bounded": _bounded, "soak": _soak, "install": _install, "restart": _re
          "damage": _damage, "fulldisk": _full_disk, "restore": _restore, "queues": _queues,
          "fullmemory": _full_memory, "capacity": _capacity, "busy": _busy, "limits": _limits,
          "crowds": _crowds, "lines": _lines, "web": _web, "webwaits": _web_waits,
-         "pages": _pages}
+         "pages": _pages, "reserve": _reserve}
 
 
 def _say(text: str) -> None:

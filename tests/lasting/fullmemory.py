@@ -165,7 +165,7 @@ def _make_snapshots(cluster: LocalCluster) -> None:
 
 def _accepts(client: Client) -> bool:
     try:
-        client.queue().enqueue("is there room?")
+        client.queue().enqueue(bytes(2_000))        # too large for the reserve
     except RaftnetError:
         return False
     return True

@@ -14,6 +14,7 @@ A, B, C = "a:1", "b:1", "c:1"
 SESSION = b"s" * 16
 LIMIT = 1_000_000_000
 MESSAGE = b"m" * 1_000
+LARGE = 2 * MESSAGE         # too large for the reserve
 
 
 def limited(limit_bytes: int = LIMIT) -> Config:
@@ -23,8 +24,10 @@ def limited(limit_bytes: int = LIMIT) -> Config:
 class MemoryCase(ReplicaCase):
     """Three voters; a test says how much memory each uses."""
 
+    limit = LIMIT
+
     def setUp(self):
-        self.nodes = Nodes(config=limited())
+        self.nodes = Nodes(config=limited(self.limit))
         self.founded = self.nodes.founders(A, B, C)
         self.nodes.run_until(self.nodes.settled)
         self.leader = self.nodes.serving()
@@ -34,7 +37,7 @@ class MemoryCase(ReplicaCase):
     def use(self, percent: int, *nodes: Node) -> None:
         """That part of the limit is in use from now on, and everybody has heard of it."""
         for node in nodes or self.founded:
-            node.memory_bytes = LIMIT * percent // 100
+            node.memory_bytes = self.limit * percent // 100
         self.look()
 
     def look(self) -> None:
@@ -64,7 +67,7 @@ class MemoryCase(ReplicaCase):
 
 
 class RefusalTest(MemoryCase):
-    """What is refused while memory is full."""
+    """What is refused while memory is full and no reserve is left."""
 
     def setUp(self):
         super().setUp()
@@ -73,7 +76,7 @@ class RefusalTest(MemoryCase):
         (_, lease), = self.execute(queuecommands.encode_lease(b"a", 60_000))
         self.receipt = 1, 1
         self.assertIn(MESSAGE, lease)
-        self.use(95)
+        self.use(100)
 
     def test_what_grows_is_refused_and_never_proposed(self):
         enqueue = commands.encode_enqueue(b"b", [b"x"])
@@ -122,7 +125,7 @@ class RefusalTest(MemoryCase):
         self.use(10)
         body = requests.encode_request(b"t" * 16, 1, 0, [commands.encode_enqueue(b"b", [b"x"])])
         answer = self.nodes.answer_to(self.leader, Kind.REQUEST, body)
-        self.use(95)
+        self.use(100)
         self.assertEqual(self.nodes.answer_to(self.leader, Kind.REQUEST, body), answer)
 
     def test_what_would_not_be_admitted_is_told_so(self):
@@ -143,7 +146,7 @@ class LimitTest(MemoryCase):
     """When memory is full."""
 
     def assert_refuses(self, refuses: bool) -> None:
-        answer = self.nodes.enqueue(self.leader, b"x")
+        answer = self.nodes.enqueue(self.leader, LARGE)
         if refuses:
             self.assert_error(answer, ErrorCode.FULL)
         else:
@@ -241,4 +244,4 @@ class QuestionTest(MemoryCase):
         self.use(10)
         self.assertEqual(len(asked), 2)
         self.use(95, self.others[1])
-        self.assert_error(self.nodes.enqueue(self.leader, b"x"), ErrorCode.FULL)
+        self.assert_error(self.nodes.enqueue(self.leader, LARGE), ErrorCode.FULL)

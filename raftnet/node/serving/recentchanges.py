@@ -49,13 +49,14 @@ class RecentChanges:
         items += added
         self.held_bytes += size + CHANGE_OVERHEAD_BYTES * len(added)
         if self.held_bytes > self._bytes_max or number - self.first > self._changes_max:
-            self._drop()
+            self.trim(self._bytes_max)
         return added
 
-    def _drop(self) -> None:
+    def trim(self, bytes_max: int) -> None:
+        """Drop the oldest changes until the rest is within `bytes_max` and the count limit."""
         items, newest = self._items, self._newest
         end = self.end
-        while self.first < end and (self.held_bytes > self._bytes_max
+        while self.first < end and (self.held_bytes > bytes_max
                                     or end - self.first > self._changes_max):
             place = self.first - self._offset
             _, key, _, index, value, _ = items[place]

@@ -102,6 +102,11 @@ class Watches:
                                                                     # this turn
         self._room: dict[object, int] = {}          # by client, of this turn: bytes
 
+    def trim(self, bytes_max: int) -> None:
+        """Drop the oldest recent changes, unless another thread may be adding to them."""
+        if not self._machine.is_lent:
+            self._ring.trim(bytes_max)
+
     def _new_ring(self) -> RecentChanges:
         config = self._config
         return RecentChanges(config.watch_ring_bytes_max, config.watch_ring_changes_max,

@@ -1,0 +1,72 @@
+"""The reserve for small writes, which lets workers drain a backlog that has filled the memory.
+
+The reserve is the memory above the usage at which the leader found a voter full. Its remaining part
+is measured, so it grows when anything frees memory. A queue may use the reserve only while the
+queue is smaller than the remaining part. That excludes the queue with the backlog.
+"""
+
+from collections.abc import Iterator
+
+from raftnet.errors import MalformedError
+from raftnet.machine.machine import Machine
+from raftnet.wire import commands, queuecommands, transactions
+from raftnet.wire.operations import LISTS, Memory, Operation, select
+from raftnet.wire.requests import REQUEST_HEAD_BYTES
+
+_SMALL_BYTES = 1024         # the largest command that may use the reserve
+# Estimates of the memory that an item needs in addition to its own bytes.
+_KEY_BYTES, _MESSAGE_BYTES, _QUEUE_BYTES = 400, 100, 2_000
+_WRITES = select(lambda row: row.memory in (Memory.ADDS, Memory.PUTS))
+
+
+class Reserve:
+    """The leader's account of the reserve."""
+
+    def __init__(self) -> None:
+        self.free_bytes = 0         # as last measured
+        self.keys_only_bytes = 0    # the last part, which enqueues must leave for locks
+        self._spent_bytes = 0       # admitted, and possibly not yet measured
+
+    def measured(self) -> None:
+        """Forget half of the recent writes. The other half allows for nodes that lag."""
+        self._spent_bytes //= 2
+
+    def admit(self, body: bytes, machine: Machine) -> bool:
+        """Return whether the request may use the reserve, and if so, count it."""
+        left = self.free_bytes - self._spent_bytes
+        cost = must_stay = 0
+        try:
+            for write in _writes(body):
+                if len(write) > _SMALL_BYTES:
+                    return False
+                if write[0] == Operation.KV_PUT:
+                    cost += len(write) + _KEY_BYTES
+                else:
+                    added, held = _weigh_enqueue(write, machine)
+                    cost, must_stay = cost + added, max(must_stay, held + self.keys_only_bytes)
+                if cost + must_stay > left:
+                    return False
+        except MalformedError:
+            return False
+        self._spent_bytes += cost
+        return True
+
+
+def _writes(body: bytes) -> Iterator[bytes]:
+    """Yield the puts and enqueues of a request, including those in its transactions."""
+    for command in commands.split_commands(body, REQUEST_HEAD_BYTES):
+        is_list = command and command[0] in LISTS
+        for piece in transactions.decode_list(command)[1] if is_list else (command,):
+            if piece and piece[0] in _WRITES:
+                yield piece
+
+
+def _weigh_enqueue(command: bytes, machine: Machine) -> tuple[int, int]:
+    """Return the bytes that an enqueue adds, and the bytes that its queue already holds."""
+    decoded = (commands.decode_enqueue(command) if command[0] == Operation.ENQUEUE
+               else queuecommands.decode_enqueue_with(command))
+    added = len(command) + _MESSAGE_BYTES * len(decoded[-1])
+    queue = machine.executor.queues.by_name.get(decoded[0])
+    if queue is None:
+        return added + _QUEUE_BYTES, 0
+    return added, queue.size_bytes + queue.away_bytes + _MESSAGE_BYTES * queue.held()
