@@ -40,6 +40,7 @@ class ReserveRun:
                 self._fill(client)
                 self._work(client)
                 client.transfer(second)
+                self._fill(client)      # until the new leader has heard from the follower
                 self._work(client)
                 self._flood(client, small)
 
