@@ -129,6 +129,13 @@ class SessionTest(unittest.TestCase):
                 self.assertTrue(self.session.known)
                 self.assertEqual([body for *_, body in self.sent()], [b for *_, b in found])
 
+    def test_a_final_refusal_is_not_hidden_by_those_of_later_frames(self):
+        first, second = self.submit_frames(2)
+        refusal = self.session.receive(Kind.ERROR, first[0], error(ErrorCode.FULL))
+        self.assertEqual(refusal.code, ErrorCode.FULL)
+        self.assertIsNone(self.session.receive(Kind.ERROR, second[0],
+                                               error(ErrorCode.OUT_OF_ORDER)))
+
     def test_a_late_refusal_of_an_earlier_sending_changes_nothing(self):
         found = self.submit_frames(2)
         self.session.receive(Kind.ERROR, found[0][0], error(ErrorCode.BUSY))

@@ -298,8 +298,8 @@ class ClientSession:
         if refusal.code not in RETRY_HERE and refusal.code not in RETRY_ELSEWHERE:
             self.dead = True
             return refusal
-        if request_id != frame.request_id or self._resend:
-            return None                 # superseded, or one of many that say the same
+        if request_id != frame.request_id or self._resend or self.dead:
+            return None                 # superseded, or the result of an earlier refusal
         self._resend = True
         return refusal
 
