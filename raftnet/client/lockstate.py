@@ -11,7 +11,7 @@ from typing import Any
 from raftnet.client import watching
 from raftnet.client.calls.locks import LockClaim
 from raftnet.client.core import forks
-from raftnet.client.core.authentication import is_unauthenticated
+from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import milliseconds
 from raftnet.client.values.messages import KeyItem
@@ -39,7 +39,7 @@ class LockState:
         self._renewing: Any = None          # the renewing thread or task; has `end`
         self._forks = forks.count
         self._holder = ""                   # the owner that was seen last
-        self._refusal = ""                  # why the token could not renew the lock
+        self._refusal = ""                  # why the client can never renew the lock
 
     def _new_claim(self) -> LockClaim:
         return LockClaim(self._key, f"{default_consumer()} {os.urandom(8).hex()}", self._ttl_s)
@@ -91,7 +91,7 @@ class LockState:
 
     def _note_renewal(self, claim: LockClaim, error: RaftnetError | None) -> None:
         """Set `lost` if the renewal was refused, or if the lock's time has run out."""
-        refusal = str(error) if is_unauthenticated(error) else ""
+        refusal = str(error) if is_shut_out(error) else ""
         is_lost = refusal or isinstance(error, StateRefusedError) or clock() >= claim.sure_until
         if is_lost and claim is self._claim and self._renewing is not None:
             self._refusal = refusal

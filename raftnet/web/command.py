@@ -1,7 +1,8 @@
 """`raftnet web`: the HTTP API and the page of a cluster, in a process of its own, until Ctrl-C.
 
-Exit status: 0 stopped; 1 cannot listen or use the certificate, with one line; 2 wrong arguments. It
-says where it is on stdout; after that only what is wrong with itself, on stderr.
+Exit status: 0 stopped; 1 cannot listen or use the certificate, or the cluster was replaced, with
+one line; 2 wrong arguments. It prints its address on stdout, and after that only its own problems,
+on stderr.
 """
 
 import argparse
@@ -132,6 +133,8 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace, wrap: Wrap |
         # Before the next `await`, because a token's Service keeps the page that it finds.
         plots = arguments.plots or default_path(client.servers, port)
         service.page = Stream(service.observer, plots, arguments.read_only, has_tokens)
+        replaced = service.page.replaced
+        replaced.add_done_callback(lambda _: stopped.set())
         if host == _HOST:       # localhost may be both, and some clients try only the first one
             with contextlib.suppress(OSError):
                 await server.listen(_HOST_6, found[1])
@@ -142,7 +145,9 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace, wrap: Wrap |
             await stopped.wait()
             await server.close()
             await service.acks.settled(limits.stop_s)
-    os._exit(0)         # the interpreter's own end would wait for look-ups of names
+    if replaced.done():
+        print(f"{_PROGRAM}: {replaced.result()}", file=sys.stderr, flush=True)
+    os._exit(int(replaced.done()))      # the interpreter's own end would wait for look-ups of names
 
 
 def _reason(error: OSError, place: str) -> str:

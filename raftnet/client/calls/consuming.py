@@ -17,7 +17,7 @@ from raftnet.client.calls import dequeues, leases
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Items, ItemSteps, Operation, Steps
-from raftnet.client.core.authentication import is_unauthenticated
+from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import (
     bounded_count,
@@ -142,7 +142,7 @@ class ConsumeLoop:
                     return None
                 if not self._began:
                     raise
-                if not is_unauthenticated(error.__cause__):     # the next attempt raises that
+                if not is_shut_out(error.__cause__):     # the next attempt raises that
                     problem = f"cluster unavailable ({error.problem})" if error.problem else error
                     self._say(f"{problem}; retrying")
             except RefusedError as error:

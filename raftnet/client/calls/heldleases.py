@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from raftnet.client.calls import leases
 from raftnet.client.calls.steps import Command, Steps
-from raftnet.client.core.authentication import is_unauthenticated
+from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.config import MachineConfig
 from raftnet.errors import RaftnetError
@@ -72,9 +72,9 @@ class HeldLeases:
                 for at in range(0, len(messages), _RECEIPTS_MAX)]
 
     def extension_failed(self, error: RaftnetError) -> None:
-        """Stop extending if the token is no longer valid. After other errors the next round tries
-        again. The loop's own next request raises the error."""
-        if is_unauthenticated(error) and (messages := self.messages()):
+        """Stop extending if the token or the cluster is gone. After other errors the next round
+        tries again. The loop's own next request raises the error."""
+        if is_shut_out(error) and (messages := self.messages()):
             self._say(f"leases are no longer extended: {error}")
             for message in messages:
                 self.drop(message)

@@ -86,6 +86,13 @@ def is_unauthenticated(error: BaseException | None) -> bool:
     return isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED
 
 
+def is_shut_out(error: BaseException | None) -> bool:
+    """Return whether no later request of this client can succeed, because its credential was
+    refused or its cluster was replaced, for example by a restore."""
+    return isinstance(error, RefusedError) and error.code in (ErrorCode.UNAUTHENTICATED,
+                                                              ErrorCode.WRONG_CLUSTER)
+
+
 def mismatch(address: str, error: PinError) -> RefusedError:
     """Return the error for a node whose secret, or lack of one, does not match the client's."""
     if isinstance(error, TokenNeededError):

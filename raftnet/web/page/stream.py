@@ -48,6 +48,8 @@ class Stream:
         self._number = 0                        # of the current moment
         self._pieces: dict[int, bytes] = {}     # encoded changes since an earlier moment
         self._next: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._cluster_id = b""                  # of the first leader that was seen
+        self.replaced: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
     async def __aenter__(self) -> Self:
         self._task = asyncio.create_task(self._run())
@@ -84,10 +86,23 @@ class Stream:
         return _HASTE_S if 0 < now - self._led_at < _CHOOSING_S else PAUSE_S
 
     def _take(self, report: ClusterReport) -> None:
+        self._check_cluster(report)
         self.events.look(report)
         self._record(report)
         if self._watchers:
             self._publish(moment_object(report, self.events, self.is_read_only) | self._login)
+
+    def _check_cluster(self, report: ClusterReport) -> None:
+        """Set `replaced` to the reason to exit if another cluster has a leader, and no node of the
+        first one answers. The process's clients cannot move to another cluster."""
+        leader = report.view.leader
+        if leader is None or self.replaced.done():
+            return
+        first = self._cluster_id = self._cluster_id or leader.cluster_id
+        if all(status.cluster_id != first for status in report.look.answered.values()):
+            self.replaced.set_result(
+                f"{leader.address} now belongs to cluster {leader.cluster_id.hex()}, but this "
+                f"process served cluster {first.hex()}: restart it to serve the new cluster")
 
     def _record(self, report: ClusterReport) -> None:
         """Record points for the plots. An idle queue needs none."""

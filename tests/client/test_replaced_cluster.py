@@ -1,0 +1,73 @@
+"""Long-running programs end when a restored cluster replaces theirs at the same address."""
+
+import http.client
+import logging
+import os
+import subprocess
+import sys
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+from raftnet.client import Client
+from raftnet.errors import ErrorCode, LockError, RefusedError
+from tests.support import forks
+from tests.thorough import only_thorough
+from tools.processes import HOST, ROOT, LocalCluster, free_ports, wait_until
+
+setUpModule = forks.instead_of_starts
+
+LIMIT_S = 30.0
+
+
+@only_thorough
+class ReplacedClusterTest(unittest.TestCase):
+    def setUp(self):
+        self.old = self.enterContext(LocalCluster(1)).start()
+        self.address, = self.old.addresses
+        self.client = self.enterContext(Client([self.address], LIMIT_S))
+
+    def restore(self):
+        backup = os.path.join(self.old.directory, "backup")
+        self.client.backup(backup)
+        self.old.kill()
+        new = self.enterContext(LocalCluster(founders=False))
+        new.add(self.address, [self.address, "--restore", backup]).start().wait_ready()
+
+    def test_consumers_and_locks_stop_and_name_the_cause(self):
+        client = self.client
+        logs = self.enterContext(self.assertLogs("raftnet", logging.WARNING))
+        client.queue("busy").enqueue("job")
+        busy = iter(client.queue("busy").consume(lease_s=3, auto_ack=False))
+        held = next(busy)
+        idle = client.queue("idle").consume()
+        threads = self.enterContext(ThreadPoolExecutor())
+        self.addCleanup(idle.stop)
+        waiting = threads.submit(list, idle)
+        wait_until(lambda: client.queue("idle").describe().waiting, LIMIT_S, "a waiting lease")
+        with (self.assertRaisesRegex(LockError, "belongs to cluster"),
+              client.lock("lock", ttl_s=6) as lock):
+            self.restore()
+            self.assertTrue(lock.lost.wait(LIMIT_S))
+        self.assertEqual(waiting.exception(LIMIT_S).code, ErrorCode.WRONG_CLUSTER)
+        wait_until(lambda: any("no longer extended" in line for line in logs.output), LIMIT_S,
+                   "the extensions stop")
+        self.assertEqual([line for line in logs.output if "retrying" in line], [])
+        with self.assertRaisesRegex(RefusedError, "belongs to cluster"):
+            held.ack()
+
+    def test_the_web_process_exits(self):
+        port, = free_ports(1)
+        web = self.enterContext(subprocess.Popen(
+            [sys.executable, "tools/dashboard.py", "-s", self.address, "--listen", str(port),
+             "--plots", os.path.join(self.old.directory, "plots")],
+            cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))
+        self.addCleanup(web.kill)
+        web.stdout.readline()
+        connection = http.client.HTTPConnection(HOST, port, timeout=LIMIT_S)
+        self.addCleanup(connection.close)
+        connection.request("GET", "/status")    # returns after the first poll
+        self.assertEqual(connection.getresponse().status, 200)
+        self.restore()
+        line, = web.communicate(timeout=LIMIT_S)[1].splitlines()
+        self.assertIn("now belongs to cluster", line)
+        self.assertEqual(web.returncode, 1)
