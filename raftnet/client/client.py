@@ -7,7 +7,7 @@ blocking/runner.py performs it. Loops, locks and pools have files of their own.
 import math
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from raftnet.client import watching
 from raftnet.client.admin.backup import Backups, HeldSnapshot
@@ -23,7 +23,7 @@ from raftnet.client.queue import Queue
 from raftnet.client.values.endings import checked_ending
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.payloads import json_data
-from raftnet.client.values.receipts import Receipts
+from raftnet.client.values.receipts import LeasedMessage, Receipts
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.client.watching import Watching
 from raftnet.raft.entry import Entry
@@ -48,6 +48,7 @@ class Client(Runner):
             client.queue("jobs").enqueue("hello")
 
     messages            queue (see Queue), queues; ack, nack, reject, release, extend
+    worker pools        work
     keys                kv, or kv_get, kv_put, kv_cas, kv_delete, kv_list; watch
     one at a time       lock, leadership
     all or nothing      execute
@@ -111,6 +112,19 @@ class Client(Runner):
     def queue(self, name: str = "default") -> "Queue":
         """The queue of that name (1 to 255 bytes); it exists while it holds messages."""
         return Queue(self, name)
+
+    def work(self, function: Callable[[LeasedMessage], object] | str,
+             queues: Iterable[str] | str = "default", processes: int = 4, lease_s: Time = 30.0,
+             prefetch: int = 1, grace_s: Time = 8.0, *, time_limit_s: Time | None = None,
+             concurrency: int = 1, max_jobs: int | None = None,
+             setup: Callable[[], object] | str | None = None, burst: bool = False) -> None:
+        """Run one worker pool for several queues, which take turns. `message.queue` is the name of
+        a message's queue. The other arguments are those of Queue.work."""
+        from raftnet.client.workers.pool import WorkerPool      # slow to load, seldom needed
+        names = queues if isinstance(queues, Iterable) and not isinstance(queues, str) else [queues]
+        WorkerPool([self.queue(name) for name in names], function, processes, lease_s, prefetch,
+                   grace_s, time_limit_s=time_limit_s, concurrency=concurrency, max_jobs=max_jobs,
+                   setup=setup, burst=burst).run()
 
     def queues(self, local: str | None = None) -> list[tuple[str, int]]:
         """(name, ready messages) of every queue that holds messages, ready or not, or was

@@ -161,8 +161,10 @@ class Queue:
                         auto_ack=auto_ack)
 
     def work(self, function: Callable[[LeasedMessage], object] | str, processes: int = 4,
-             lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0) -> None:
-        """Call the function with each message, in so many processes, until Ctrl-C or SIGTERM:
+             lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0, *,
+             time_limit_s: Time | None = None, concurrency: int = 1, max_jobs: int | None = None,
+             setup: Callable[[], object] | str | None = None, burst: bool = False) -> None:
+        """Call the function with each message, in a pool of processes, until Ctrl-C or SIGTERM:
 
             def mail(message):
                 send(message.json())
@@ -170,21 +172,28 @@ class Queue:
             if __name__ == "__main__":
                 client.queue("jobs").work(mail, processes=4)
 
-        When it returns, the message is acknowledged. When it raises, the message comes back after
-        the queue's back-off, and its history has the exception; so it does when a process dies,
-        which is replaced. Leases are extended however long the function takes, whatever it does.
+        If the function returns, the message is acknowledged. If it raises an exception or its
+        process dies, the message is retried after the queue's backoff. It may also raise Reject or
+        Retry. The pool extends the leases, however long the function runs.
 
-        The function is one of a module, or "module:function"; it may be `async`. The processes are
-        started anew and import that module, so the program itself needs the line with __main__.
-        `message.client` is a client there.
+        The function is defined in a module, or given as "module:function", and may be async. Each
+        process imports that module and the main program, which therefore needs the __main__ check.
+        `message.client` is a client of that process.
 
-        `lease_s` and `prefetch` (for each process) as for `consume`. At the end, what was not begun
-        goes back at once; what is under way has `grace_s`, then it is cut off and goes back. A
-        second Ctrl-C does not wait. In another thread than the first: WorkerPool
-        (raftnet.client.workers.pool), which has the same arguments, and `run` and `stop`.
+        `lease_s`, `prefetch`: as for `consume`, for each process.
+        `grace_s`: the time that running jobs get at shutdown. A second Ctrl-C does not wait.
+        `time_limit_s`: a job that runs longer is stopped, with all that it started, and retried.
+        `concurrency`: how many jobs of an async function each process runs at once.
+        `max_jobs`: each process is replaced after this many jobs.
+        `setup`: a function to call in each process before the job's module is imported.
+        `burst`: return when no message is ready and no job is running.
+
+        Client.work serves several queues. To stop a pool from another thread, use WorkerPool in
+        raftnet.client.workers.pool, which has the same arguments, and `run` and `stop`.
         """
         from raftnet.client.workers.pool import WorkerPool      # slow to load, seldom needed
-        WorkerPool(self, function, processes, lease_s, prefetch, grace_s).run()
+        WorkerPool(self, function, processes, lease_s, prefetch, grace_s, time_limit_s=time_limit_s,
+                   concurrency=concurrency, max_jobs=max_jobs, setup=setup, burst=burst).run()
 
     # --- looking at it; with `local`, as that node alone knows it, however old that is; there the
     # replicated time stands still while nothing is written

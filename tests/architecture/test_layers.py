@@ -24,8 +24,6 @@ TOP_LEVEL = {"README.md", "protocol.md", "pyproject.toml", "node.py", "mqclient.
 
 # The most Python files that may lie directly in a folder; parts belong in the folders below it.
 LOOSE_FILES_MAX = {"raftnet/client": 10, "raftnet/cli": 9, "tools": 16, "tests": 3}
-# The one import that closes a cycle: Queue.work starts processes, and each of them has a Client.
-CYCLE_ALLOWED = ("raftnet.client.queue", "raftnet.client.workers.pool")
 # These use the client through its public attributes only.
 CLIENT_USERS = ("raftnet.cli.", "raftnet.web.", "raftnet.report.", "raftnet.zatt.")
 
@@ -317,11 +315,9 @@ class TestLayers(unittest.TestCase):
     def test_no_import_goes_round(self):
         self.assertEqual(cycle_in(self.imported), [])
 
-    def test_one_cycle_is_left_with_deferred_and_typing_imports(self):
+    def test_deferred_and_typing_imports_close_no_cycle_either(self):
         graph = {module: {name for _, name in _imports(_nodes(tree))}
                  for module, tree in self.trees.items()}
-        self.assertTrue(cycle_in(graph), "CYCLE_ALLOWED is not needed any more")
-        graph[CYCLE_ALLOWED[0]].remove(CYCLE_ALLOWED[1])
         self.assertEqual(cycle_in(graph), [])
 
     def test_the_private_attributes_of_the_client_are_used_nowhere_else(self):

@@ -57,7 +57,9 @@ class RepeatedOptions(CommandLineCase):
         self.assertEqual((done.returncode, done.stdout), (0, b"0\n"))
 
     def test_work_warns_too(self):
-        self.assertIn(QUEUE_WARNING, self.run_words("work", "no function", "-q", "a", "-q", "b")[2])
+        said = self.run_words("work", "no function", "-qa", "-qb", "--grace=1", "--grace=2")[2]
+        self.assertIn("--grace was given more than once", said)
+        self.assertNotIn(QUEUE_WARNING, said)       # it serves both queues
 
 
 if __name__ == "__main__":

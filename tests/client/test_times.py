@@ -138,7 +138,7 @@ class SignaturesTest(unittest.TestCase):
     def test_a_worker_pool(self):
         for time in FIVE_MINUTES:
             pool = WorkerPool(Client("127.0.0.1:1").queue(), "json:loads", 1, time, 1, time)
-            self.assertEqual(pool._grace_s, 300)
+            self.assertEqual((pool._options.lease_s, pool._options.grace_s), (300, 300))
 
 
 if __name__ == "__main__":

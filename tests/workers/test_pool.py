@@ -74,7 +74,8 @@ class PoolTest(CommandLineCase):
         self.assertEqual(
             {message.message: message.history[-1].text for message in
              self.client.queue("jobs.dead").inspect()[1]},
-            {b"fail no route": b"ValueError: no route", b"exit 3": b"SystemExit: 3",
+            {b"fail no route": b"ValueError: no route (tests/workers/tasks.py:18)",
+             b"exit 3": b"SystemExit: 3 (tests/workers/tasks.py:20)",
              b"die": b"the worker process was killed by SIGKILL"})
         self.assertEqual(self.end(pool, waited), {"print it", f"wait {waited}"})
 
@@ -154,9 +155,9 @@ class PoolTest(CommandLineCase):
             program = subprocess.run([sys.executable, file.name], check=False, capture_output=True,
                                      text=True, timeout=_LIMIT_S, env=os.environ | {
                                          "PYTHONPATH": str(ROOT)})
-        self.assertIn("a file and its startup code must be under `if __name__",
+        self.assertIn("its startup code must be under `if __name__",
                       program.stderr.splitlines()[-1])
-        self.assertEqual(program.stderr.count("Traceback"), 2)
+        self.assertEqual(program.stderr.count("Traceback"), 1)
 
 
 class FunctionsTest(unittest.TestCase):

@@ -4,7 +4,7 @@ import argparse
 import signal
 
 from raftnet.cli import arguments as kinds
-from raftnet.cli.commands import QUEUE, Commands, Section, argument
+from raftnet.cli.commands import Commands, Section, argument
 from raftnet.cli.exitstatus import DONE, INTERRUPTED
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
@@ -14,16 +14,32 @@ COMMANDS = Commands()
 
 @COMMANDS.add(
     "work", (Section.MESSAGES, 7, "run a worker pool"),
-    "Run a pool of worker processes that call a Python function for each message in a queue. The "
-    "pool runs until Ctrl-C or SIGTERM.\n\nThe function receives the message, which has .text, "
-    ".data and .json(). If the function returns, the message is acknowledged. If it raises an "
-    "exception or its process dies, the message is retried after the queue's backoff delay. At "
-    "shutdown, messages whose jobs have not started are returned to the queue immediately.", QUEUE,
+    "Run a pool of worker processes that call a Python function for each message in one or more "
+    "queues. The pool runs until Ctrl-C or SIGTERM, and logs one line per job on stderr.\n\nThe "
+    "function receives the message, which has .text, .data, .json() and .queue. If the function "
+    "returns, the message is acknowledged. If it raises an exception or its process dies, the "
+    "message is retried after the queue's backoff delay. It can also raise Reject or Retry from "
+    "raftnet.client. At shutdown, messages whose jobs have not started are returned to the queue "
+    "immediately.",
+    argument("-q", "--queue", dest="queues", metavar="QUEUE", type=kinds.queue, action="append",
+             help='queue name; repeat the option to serve several queues in turn (default: '
+             '"default")'),
     argument("function", metavar="MODULE:FUNCTION", help="the function to call; for example, "
              "tasks:send_mail is send_mail in tasks.py, in the current directory or on Python's "
              "import path"),
     argument("--processes", metavar="N", type=kinds.positive, default=4,
              help="number of worker processes (default: 4)"),
+    argument("--concurrency", metavar="N", type=kinds.positive, default=1, help="number of jobs "
+             "that each process runs at once; needs an async function (default: 1)"),
+    argument("--time-limit", metavar="TIME", type=kinds.duration, help="stop a job that runs "
+             "longer, with everything that it started, and retry it; this differs from --timeout, "
+             "which limits only the wait for the cluster's replies (default: no limit)"),
+    argument("--max-jobs", metavar="N", type=kinds.positive, help="replace each process after this "
+             "many jobs, to contain memory leaks (default: never)"),
+    argument("--setup", metavar="MODULE:FUNCTION", help="a function to call once in each process, "
+             "before the job's module is imported, such as django:setup"),
+    argument("--burst", action="store_true",
+             help="exit when the queues have no ready messages and no job is running"),
     argument("--lease", metavar="TIME", type=kinds.lease, default=30.0, help="if this machine "
              "dies, its messages are redelivered after this time; the pool extends its leases, so "
              "a job can take longer (default: 30s)"),
@@ -33,32 +49,25 @@ COMMANDS = Commands()
     argument("--grace", metavar="TIME", type=kinds.wait, default=8.0, help="time that running jobs "
              "get to finish at shutdown; after that, they are stopped and their messages are "
              "returned to the queue (default: 8s)"),
+    argument("--quiet", action="store_true", help="log only failures"),
+    argument("--log-format", type=str.lower, choices=("terminal", "file", "json"),
+             help="file adds the date to each time, and json writes one object per line (default: "
+             "terminal on a terminal, otherwise file)"),
     at_prompt=False, shows_progress=False,
     examples=("work tasks:send_mail -q mail",
-              "work tasks:resize -q images --processes 8 --grace 1m"))
+              "work tasks:run -q mail -q bills --time-limit 5m",
+              "work tasks:fetch -q pages --concurrency 100",
+              "work shop.jobs:run --setup django:setup --burst"))
 def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Run the pool until a signal arrives. The exit status after SIGTERM is 0."""
-    import logging  # slow to load, seldom needed
-
+    """Run the pool until a signal arrives or a burst ends. The exit status after SIGTERM is 0."""
+    from raftnet.cli.display.poollog import printed_log  # slow to load, seldom needed
     from raftnet.client.workers.pool import WorkerPool
 
-    class PoolLines(logging.Handler):
-        """A handler that prints the pool's log as diagnostics, and tracebacks unchanged."""
-
-        def emit(self, record: logging.LogRecord) -> None:
-            line, _, trace = record.getMessage().partition("\n")
-            output.say(line)
-            if trace:
-                output.stderr.write(f"{trace}\n")
-                output.stderr.flush()
-
-    pool = WorkerPool(client.queue(arguments.queue), arguments.function, arguments.processes,
-                      arguments.lease, arguments.prefetch, arguments.grace)
-    logger, handler = logging.getLogger("raftnet"), PoolLines()
-    logger.addHandler(handler)
-    logger.setLevel(logging.INFO)
-    try:
+    pool = WorkerPool(
+        [client.queue(name) for name in arguments.queues or ["default"]], arguments.function,
+        arguments.processes, arguments.lease, arguments.prefetch, arguments.grace,
+        time_limit_s=arguments.time_limit, concurrency=arguments.concurrency,
+        max_jobs=arguments.max_jobs, setup=arguments.setup, burst=arguments.burst)
+    with printed_log(output.stderr, arguments.log_format, arguments.quiet):
         pool.run()
-    finally:
-        logger.removeHandler(handler)
     return INTERRUPTED if pool.signal == signal.SIGINT else DONE

@@ -68,8 +68,9 @@ def _refuse_lone_unit(words: list[str]) -> None:
 
 def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
     """Warn about possible mistakes; raise MalformedError for certain ones."""
-    for attribute, noun in _NAMES.items():
-        name = getattr(arguments, attribute, None)
+    names = [(noun, getattr(arguments, attribute, None)) for attribute, noun in _NAMES.items()]
+    names += [("queue", name) for name in getattr(arguments, "queues", None) or ()]
+    for noun, name in names:
         strange = describe_name(name) if isinstance(name, str) else ""
         if strange and arguments.command.creates_names:
             raise MalformedError(f"the {noun} name {name!r} has {strange}; retype the name")

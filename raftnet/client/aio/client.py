@@ -137,6 +137,8 @@ class AsyncClient(AsyncRunner):
     if not TYPE_CHECKING:
         kv = absent("AsyncClient has no `kv` mapping, because kv[key] cannot be awaited: use "
                     "`await client.kv_get(key)`, kv_put, kv_delete or kv_list")
+        work = absent("AsyncClient has no worker pool: use consume(), or call work() on "
+                      "client.blocking()")
 
     # --- locks
 

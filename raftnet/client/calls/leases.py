@@ -132,12 +132,16 @@ def nack(receipts: Receipts, delay_s: Time | None, reason: str) -> Command[list[
 def release(receipts: Receipts, delay_s: Time = 0.0, reason: str = "") -> Steps[list[Outcome]]:
     """Give the messages back without counting an attempt. An older cluster gets a nack with
     `reason` instead."""
-    fallback = nack(receipts, delay_s, reason)
+    # Not in_newest_form: after a refusal it would also avoid forms that the cluster does know.
+    return _or_else(release_command(receipts, delay_s, reason), nack(receipts, delay_s, reason))
+
+
+def release_command(receipts: Receipts, delay_s: Time = 0.0,
+                    reason: str = "") -> Command[list[Outcome]]:
+    """Return a release alone, which an older cluster refuses."""
     command = queuecommands.encode_release(parse_receipts(receipts),
                                            milliseconds(delay_s, "delay_s"))
-    # Not in_newest_form: after a refusal it would also avoid forms that the cluster does know.
-    return _or_else(_command(command, receipts, checked_ending("release", delay_s, reason)),
-                    fallback)
+    return _command(command, receipts, checked_ending("release", delay_s, reason))
 
 
 def _or_else(newer: Command[list[Outcome]], older: Command[list[Outcome]]) -> Steps[list[Outcome]]:

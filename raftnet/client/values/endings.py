@@ -71,7 +71,8 @@ def checked_ending(verb: Verb, delay_s: Time | None, reason: str) -> Ending:
 
 def ending_after(error: BaseException | None, with_place: bool = False) -> Ending:
     """Return how to settle a message whose job raised `error`, or returned if that is None.
-    `with_place` adds the file and line to the reason of an ordinary failure."""
+    `with_place` is for worker pools: any other exception is then a failure, also SystemExit, and
+    its reason names the file and line."""
     if error is None:
         return ACK
     leaf = _only_leaf(error)
@@ -79,8 +80,8 @@ def ending_after(error: BaseException | None, with_place: bool = False) -> Endin
         return Ending("reject", 0.0, _text_of(leaf.reason))
     if isinstance(leaf, Retry):
         return Ending("nack", leaf.delay_s, _text_of(leaf.reason) or "retry requested")
-    if not isinstance(error, Exception):        # Ctrl-C or a cancellation is not the job's fault
-        return Ending("nack", 0.0, reason_of(error))
+    if not isinstance(error, Exception) and not with_place:
+        return Ending("nack", 0.0, reason_of(error))    # Ctrl-C or a cancellation is no failure
     for cause in _causes(error):
         if isinstance(cause, RefusedError) and cause.code == ErrorCode.FULL:
             return Ending("release", FULL_DELAY_S, reason_of(cause))

@@ -1,12 +1,23 @@
-"""A worker pool: processes that call a function for each message of a queue.
+"""A worker pool: processes that call a function for each message of some queues.
 
-    pool.py         WorkerPool: starts the workers, and shuts them down in order
-    minder.py       the thread for each process: leases and settles messages, replaces the process
-    process.py      the pool's handle on one process
-    child.py        the code that runs in that process
-    functions.py    passing the function to it
+The pool's own process runs none of the user's code, so that code cannot delay lease extensions:
+
+    pool.py         WorkerPool: checks the arguments, and runs the supervisor in a thread
+    supervisor.py   starts and replaces processes, hands out jobs, and shuts down in order
+    intake.py       leases messages from the queues in turn
+    settling.py     acknowledges, retries or rejects the messages of finished jobs
+    cluster.py      sends requests in the background, and retries them
+    process.py      the handle on one worker process; enforces the time limit
+    log.py          the log, with one line per job
+    orphans.py      reaps orphans, if the program is process 1 of a container
+
+A worker process, and what both sides use:
+
+    worker.py       its main function: loads the user's function and calls it
+    asyncjobs.py    runs async functions on one event loop, and cancels them
+    isolation.py    its signals, its output, and its end when the pool dies
+    channel.py      the reports that it sends to the pool
+    functions.py    passing a function to it
     signals.py      Ctrl-C and SIGTERM
-    orphans.py      reaping orphans, if the program is process 1 of a container
-
-The pool's own process runs none of the user's code, so that code cannot delay lease extensions.
+    child.py        the worker process of a pool that is still running an earlier release
 """

@@ -6,6 +6,7 @@ processes can import. Every error is a MalformedError that says what to do.
 
 import importlib
 import inspect
+import io
 import os
 import pickle
 import sys
@@ -14,12 +15,39 @@ from collections.abc import Callable
 from types import ModuleType
 from typing import Any
 
-from raftnet.client.values.receipts import reason_of
-from raftnet.errors import MalformedError
+from raftnet.client.values.endings import reason_of
+from raftnet.client.workers.channel import Program
+from raftnet.errors import MalformedError, RaftnetError
 
-Function = Callable[[Any], Any]
+Function = Callable[..., Any]
+GUARD = ("worker processes import the main program, so its startup code must be under "
+         '`if __name__ == "__main__":`')
+SETUP_ADVICE = ("; if a framework must be initialized before this import, pass its setup function, "
+                'as in --setup django:setup or setup="django:setup"')
 _FORM = "expected module:function, such as tasks:send_mail"
 _SHOWN_MAX = 20             # function names listed in an error
+_importing_main = False
+
+
+class _UnguardedError(RaftnetError):
+    """The main program has started a pool while a worker process was importing it."""
+
+
+# --- in the pool
+
+
+def describe_program() -> Program:
+    """Return what a worker process needs to import the main program, as multiprocessing does."""
+    if _importing_main:
+        raise _UnguardedError(f"a worker process called work() itself: {GUARD}")
+    module, main = sys.modules["__main__"], {}
+    if name := getattr(getattr(module, "__spec__", None), "name", None):
+        main["init_main_from_name"] = name
+    elif os.path.isfile(path := getattr(module, "__file__", None) or ""):
+        main["init_main_from_path"] = os.path.abspath(path)
+    multiprocessing = sys.modules.get("multiprocessing")
+    method = multiprocessing.get_start_method(allow_none=True) if multiprocessing else None
+    return Program(sys.argv, main, method)
 
 
 def pack(function: Function | str) -> str | bytes:
@@ -35,28 +63,73 @@ def pack(function: Function | str) -> str | bytes:
     try:
         return pickle.dumps(function)
     except Exception as error:  # an object's own pickling code may raise anything
-        raise MalformedError(f"{_name(function)} cannot be sent to worker processes: define it "
+        raise MalformedError(f"{name_of(function)} cannot be sent to worker processes: define it "
                              f"with def at the top level of a module ({error})") from error
 
 
-def unpack(packed: str | bytes) -> Function:
-    """Return the function, in a worker process."""
-    if isinstance(packed, str):
-        return _find(packed)
+# --- in a worker process
+
+
+def is_in_main(packed: str | bytes) -> bool:
+    """Return whether the function is defined in the main program."""
+    return packed.startswith("__main__:") if isinstance(packed, str) else b"__main__" in packed
+
+
+def import_main(program: Program, advice: str) -> None:
+    """Import the pool's main program under another name than __main__."""
+    global _importing_main
+    from multiprocessing import spawn
+    method = {"start_method": program.start_method} if program.start_method else {}
+    _importing_main = True
     try:
-        return pickle.loads(packed)     # trusted: it comes from the pool
-    except Exception as error:
-        raise MalformedError("a worker process cannot load the function; define it in a file, not "
-                             f"at the Python prompt: {reason_of(error)}"
+        spawn.prepare(program.main | method)
+    except _UnguardedError as error:
+        raise MalformedError(str(error)) from error
+    except BaseException as error:
+        raise MalformedError("a worker process cannot import the main program: "
+                             f"{_describe(error)}{advice}") from error
+    finally:
+        _importing_main = False
+
+
+def call_setup(packed: str | bytes) -> None:
+    """Load the setup function and call it."""
+    setup = unpack(packed)
+    if inspect.iscoroutinefunction(setup):
+        raise MalformedError(f"the setup function {name_of(setup)} must not be async: open async "
+                             "connections in the first job, and keep them in its module")
+    try:
+        setup()
+    except BaseException as error:
+        raise MalformedError(f"the setup function {name_of(setup)} failed: {_describe(error)}"
                              ) from error
 
 
-def _find(text: str) -> Function:
+def unpack(packed: str | bytes, advice: str = "") -> Function:
+    """Return the function. `advice` is added to the error if its module raises an exception."""
+    if isinstance(packed, str):
+        return _find(packed, advice)
+
+    class Unpickler(pickle.Unpickler):
+        def find_class(self, module: str, name: str) -> Any:
+            _import(module, advice)
+            return super().find_class(module, name)
+
+    try:
+        return Unpickler(io.BytesIO(packed)).load()     # trusted: it comes from the pool
+    except MalformedError:
+        raise
+    except Exception as error:
+        raise MalformedError("a worker process cannot load the function; define it at the top "
+                             "level of a file, not at the Python prompt or under `if __name__ == "
+                             f'"__main__":`: {reason_of(error)}') from error
+
+
+def _find(text: str, advice: str) -> Function:
     module_name, _, path = text.partition(":")
-    folder = os.getcwd()
-    if folder not in sys.path:
+    if (folder := os.getcwd()) not in sys.path:
         sys.path.insert(0, folder)
-    module = _import(module_name, folder)
+    module = _import(module_name, advice)
     found: Any = module
     for part in path.split("."):
         found = getattr(found, part, None)
@@ -69,29 +142,38 @@ def _find(text: str) -> Function:
     return found
 
 
-def _import(name: str, folder: str) -> ModuleType:
+def _import(name: str, advice: str) -> ModuleType:
     try:
         return importlib.import_module(name)
     except BaseException as error:
         missing = error.name if isinstance(error, ModuleNotFoundError) else None
         if missing is not None and f"{name}.".startswith(f"{missing}."):
-            raise MalformedError(f"cannot find the module {missing} in {folder} or on Python's "
-                                 "module search path") from error
-        place = traceback.extract_tb(error.__traceback__)[-1]
-        where = f" ({place.filename}, line {place.lineno})"
-        if isinstance(error, SyntaxError):
-            where = ""                      # its text already has the location
-        raise MalformedError(f"the module {name} cannot be imported: {reason_of(error)}{where}"
+            raise MalformedError(f"cannot find the module {missing} in {os.getcwd()} or on "
+                                 "Python's module search path") from error
+        if isinstance(error, (SyntaxError, ImportError)):
+            advice = ""
+        raise MalformedError(f"the module {name} cannot be imported: {_describe(error)}{advice}"
                              ) from error
+
+
+def _describe(error: BaseException) -> str:
+    if isinstance(error, SyntaxError):          # its text already has the location
+        return reason_of(error)
+    place = traceback.extract_tb(error.__traceback__)[-1]
+    return f"{reason_of(error)} ({place.filename}, line {place.lineno})"
+
+
+# --- in both
 
 
 def _check(function: object) -> None:
     if not callable(function):
         raise MalformedError(f"{function!r} is not a function")
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise MalformedError(f"{_name(function)} is a generator (it contains yield), so calling it "
-                             "would not run its body")
+        raise MalformedError(f"{name_of(function)} is a generator (it contains yield), so calling "
+                             "it would not run its body")
 
 
-def _name(function: object) -> str:
+def name_of(function: object) -> str:
+    """Return a function's name for an error message."""
     return getattr(function, "__qualname__", None) or repr(function)

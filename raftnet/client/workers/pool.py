@@ -1,148 +1,139 @@
-"""WorkerPool: processes that call a function for each message of a queue, until a signal."""
+"""WorkerPool: processes that call a function for each message of some queues, until a signal."""
 
+import asyncio
 import contextlib
-import multiprocessing
-import queue
-import signal
-from typing import TYPE_CHECKING
+import math
+import threading
+from collections.abc import Sequence
+from typing import Any
 
-from raftnet.client.blocking.stopping import END_S, Stop
-from raftnet.client.consumer import Consumer
-from raftnet.client.core.clocks import clock
-from raftnet.client.core.logs import tell
+from raftnet.client.values.checks import (
+    bounded_count,
+    bounded_milliseconds,
+    check_count,
+)
 from raftnet.client.values.times import FORMS, Time, to_seconds
-from raftnet.client.workers.functions import Function, pack
-from raftnet.client.workers.minder import READY, Ending, WorkerThread
-from raftnet.client.workers.orphans import Orphans
-from raftnet.client.workers.process import WorkerDiedError, WorkerProcess
+from raftnet.client.workers.channel import Program
+from raftnet.client.workers.cluster import Cluster
+from raftnet.client.workers.functions import Function, describe_program, pack
+from raftnet.client.workers.log import PoolLog
+from raftnet.client.workers.process import WorkerDiedError
 from raftnet.client.workers.signals import Signals
+from raftnet.client.workers.supervisor import Options, Supervisor
 from raftnet.errors import MalformedError, RaftnetError
 
-if TYPE_CHECKING:
-    from raftnet.client.queue import Queue
-
 PROCESSES_MAX = 1_000
-_TICK_S = 1.0
-_STOPPED = "stopped"        # an event, like READY
-_GUARD = ("worker processes import the main program, so it must be a file and its startup code "
-          'must be under `if __name__ == "__main__":`')
+QUEUES_MAX = 1_000
+CONCURRENCY_MAX = 10_000
+_TICK_S = 0.5               # the main thread must wake up for a signal that another thread received
 
 
 class WorkerPool:
-    """What Queue.work runs, and says. `run` returns when the end was asked for, by a signal or by
-    `stop`, which any thread may call. `signal`: the number of the first one, 0 for none."""
+    """The pool that Queue.work runs, with the same arguments. `messages` is a Queue, or a list of
+    the Queues of one client.
 
-    def __init__(self, messages: "Queue", function: Function | str, processes: int = 4,
-                 lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0) -> None:
-        if not isinstance(processes, int) or not 1 <= processes <= PROCESSES_MAX:
-            raise MalformedError(f"processes must be an integer from 1 to {PROCESSES_MAX}, not "
-                                 f"{processes!r}")
-        grace_s = to_seconds(grace_s, "grace_s")
-        if not grace_s >= 0:
-            raise MalformedError(f"grace_s must be {FORMS}, not {grace_s!r}")
+    `run` returns after a signal, or after `stop`, which any thread may call. `signal` is the number
+    of the first signal, or 0."""
+
+    def __init__(self, messages: Any, function: Function | str, processes: int = 4,
+                 lease_s: Time = 30.0, prefetch: int = 1, grace_s: Time = 8.0, *,
+                 time_limit_s: Time | None = None, concurrency: int = 1,
+                 max_jobs: int | None = None, setup: Function | str | None = None,
+                 burst: bool = False) -> None:
+        queues = list(messages) if isinstance(messages, Sequence) else [messages]
+        if not 1 <= len(queues) <= QUEUES_MAX:
+            raise MalformedError(f"a pool serves 1 to {QUEUES_MAX} queues, not {len(queues)}")
+        if any(queue._client is not queues[0]._client for queue in queues):
+            raise MalformedError("the queues of a pool must belong to one client")
         self.signal = 0
-        self._queue = messages
-        self._packed = pack(function)
-        self._grace_s = grace_s
-        self._stop = Stop()
-        self._hurry = False             # a second signal
-        self._events: queue.SimpleQueue[BaseException | str | None] = queue.SimpleQueue()
-        self._ready = 0                 # processes that have started
-        self._running = 1               # worker threads
-        self._error: BaseException | None = None        # the first that ended a worker thread
-        self._orphans = Orphans()
-
-        def consumer(ending: Ending) -> Consumer:
-            return Consumer(messages._client, messages._name, lease_s, prefetch, None, None,
-                            self._stop, ending)
-        self._workers = [WorkerThread(self._start_process, consumer, self._stop, self._events.put)
-                         for _ in range(processes)]
+        self._client = queues[0]._client
+        self._options = Options(
+            queues=list(dict.fromkeys(queue.name for queue in queues)),
+            function=pack(function),
+            setup=None if setup is None else pack(setup),
+            processes=_count(processes, "processes", PROCESSES_MAX),
+            concurrency=_count(concurrency, "concurrency", CONCURRENCY_MAX),
+            prefetch=bounded_count(prefetch, "dequeue_count_max", "prefetch"),
+            lease_s=bounded_milliseconds(lease_s, "lease_s", "lease_ms_max") / 1000,
+            grace_s=_grace(grace_s),
+            time_limit_s=None if time_limit_s is None else _time_limit(time_limit_s),
+            max_jobs=None if max_jobs is None else check_count(max_jobs, "max_jobs"),
+            burst=bool(burst))
+        self._is_stopped = self._is_hurried = False
+        self._running: tuple[asyncio.AbstractEventLoop, Supervisor] | None = None
+        self._error: BaseException | None = None
 
     def stop(self) -> None:
-        """Begin no message any more. Also from a signal handler."""
-        self._stop.ask()
-        self._events.put(_STOPPED)
+        """Start no more jobs, and shut down. A signal handler may call this too."""
+        self._is_stopped = True
+        if self._running is not None:
+            loop, supervisor = self._running
+            with contextlib.suppress(RuntimeError):         # the pool has ended
+                loop.call_soon_threadsafe(supervisor.stop, self._is_hurried)
 
     def run(self) -> None:
-        """Until the end; once. Raises RaftnetError if no node answers at first, if a worker process
-        cannot load the function, and if the cluster refuses the token."""
-        if getattr(multiprocessing.current_process(), "_inheriting", False):
-            raise RaftnetError(f"a worker process called work() itself: {_GUARD}")
-        self._queue.size()              # fail before starting any process
-        _start_tracker()
+        """Run the pool, once. Raises RaftnetError if no node answers at first, if a worker process
+        cannot load the function, and if the cluster refuses the pool for good."""
+        # The event loop has its own thread, because the caller may be running one.
+        done = threading.Event()
+        thread = threading.Thread(target=self._run, args=(describe_program(), done),
+                                  name="raftnet pool", daemon=True)
         with Signals(self._on_signal):
-            # Start one first, so that a problem with the function is reported once.
-            self._workers[0].thread.start()
+            thread.start()
             try:
-                self._supervise()
+                _wait(done)
             except BaseException:       # raised by the program's own signal handler
                 self.stop()
-                self._supervise()
+                _wait(done)
                 raise
         if isinstance(self._error, WorkerDiedError):
-            raise RaftnetError(f"{self._error} during startup (see stderr for the cause); {_GUARD}")
+            raise RaftnetError(f"{self._error} during startup (see stderr for the cause)")
         if self._error is not None:
             raise self._error
-        tell(f"stopped; jobs completed: {sum(worker.done for worker in self._workers)}")
 
     def _on_signal(self, number: int) -> None:
-        self._hurry = self.signal != 0
+        self._is_hurried = self.signal != 0
         self.signal = self.signal or number
         self.stop()
 
-    def _start_process(self) -> WorkerProcess:
-        client = self._queue._client
-        timeout_s = None if client._nodes.timeouts.follows else client.timeout_s
-        return WorkerProcess(self._packed, client.endpoint.at(client.known_nodes), timeout_s)
+    def _run(self, program: Program, done: threading.Event) -> None:
+        try:
+            with contextlib.closing(PoolLog()) as log:
+                asyncio.run(self._supervise(program, log))
+        except BaseException as error:  # noqa: BLE001  # `run` raises it
+            self._error = error
+        finally:
+            done.set()
 
-    def _supervise(self) -> None:
-        """Wait until all worker threads have ended, or the grace period is over."""
-        end = 0.0                       # when running jobs are cut off
-        while self._running:
-            with contextlib.suppress(queue.Empty):
-                self._take(self._events.get(
-                    timeout=min(_TICK_S, max(end - clock(), 0.0)) if end else _TICK_S))
-            self._orphans.reap([worker.process.pid for worker in self._workers if worker.process])
-            if not self._stop.asked:
-                continue
-            if not end:
-                end = clock() + self._grace_s
-                if self._error is None:
-                    tell(f"stopping; running jobs have {self._grace_s:g} s to finish")
-            if self._hurry or clock() >= end:
-                self._cut_off()
-                break
-        last = clock() + END_S
-        for worker in self._workers:
-            if worker.thread.is_alive():
-                worker.thread.join(max(last - clock(), 0.0))
-
-    def _take(self, event: BaseException | str | None) -> None:
-        if event == READY:
-            self._ready += 1
-            if self._ready == 1 and not self._stop.asked:
-                self._running = len(self._workers)
-                for worker in self._workers[1:]:
-                    worker.thread.start()
-            if self._ready == len(self._workers):
-                noun = "worker" if self._ready == 1 else "workers"
-                tell(f"started {self._ready} {noun} on {self._queue.name}")
-        elif event != _STOPPED:
-            self._running -= 1
-            if isinstance(event, BaseException):
-                self._error = self._error or event
-                self._stop.ask()
-
-    def _cut_off(self) -> None:
-        for worker in self._workers:
-            worker.cut_off = "the pool stopped before the job finished"
-            if worker.process is not None and worker.thread.is_alive():
-                worker.process.kill()
+    async def _supervise(self, program: Program, log: PoolLog) -> None:
+        supervisor = Supervisor(self._options, program, Cluster(self._client, log), log)
+        self._running = asyncio.get_running_loop(), supervisor
+        if self._is_stopped:
+            supervisor.stop(self._is_hurried)
+        await supervisor.run()
 
 
-def _start_tracker() -> None:
-    """Start the resource tracker of multiprocessing now. Started from a worker thread, it would
-    change that thread's signal mask."""
-    if hasattr(signal, "pthread_sigmask"):
-        from multiprocessing import resource_tracker
-        resource_tracker.ensure_running()
+def _wait(done: threading.Event) -> None:
+    while not done.wait(_TICK_S):
+        pass
+
+
+def _count(count: int, name: str, most: int) -> int:
+    if not isinstance(count, int) or not 1 <= count <= most:
+        raise MalformedError(f"{name} must be an integer from 1 to {most}, not {count!r}")
+    return count
+
+
+def _grace(time: Time) -> float:
+    seconds = to_seconds(time, "grace_s")
+    if not seconds >= 0:
+        raise MalformedError(f"grace_s must be {FORMS}, not {time!r}")
+    return seconds
+
+
+def _time_limit(time: Time) -> float:
+    seconds = to_seconds(time, "time_limit_s")
+    if isinstance(seconds, bool) or not 0 < seconds < math.inf:
+        raise MalformedError(f"time_limit_s must be a time above 0, or None for no limit, not "
+                             f"{time!r}")
+    return seconds

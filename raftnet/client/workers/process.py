@@ -1,120 +1,274 @@
-"""WorkerProcess: the pool's handle on one process that calls the function.
+"""WorkerProcess: the pool's handle on one worker process, which also enforces the time limit.
 
-The process is spawned, not forked: the pool has threads, and a fork would copy their locks.
+Rules: the process is a new interpreter, not a fork, because the pool has threads. It leads its own
+session, so Ctrl-C reaches only the pool. However it ends, its whole process group is killed before
+its jobs are reported, so that no helper of a job runs beside that job's retry.
 """
 
+import asyncio
 import contextlib
-import multiprocessing
 import os
+import pickle
 import signal
+import socket
+import subprocess
+import sys
 import threading
-from multiprocessing import connection
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
 
-from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.clocks import clock
+from raftnet.client.values.endings import Ending
 from raftnet.client.values.receipts import LeasedMessage
-from raftnet.client.workers import child
-from raftnet.client.workers.child import Result
+from raftnet.client.workers import channel
+from raftnet.client.workers.channel import TIME_LIMIT, Startup
 from raftnet.errors import MalformedError, RaftnetError
+from raftnet.wire.queueresults import Outcome
 
-_POLL_S = 1.0               # between checks that it runs: its children may hold its pipe open
-_END_S = 3.0                # how long an idle process gets to exit by itself
-_starting = threading.Lock()        # Process.start() is not thread-safe
+CANCEL_S = 1.0              # how long a cancelled async job gets to clean up
+_PROBE_S = 2.0              # how long a process gets to say which job blocks its event loop
+_EXIT_S = 3.0               # how long a process without jobs gets to exit by itself
+_BYSTANDER = Ending("release", 0.0, "its process was killed because of another job's time limit")
+_BOOTSTRAP = ("import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
+              "from raftnet.client.workers.worker import main; main()")
 
 
 class WorkerDiedError(RaftnetError):
-    """The process has ended, at whatever point; the text says how."""
+    """The process has ended; the text says how."""
 
 
 class WorkerKilledError(WorkerDiedError):
     """The process was killed by a signal, which may not be the function's fault."""
 
 
-class WorkerProcess:
-    """One worker process. Raises MalformedError if it cannot load the function, and
-    WorkerDiedError. One thread uses it, but any thread may call `kill`."""
+@dataclass(slots=True, eq=False)
+class Job:
+    """A message that was sent to a process."""
 
-    def __init__(self, packed: str | bytes, endpoint: Endpoint, timeout_s: float | None) -> None:
-        context = multiprocessing.get_context("spawn")
-        self._pipe, theirs = context.Pipe()
-        self._process = context.Process(target=child.main, name="raftnet worker",
-                                        args=(theirs, packed, endpoint, timeout_s))
-        try:
-            with theirs, _starting:
-                self._process.start()
-        except OSError as error:
-            self._pipe.close()
-            raise WorkerDiedError(f"cannot start a worker process: {error.strerror}") from error
-        self.pid: int = self._process.pid or 0
-        self._has_begun = False
-        ready = self._receive()
-        self._has_begun = True
-        if ready.reason is not None:
-            self.end()
-            raise MalformedError(ready.reason)
+    message: LeasedMessage
+    started: float | None = None        # by `clock`; None if the function was never called
+    duration_s: float = 0.0
+    ending: Ending | None = None
+    outcome: Outcome | None = None      # once its message is settled
+    trace: str = ""
+    is_requested: bool = False          # the function chose its ending, and did not fail
+    timer: asyncio.TimerHandle | None = None
+
+
+class WorkerProcess(asyncio.Protocol):
+    """One worker process, which takes at most `jobs_max` jobs. `on_done` is called with each job
+    that has ended, and also with each job that the process never started."""
+
+    def __init__(self, startup: Startup, jobs_max: float, on_done: Callable[[Job], None]) -> None:
+        self.jobs: dict[int, Job] = {}      # by delivery number
+        self.jobs_taken = 0
+        self.pid = 0
+        self._startup = startup
+        self._jobs_max = jobs_max
+        self._on_done = on_done
+        self._loop = asyncio.get_running_loop()
+        self._popen: subprocess.Popen[bytes] | None = None
+        self._transport: Any = None
+        self._received = bytearray()
+        self._loaded: asyncio.Future[channel.Loaded | None] = self._loop.create_future()
+        self._closed = asyncio.Event()
+        self._exited = asyncio.Event()
+        self._is_ready = self._is_retired = self._is_probed = False
+        self._killed_for: Ending | None = None
 
     @property
-    def is_running(self) -> bool:
-        """Whether the process can take a message."""
-        return self._process.is_alive()
+    def jobs_left(self) -> float:
+        """How many more jobs the process takes before it ends; 0 while it is starting."""
+        return self._jobs_max - self.jobs_taken if self._is_ready and not self._is_retired else 0
 
-    def call(self, message: LeasedMessage) -> Result:
-        """Call the function with a message, and return the result."""
+    # --- its life
+
+    async def start(self) -> None:
+        """Start the process, and wait until it has loaded the function. Raises MalformedError if
+        it cannot, and WorkerDiedError."""
         try:
-            self._pipe.send(message)
-        except OSError:
-            raise self._died() from None
-        return self._receive()
+            ours, theirs = socket.socketpair()
+            with theirs, contextlib.ExitStack() as on_error:
+                on_error.enter_context(ours)
+                self._popen = _spawn(theirs)
+                on_error.pop_all()
+        except OSError as error:
+            raise WorkerDiedError(f"cannot start a worker process: {error.strerror}") from error
+        self.pid = self._popen.pid
+        threading.Thread(target=self._reap, args=(self._popen,), name="raftnet reaper",
+                         daemon=True).start()
+        await self._loop.create_connection(lambda: self, sock=ours)
+        self._transport.write(channel.encode(self._startup))
+        loaded = await self._loaded
+        if loaded is None:
+            raise await self.wait()
+        if loaded.error:
+            await self.wait()
+            raise MalformedError(loaded.error)
+        self._is_ready = True
 
-    def _receive(self) -> Result:
-        try:
-            while not self._pipe.poll(_POLL_S):
-                if not self.is_running and not self._pipe.poll():
-                    raise self._died()
-            return self._pipe.recv()
-        except (EOFError, OSError):
-            raise self._died() from None
+    async def wait(self) -> WorkerDiedError:
+        """Wait until the process has ended, report its remaining jobs, and return how it ended."""
+        assert self._popen is not None, "it was started"
+        await self._closed.wait()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._exited.wait(), _EXIT_S)
+        self._kill_group()
+        await self._exited.wait()
+        died = _describe_exit(self._popen.returncode)
+        for job in list(self.jobs.values()):
+            self._end(job, self._killed_for or Ending("nack", None, str(died)))
+        return died
 
-    def _died(self) -> WorkerDiedError:
-        if not self._has_begun:
-            # It may still be exiting by itself, and then its own status must be reported.
-            connection.wait([self._process.sentinel], _POLL_S)
-        self.kill()             # also its descendants, because nobody extends their lease
-        self._process.join(_END_S)
-        self._pipe.close()
-        code = self._process.exitcode
-        if code is None:
-            return WorkerDiedError("the worker process did not exit")
-        if code >= 0:
-            return WorkerDiedError(f"the worker process exited with status {code}")
-        name = f"signal {-code}"
-        with contextlib.suppress(ValueError):
-            name = signal.Signals(-code).name
-        return WorkerKilledError(f"the worker process was killed by {name}")
+    def retire(self) -> None:
+        """Take no more jobs, and let the process exit after its last one."""
+        self._is_retired = True
+        if not self._is_ready:
+            self._kill_group()
+        elif not self.jobs and not self._closed.is_set():
+            with contextlib.suppress(OSError):
+                self._transport.write_eof()
+            self._loop.call_later(_EXIT_S, self._kill_group)
 
-    def kill(self) -> None:
-        """Kill the process and its descendants."""
-        if not _is_unreaped(self.pid):
-            return              # the pid may belong to another process by now
-        try:
-            os.killpg(self.pid, signal.SIGKILL)
-        except (AttributeError, OSError):       # Windows; or it has no session of its own yet
-            self._process.kill()
+    def kill(self, ending: Ending) -> None:
+        """Kill the process and its descendants. Its running jobs get this ending."""
+        self._is_retired = True
+        self._killed_for = self._killed_for or ending
+        self._kill_group()
 
-    def end(self) -> None:
-        """Let the process exit, and kill it if it does not."""
-        self._pipe.close()
-        self._process.join(_END_S)
-        if self.is_running:
-            self.kill()
-            self._process.join(_END_S)
+    def _kill_group(self) -> None:
+        if self._popen is not None and self._popen.returncode is None:
+            _kill_group(self._popen)
+
+    def _reap(self, popen: "subprocess.Popen[bytes]") -> None:
+        """Wait for the process, in a thread. The id of its group is not reused while it has
+        members, so the survivors can be killed afterwards."""
+        assert popen.stdin is not None, "it is a pipe"
+        with contextlib.suppress(OSError):
+            popen.stdin.write(pickle.dumps([str(folder) for folder in sys.path]))
+            popen.stdin.flush()
+        popen.wait()
+        _kill_group(popen)
+        with contextlib.suppress(OSError):
+            popen.stdin.close()
+        with contextlib.suppress(RuntimeError):     # the pool has ended
+            self._loop.call_soon_threadsafe(self._on_exit)
+
+    def _on_exit(self) -> None:
+        self._is_retired = True
+        self._exited.set()
+        # Its last reports can still be read. A descendant outside the group may hold the socket.
+        self._loop.call_later(_EXIT_S, lambda: self._transport and self._transport.abort())
+
+    # --- the socket
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport
+
+    def connection_lost(self, _: Exception | None) -> None:
+        self._is_retired = True
+        self._closed.set()
+        if not self._loaded.done():
+            self._loaded.set_result(None)
+
+    def data_received(self, data: bytes) -> None:
+        self._received += data
+        for report in channel.decode(self._received):
+            match report:
+                case channel.Loaded():
+                    self._loaded.set_result(report)
+                case channel.Blocker(delivery):
+                    self._kill_overdue(self.jobs.get(delivery))
+                case _ if (job := self.jobs.get(report.delivery)) is not None:
+                    self._note(job, report)
+
+    # --- jobs
+
+    def send(self, message: LeasedMessage) -> None:
+        """Start a job."""
+        job = self.jobs[message.delivery] = Job(message)
+        self.jobs_taken += 1
+        self._transport.write(channel.encode(message))
+        self._set_timer(job, CANCEL_S)
+
+    def _note(self, job: Job, report: object) -> None:
+        match report:
+            case channel.Started(_, is_async):
+                job.started = clock()
+                self._set_timer(job, CANCEL_S if is_async else 0.0)
+            case channel.Settled(_, ending, outcome):
+                job.ending, job.outcome = ending, outcome
+                job.message.note_end()
+            case channel.Finished(_, ending, trace):
+                job.trace = trace
+                job.is_requested = not trace and ending != TIME_LIMIT and ending.verb != "release"
+                if self._is_retired or not self.jobs_left:
+                    self._loop.call_soon(self.retire)
+                if job.outcome is None:
+                    job.ending = None       # it has finished before the process was killed
+                self._end(job, ending)
+
+    def _end(self, job: Job, ending: Ending) -> None:
+        del self.jobs[job.message.delivery]
+        if job.timer is not None:
+            job.timer.cancel()
+        job.ending = job.ending or ending
+        job.duration_s = 0.0 if job.started is None else clock() - job.started
+        self._on_done(job)
+
+    # --- the time limit
+
+    def _set_timer(self, job: Job, extra_s: float) -> None:
+        if (limit_s := self._startup.time_limit_s) is not None:
+            if job.timer is not None:
+                job.timer.cancel()
+            job.timer = self._loop.call_later(limit_s + extra_s, self._on_overdue)
+
+    def _on_overdue(self) -> None:
+        """Kill the process. If it has several jobs, first ask whether one blocks the others."""
+        self._is_retired = True
+        if len(self.jobs) == 1:
+            self.kill(TIME_LIMIT)
+        elif not self._is_probed and not self._closed.is_set():
+            self._is_probed = True
+            self._transport.write(channel.encode(channel.PROBE))
+            self._loop.call_later(_PROBE_S, self.kill, TIME_LIMIT)      # then all are blamed
+
+    def _kill_overdue(self, blocker: Job | None) -> None:
+        """Kill the process. Only the blocker, or else the overdue jobs, use up an attempt."""
+        due = clock() - (self._startup.time_limit_s or 0.0)
+        for job in self.jobs.values():
+            if job is blocker or blocker is None and job.started is not None and job.started <= due:
+                job.ending = job.ending or TIME_LIMIT
+        self.kill(_BYSTANDER)
 
 
-def _is_unreaped(pid: int) -> bool:
-    """Return whether the pid still belongs to our child, dead or alive."""
-    if not hasattr(os, "waitid"):
-        return True
-    try:
-        os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-    except ChildProcessError:
-        return False
-    return True
+def _spawn(theirs: socket.socket) -> "subprocess.Popen[bytes]":
+    """Start an interpreter with this one's options, such as -O and -W, and give it the socket."""
+    flags = subprocess._args_from_interpreter_flags()   # type: ignore[attr-defined]
+    command = [sys.executable, *flags, "-P", "-c", _BOOTSTRAP, str(theirs.fileno())]
+    if sys.platform == "win32":
+        theirs.set_inheritable(True)
+        return subprocess.Popen(
+            command, stdin=subprocess.PIPE, creationflags=subprocess.CREATE_NEW_PROCESS_GROUP,
+            startupinfo=subprocess.STARTUPINFO(lpAttributeList={"handle_list": [theirs.fileno()]}))
+    return subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=[theirs.fileno()],
+                            start_new_session=True)
+
+
+def _kill_group(popen: "subprocess.Popen[bytes]") -> None:
+    with contextlib.suppress(OSError):      # nobody is left
+        if hasattr(os, "killpg"):
+            os.killpg(popen.pid, signal.SIGKILL)
+        else:
+            popen.kill()
+
+
+def _describe_exit(status: int) -> WorkerDiedError:
+    if status >= 0:
+        return WorkerDiedError(f"the worker process exited with status {status}")
+    name = f"signal {-status}"
+    with contextlib.suppress(ValueError):
+        name = signal.Signals(-status).name
+    return WorkerKilledError(f"the worker process was killed by {name}")

@@ -15,7 +15,7 @@ class Signals:
     1 of a container needs it most, because there a signal without a handler has no effect."""
 
     def __init__(self, heard: Callable[[int], None]) -> None:
-        self._on_signal = heard
+        self._handler = lambda number, _: heard(number)
         self._before: dict[int, Any] = {}
 
     def __enter__(self) -> Self:
@@ -24,9 +24,10 @@ class Signals:
                 before = signal.getsignal(number)
                 if before in (signal.SIG_DFL, signal.default_int_handler):
                     self._before[number] = before
-                    signal.signal(number, lambda number, _: self._on_signal(number))
+                    signal.signal(number, self._handler)
         return self
 
     def __exit__(self, *_: object) -> None:
         for number, before in self._before.items():
-            signal.signal(number, before)
+            if signal.getsignal(number) is self._handler:
+                signal.signal(number, before)

@@ -1,0 +1,69 @@
+"""Prints the log of `work` in a node's log formats: for a terminal, for a file, or as JSON."""
+
+import contextlib
+import io
+import json
+import logging
+import os
+from collections.abc import Iterator
+from datetime import datetime
+from typing import TextIO
+
+from raftnet import CLIENT_NAME
+from raftnet.cli.terminal.text import one_line
+from raftnet.client.core.logs import NAME
+from raftnet.input.redaction import hide_tokens
+
+
+@contextlib.contextmanager
+def printed_log(stream: TextIO, form: str | None, quiet: bool) -> Iterator[None]:
+    """Print the library's log inside the block. `form` is "terminal", "file" or "json"."""
+    logger = logging.getLogger(NAME)
+    handler = _Lines(stream, form or ("terminal" if stream.isatty() else "file"))
+    level = logger.level
+    logger.addHandler(handler)
+    logger.setLevel(logging.WARNING if quiet else logging.INFO)
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)
+        logger.setLevel(level)
+
+
+class _Lines(logging.Handler):
+    """A handler that holds no lock while it writes, so an unread pipe cannot prevent the exit."""
+
+    def __init__(self, stream: TextIO, form: str) -> None:
+        super().__init__()
+        self._stream = stream
+        self._form = form
+
+    def createLock(self) -> None:
+        self.lock = None
+
+    def handle(self, record: logging.LogRecord) -> bool:
+        text = hide_tokens(self.format(record)) + "\n"
+        with contextlib.suppress(OSError):      # a full or closed log must not stop the jobs
+            try:
+                descriptor = self._stream.fileno()
+            except io.UnsupportedOperation:
+                self._stream.write(text)
+                return True
+            data = text.encode(self._stream.encoding, "backslashreplace")
+            while data:
+                data = data[os.write(descriptor, data):]
+        return True
+
+    def format(self, record: logging.LogRecord) -> str:
+        job, trace = getattr(record, "job", {}), getattr(record, "traceback", "")
+        text = record.getMessage().removesuffix(f"\n{trace}")
+        when = datetime.fromtimestamp(record.created).astimezone()
+        if self._form == "json":
+            return json.dumps({"time": when.isoformat(timespec="milliseconds"),
+                               "level": record.levelname.lower(), "text": text}
+                              | job | ({"traceback": trace} if trace else {}))
+        if not job and record.levelno < logging.WARNING:        # the pool has started or stopped
+            return f"{CLIENT_NAME}: {one_line(text)}"
+        time = f"{when:%Y-%m-%d }" * (self._form == "file") + f"{when:%H:%M:%S.%f}"[:-3]
+        mark = "WARNING: " if record.levelno >= logging.WARNING else ""
+        return "\n".join(map(one_line, [f"[{time}] {mark}{text}", *trace.splitlines()]))

@@ -1,0 +1,157 @@
+"""Runs the jobs of an async function on the one event loop of a worker process.
+
+Rules: a job is cancelled at its time limit. It is reported as finished only when the tasks, threads
+and processes that it started have ended too. If that does not happen soon, the pool kills the
+process. Those tasks are not cancelled here, because they may serve a connection that jobs share.
+"""
+
+import asyncio
+import contextlib
+import contextvars
+import os
+import sys
+import threading
+import weakref
+from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+from raftnet.client.values.endings import Ending
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.workers.channel import PROBE, TIME_LIMIT, Blocker, Channel, Started
+from raftnet.client.workers.functions import Function
+
+Finish = Callable[[LeasedMessage, BaseException | None, Ending | None], None]
+_BLOCKED_S = 0.3            # a loop that runs no callback for so long counts as blocked
+_POLL_S = 0.05
+_EXECUTOR = "asyncio"       # the prefix of the default executor's thread names
+_PROCESS_EVENTS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"}
+_THREAD_EVENTS = {"_thread.start_new_thread", "_thread.start_joinable_thread"}
+
+
+class _Job:
+    """The tasks, executor calls, threads and processes that one job has started."""
+
+    def __init__(self, delivery: int) -> None:
+        self.delivery = delivery
+        self.futures: set[asyncio.Future[Any] | Future[Any]] = set()
+        self.threads: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
+        self.has_processes = False
+
+    def add(self, future: "asyncio.Future[Any] | Future[Any]") -> None:
+        self.futures.add(future)
+        future.add_done_callback(self.futures.discard)
+
+    def is_active(self) -> bool:
+        return (bool(self.futures) or any(thread.is_alive() for thread in list(self.threads))
+                or self.has_processes and _group_has_others())
+
+
+_current: contextvars.ContextVar[_Job | None] = contextvars.ContextVar("raftnet job", default=None)
+
+
+class AsyncJobs:
+    """The event loop of a worker process. `finish` reports the end of a job."""
+
+    def __init__(self, channel: Channel, time_limit_s: float | None, finish: Finish) -> None:
+        self._channel = channel
+        self._time_limit_s = time_limit_s
+        self._finish = finish
+        self._runner = asyncio.Runner()
+        self._loop = self._runner.get_loop()
+        self._running: set[asyncio.Task[None]] = set()
+        self._owners = weakref.WeakKeyDictionary[Any, int]()        # task -> delivery
+        if time_limit_s is not None:
+            self._loop.set_task_factory(self._create_task)
+            self._loop.set_default_executor(_Executor(thread_name_prefix=_EXECUTOR))
+            sys.addaudithook(_note_start)
+
+    def serve(self, function: Function, received: Iterator[Any]) -> None:
+        """Start a task for each message. The loop keeps running between jobs."""
+        def read() -> None:
+            for value in received:
+                if value == PROBE:
+                    self._channel.send(Blocker(self._find_blocker()))
+                else:
+                    self._loop.call_soon_threadsafe(start, value)
+            self._loop.call_soon_threadsafe(self._loop.stop)
+
+        def start(message: LeasedMessage) -> None:
+            task = self._loop.create_task(self._run(message, function))
+            self._running.add(task)
+            task.add_done_callback(self._running.discard)
+
+        threading.Thread(target=read, name="raftnet jobs", daemon=True).start()
+        self._loop.run_forever()
+
+    def run_one(self, message: LeasedMessage, coroutine: Awaitable[object]) -> None:
+        """Run the coroutine that a plain function has returned."""
+        self._loop.run_until_complete(self._run(message, lambda _: coroutine))
+
+    def close(self) -> None:
+        """Cancel the remaining tasks and close the loop."""
+        self._runner.close()
+
+    async def _run(self, message: LeasedMessage, function: Function) -> None:
+        job, error, limit = _Job(message.delivery), None, asyncio.timeout(self._time_limit_s)
+        _current.set(job)
+        self._owners[asyncio.current_task()] = job.delivery
+        self._channel.send(Started(job.delivery, True))
+        with contextlib.suppress(TimeoutError):
+            async with limit:
+                try:
+                    await function(message)
+                except BaseException as found:  # noqa: BLE001  # also sys.exit() and cancellation
+                    error = found
+        while limit.expired() and job.is_active():
+            await asyncio.sleep(_POLL_S)
+        self._finish(message, error, TIME_LIMIT if limit.expired() else None)
+
+    def _create_task(self, loop: asyncio.AbstractEventLoop, coroutine: Any,
+                     **options: Any) -> asyncio.Task[Any]:
+        task = asyncio.Task(coroutine, loop=loop, **options)
+        if (job := _current.get()) is not None:
+            self._owners[task] = job.delivery
+            job.add(task)
+        return task
+
+    def _find_blocker(self) -> int:
+        """Return the delivery number of the job that blocks the loop, or 0."""
+        has_run = threading.Event()
+        self._loop.call_soon_threadsafe(has_run.set)
+        task = None if has_run.wait(_BLOCKED_S) else asyncio.current_task(self._loop)
+        return 0 if task is None else self._owners.get(task, 0)
+
+
+class _Executor(ThreadPoolExecutor):
+    """The executor of `asyncio.to_thread`. Cancelling a job does not stop its calls."""
+
+    def submit(self, function: Any, /, *arguments: Any, **options: Any) -> Future[Any]:
+        future = super().submit(function, *arguments, **options)
+        if (job := _current.get()) is not None:
+            job.add(future)
+        return future
+
+
+def _note_start(event: str, arguments: tuple[Any, ...]) -> None:
+    """Note the processes and threads that the current job starts. This is an audit hook."""
+    if event in _PROCESS_EVENTS and (job := _current.get()) is not None:
+        job.has_processes = True
+    elif event in _THREAD_EVENTS and (job := _current.get()) is not None:
+        thread = getattr(arguments[0], "__self__", None)
+        if isinstance(thread, threading.Thread) and not thread.name.startswith(_EXECUTOR):
+            job.threads.add(thread)
+
+
+def _group_has_others() -> bool:
+    """Return whether this process group has other live members. Only Linux can say no."""
+    if sys.platform != "linux":
+        return True
+    own = str(os.getpid())
+    for path in Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError, ValueError):      # it has ended meanwhile
+            state, _, group = path.read_bytes().rpartition(b")")[2].decode().split()[:3]
+            if group == own != path.parent.name and state != "Z":
+                return True
+    return False

@@ -1,0 +1,136 @@
+"""The values that a pool and a worker process exchange over their socket, as pickles with a length.
+
+The pool sends a Startup, then a LeasedMessage for each job. The process answers with Loaded, then
+with reports about jobs, which it names by the delivery number of their message.
+"""
+
+import contextlib
+import os
+import pickle
+import socket
+import struct
+import threading
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.values.endings import Ending
+from raftnet.wire.queueresults import Outcome
+
+TIME_LIMIT = Ending("nack", None, "time limit")
+PROBE = "probe"             # asks a process with async jobs for a Blocker
+_LENGTH = struct.Struct(">Q")
+
+
+class Program(NamedTuple):
+    """The parts of the pool's program that a worker process takes over."""
+
+    argv: list[str]
+    main: dict[str, str]        # how multiprocessing.spawn.prepare finds the main module
+    start_method: str | None    # of multiprocessing, if the program has chosen one
+
+
+class Startup(NamedTuple):
+    """The settings of a worker process. Functions are packed by functions.py."""
+
+    function: str | bytes
+    setup: str | bytes | None
+    concurrency: int
+    time_limit_s: float | None
+    program: Program
+    endpoint: Endpoint
+    timeout_s: float | None
+
+
+class Loaded(NamedTuple):
+    """The process is ready for jobs, unless `error` says why it is not."""
+
+    error: str = ""
+
+
+class Started(NamedTuple):
+    """The function is being called. An async job can be cancelled."""
+
+    delivery: int
+    is_async: bool
+
+
+class Settled(NamedTuple):
+    """The function has settled its message itself."""
+
+    delivery: int
+    ending: Ending
+    outcome: Outcome
+
+
+class Finished(NamedTuple):
+    """The function has returned or raised an exception."""
+
+    delivery: int
+    ending: Ending
+    trace: str
+
+
+class Blocker(NamedTuple):
+    """The job that blocks the event loop; 0 if none does."""
+
+    delivery: int
+
+
+def encode(value: object) -> bytes:
+    """Return the bytes that carry a value."""
+    data = pickle.dumps(value)
+    return _LENGTH.pack(len(data)) + data
+
+
+def decode(received: bytearray) -> Iterator[Any]:
+    """Yield the complete values in a buffer, and remove them from it."""
+    while len(received) >= _LENGTH.size:
+        end = _LENGTH.size + _LENGTH.unpack_from(received)[0]
+        if len(received) < end:
+            return
+        value = pickle.loads(received[_LENGTH.size:end])    # trusted: our own process sent it
+        del received[:end]
+        yield value
+
+
+class Channel:
+    """A worker process's end of the socket. One thread iterates over it, and any thread sends."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._socket = socket.socket(fileno=descriptor)
+        self._socket.set_inheritable(False)
+        self._socket.setblocking(True)
+        self._received = bytearray()
+        self._sending = threading.Lock()
+        self._pid = os.getpid()
+
+    @property
+    def is_forked(self) -> bool:
+        """Whether this process is a copy that a job has made with fork()."""
+        return os.getpid() != self._pid
+
+    def __iter__(self) -> Iterator[Any]:
+        """Yield the pool's values until it closes the socket."""
+        while True:
+            yield from decode(self._received)
+            try:
+                more = self._socket.recv(1 << 16)
+            except OSError:
+                return
+            if not more:
+                return
+            self._received += more
+
+    def send(self, report: object) -> None:
+        """Send a report. A forked copy of the process sends nothing."""
+        if not self.is_forked:
+            with self._sending:
+                self._socket.sendall(encode(report))
+
+    def close(self) -> None:
+        """Close the socket; in a forked copy of the process, only that copy's descriptor."""
+        if not self.is_forked:
+            with contextlib.suppress(OSError):
+                self._socket.shutdown(socket.SHUT_RDWR)
+        self._socket.close()

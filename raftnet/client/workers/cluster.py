@@ -1,0 +1,81 @@
+"""Cluster: the pool's connection, on which requests are retried for as long as that can help."""
+
+import asyncio
+import copy
+import math
+from collections.abc import Callable
+from typing import Any
+
+from raftnet.client.aio.runner import AsyncRunner
+from raftnet.client.base import ClientBase
+from raftnet.client.calls import queues
+from raftnet.client.calls.state import CallerState
+from raftnet.client.calls.steps import Operation
+from raftnet.client.core.authentication import is_shut_out
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.workers.log import PoolLog
+from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
+
+PAUSE_S_MIN = 0.5           # back-off after a transient error; it doubles
+PAUSE_S_MAX = 30.0
+_REPEAT_S = 10.0            # requests that fail together are reported once
+_TRANSIENT_CODES = {ErrorCode.DISK_FULL, ErrorCode.FULL, ErrorCode.SESSION_LIMIT,
+                    ErrorCode.SESSION_EXPIRED, ErrorCode.BUSY, ErrorCode.NOT_READY,
+                    ErrorCode.NOT_LEADER, ErrorCode.LEADERSHIP_LOST, ErrorCode.OUT_OF_ORDER}
+_TRANSIENT_LIMITS = {"leases_max", "waiters_max"}
+
+Request = Callable[[CallerState], Operation[Any]]
+
+
+class Cluster:
+    """An asyncio connection to the cluster of `client`, for the event loop of one pool."""
+
+    def __init__(self, client: ClientBase, log: PoolLog) -> None:
+        self.timeout_s = None if client._nodes.timeouts.follows else client.timeout_s
+        self._nodes = copy.copy(client._nodes)      # bound to the same cluster id
+        self._runner = AsyncRunner(self._nodes, self.timeout_s, None)
+        self._log = log
+        self._reported = ("", 0.0)                  # the last problem, and when
+
+    @property
+    def endpoint(self) -> Endpoint:
+        """The Endpoint for a new worker process, with all nodes that are known by now."""
+        return self._runner.endpoint.at(self._runner.known_nodes)
+
+    async def connect(self, queue: bytes) -> None:
+        """Raise RaftnetError unless the cluster answers. Later problems go to the pool's log."""
+        await self.try_once(lambda _: queues.size(queue))
+        self._nodes.nobody, self._nodes.redirected = self._report, None
+
+    async def try_once(self, request: Request) -> Any:
+        """Return the result of a request, or raise its error."""
+        return await self._runner._perform(request(self._runner._caller))
+
+    async def perform(self, request: Request) -> Any:
+        """Return the result of a request, however long an outage lasts. Raises RefusedError if the
+        refusal cannot heal, as after a restore."""
+        pause_s = PAUSE_S_MIN
+        while True:
+            try:
+                return await self.try_once(request)
+            except NoAnswerError as error:
+                if not is_shut_out(error.__cause__):        # else the next attempt raises that
+                    problem = f"cluster unavailable ({error.problem})" if error.problem else error
+                    self._report(f"{problem}; retrying")
+            except RefusedError as error:
+                if error.code not in _TRANSIENT_CODES and error.limit not in _TRANSIENT_LIMITS:
+                    raise
+                self._report(f"{error}; retrying")
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+    def _report(self, text: str) -> None:
+        last, when = self._reported
+        if text != last or clock() > when + _REPEAT_S:
+            self._reported = text, clock()
+            self._log.warn(text)
+
+    async def close(self, limit_s: float = math.inf) -> None:
+        """Return the messages that cancelled leases have received, and close the connection."""
+        await self._runner._close(min(limit_s, self._runner.timeout_s))

@@ -1,0 +1,186 @@
+"""Intake: leases as many messages as the pool has room for, from its queues in turn.
+
+Rules: a request for a queue that has messages does not wait, and reserves its share of the room. A
+queue that was found empty gets a waiting request instead, so an idle pool sends nothing and starts
+a job at once. Waiting requests of different queues count on the same room. If several are answered
+together, the surplus runs next, or else goes back to its queue without using up an attempt.
+"""
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
+from typing import Any
+
+from raftnet.client.calls import leases
+from raftnet.client.calls.consuming import EXTENDS
+from raftnet.client.calls.dequeues import WAIT_PIECE_S
+from raftnet.client.calls.heldleases import HeldLeases
+from raftnet.client.values.checks import queue_name
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.values.statuses import is_too_old
+from raftnet.client.workers.cluster import Cluster
+from raftnet.config import MachineConfig
+from raftnet.errors import RaftnetError, RefusedError
+
+Spawn = Callable[[Coroutine[Any, Any, None]], "asyncio.Task[None]"]
+SURPLUS_S = 0.2             # how long a message that the pool has no room for is kept
+_COUNT_MAX = MachineConfig().dequeue_count_max
+
+
+@dataclass(slots=True, eq=False)
+class _Source:
+    """One queue of the pool."""
+
+    name: bytes
+    requests: int = 0       # in flight
+    awaited: int = 0        # the messages that its waiting requests ask for
+    # If it was found empty: how many messages the pool had finished with when it asked.
+    empty_after: int | None = None
+
+
+class Intake:
+    """The leased messages of a pool. The caller takes them from `ready`, and reports each one to
+    `finished` or puts it back. `spawn` starts a task, and calls `refill` when that has ended."""
+
+    def __init__(self, cluster: Cluster, queues: list[str], processes: int, lease_s: float,
+                 burst: bool, spawn: Spawn, warn: Callable[[str], None]) -> None:
+        self.ready: deque[LeasedMessage] = deque()
+        self.leases = HeldLeases(lease_s, warn)
+        self._cluster = cluster
+        self._sources = {queue: _Source(queue_name(queue)) for queue in queues}     # in turn order
+        self._processes = processes
+        self._lease_s = lease_s
+        self._burst = burst
+        self._spawn = spawn
+        self._capacity = 0
+        self._held = 0              # messages that are ready, running or being settled
+        self._reserved = 0          # by leases that do not wait, and by releases
+        self._finished = 0
+        self._requests: set[asyncio.Task[None]] = set()
+        self._surplus_timer: asyncio.TimerHandle | None = None
+        self._can_release = True
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether no job is left, and every queue was found empty after the last one ended."""
+        return not self._held and not self._reserved and all(
+            source.empty_after == self._finished for source in self._sources.values())
+
+    def finished(self, count: int = 1) -> None:
+        """Free the room of messages that have been settled."""
+        self._held -= count
+        self._finished += count
+
+    def recheck(self) -> None:
+        """Ask the empty queues again. Only a burst needs this, because its requests never wait."""
+        for source in self._sources.values():
+            source.empty_after = None
+
+    def stop(self) -> None:
+        """Cancel the requests in flight. The connection returns any messages that they receive."""
+        for request in self._requests:
+            request.cancel()
+        if self._surplus_timer is not None:
+            self._surplus_timer.cancel()
+
+    # --- leasing
+
+    def refill(self, capacity: int) -> None:
+        """Send lease requests until the pool would hold `capacity` messages."""
+        self._capacity = capacity
+        self._watch_surplus()
+        if self._burst and not self._held and not self._reserved and not self._active():
+            for source in self._sources.values():
+                if source.empty_after != self._finished:    # a job may have enqueued another
+                    source.empty_after = None
+        while self._held + self._reserved < capacity and self._ask_each():
+            pass
+
+    def _active(self) -> int:
+        return sum(source.empty_after is None for source in self._sources.values())
+
+    def _ask_each(self) -> bool:
+        """Give each queue one turn, and return whether any request was sent."""
+        has_asked, active = False, self._active()
+        for queue, source in list(self._sources.items()):
+            is_empty = source.empty_after is not None
+            waits = not self._burst and (is_empty or len(self._sources) == 1)
+            rivals = len(self._sources) if waits else active
+            room = self._capacity - self._held - self._reserved - source.awaited
+            if room <= 0 or is_empty and not waits:
+                continue
+            lanes = max(1, self._processes // rivals)       # requests in flight for this queue
+            if source.requests < lanes:
+                share = math.ceil(self._capacity / (rivals * lanes))
+                self._ask(source, min(room, share, _COUNT_MAX), waits)
+                self._sources[queue] = self._sources.pop(queue)
+                has_asked = True
+        return has_asked
+
+    def _ask(self, source: _Source, count: int, waits: bool) -> None:
+        def account(sign: int) -> None:
+            source.requests += sign
+            source.awaited += sign * count if waits else 0
+            self._reserved += 0 if waits else sign * count
+
+        async def lease() -> None:
+            finished = self._finished
+            try:
+                found = await self._cluster.perform(lambda caller: leases.lease(
+                    caller, source.name, self._lease_s, count, WAIT_PIECE_S if waits else 0, None))
+            finally:
+                account(-1)
+            source.empty_after = None if found else finished
+            for message in found:
+                self.leases.add(message)
+            self._held += len(found)
+            self.ready += found
+
+        account(1)
+        request = self._spawn(lease())
+        self._requests.add(request)
+        request.add_done_callback(self._requests.discard)
+
+    # --- messages that the pool has no room for
+
+    def _watch_surplus(self) -> None:
+        has_surplus = self._can_release and bool(self.ready) and self._held > self._capacity
+        if has_surplus and self._surplus_timer is None:
+            self._surplus_timer = asyncio.get_running_loop().call_later(SURPLUS_S, self._shed)
+        elif not has_surplus and self._surplus_timer is not None:
+            self._surplus_timer.cancel()
+            self._surplus_timer = None
+
+    def _shed(self) -> None:
+        self._surplus_timer = None
+        count = min(len(self.ready), self._held - self._capacity, _COUNT_MAX)
+        if count > 0:
+            self._held, self._reserved = self._held - count, self._reserved + count
+            self._spawn(self._release([self.ready.pop() for _ in range(count)]))
+
+    async def _release(self, messages: list[LeasedMessage]) -> None:
+        try:
+            await self._cluster.perform(lambda _: leases.release_command(messages))
+        except RefusedError as error:
+            if not is_too_old(error):
+                raise
+            self._can_release = False       # a nack would use up an attempt, so they stay here
+            self._held += len(messages)
+            self.ready += reversed(messages)
+        self._reserved -= len(messages)
+        for message in messages:
+            self._sources[message.queue].empty_after = None
+
+    # --- extending
+
+    async def extend_leases(self) -> None:
+        """Extend all leases, until this is cancelled."""
+        while True:
+            await asyncio.sleep(self._lease_s / EXTENDS)
+            for command in self.leases.extensions():
+                try:
+                    await self._cluster.try_once(lambda _: command)     # noqa: B023  # called now
+                except RaftnetError as error:
+                    self.leases.extension_failed(error)

@@ -1,0 +1,84 @@
+"""The signals and the output of a worker process, and its end when the pool dies.
+
+Rules: the process leads its own process group. It ignores the signals that stop a pool, because a
+service manager sends them to every process, and only the pool decides when jobs end. A job's child
+processes handle signals as they do without a pool.
+"""
+
+import contextlib
+import io
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable
+
+from raftnet.client.workers.signals import NUMBERS, Signals
+
+
+def isolate(wait_for_pool: Callable[[], object]) -> None:
+    """Prepare this process for jobs. `wait_for_pool` returns when the pool has died."""
+    _ignore_signals()
+    _write_whole_lines()
+    threading.Thread(target=_end_after, args=(wait_for_pool,), name="raftnet parent",
+                     daemon=True).start()
+
+
+def take_stdin() -> Callable[[], object]:
+    """Replace stdin, a pipe that the pool keeps open, by the null device. Return a function that
+    waits until the pool has died."""
+    pipe = os.dup(0)
+    with open(os.devnull, "rb") as nothing:
+        os.dup2(nothing.fileno(), 0)
+    if sys.platform == "linux":
+        # Let the kernel kill the group too: no thread runs while a job holds the GIL.
+        import fcntl
+        with contextlib.suppress(OSError):
+            fcntl.fcntl(pipe, fcntl.F_SETSIG, signal.SIGKILL)
+            fcntl.fcntl(pipe, fcntl.F_SETOWN, -os.getpid())
+            fcntl.fcntl(pipe, fcntl.F_SETFL, os.O_ASYNC)
+    return lambda: os.read(pipe, 1)
+
+
+def _end_after(wait_for_pool: Callable[[], object]) -> None:
+    """Kill this process and its descendants once nobody extends their leases."""
+    wait_for_pool()
+    if hasattr(os, "killpg"):
+        os.killpg(0, signal.SIGKILL)
+    os._exit(1)
+
+
+def _ignore_signals() -> None:
+    # A handler that does nothing, because other programs would inherit SIG_IGN.
+    ignoring = Signals(lambda _: None).__enter__()
+    if not hasattr(os, "register_at_fork"):
+        return
+    masks: dict[int, set[int | signal.Signals]] = {}        # by the thread that is forking
+
+    def block() -> None:
+        """Hold back a signal that reaches the child before it has the usual handlers."""
+        masks[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, NUMBERS)
+
+    def unblock() -> None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, masks.pop(threading.get_ident()))
+
+    def restore() -> None:
+        ignoring.__exit__()
+        unblock()
+
+    os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=restore)
+
+
+def _write_whole_lines() -> None:
+    """Make output line-buffered, because all workers share stdout and stderr. Unbuffered, `print`
+    writes word by word, and a full buffer is flushed in the middle of a line."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper) and not stream.closed:
+            stream.reconfigure(line_buffering=True, write_through=False)
+
+
+def flush_output() -> None:
+    """Flush a job's output before its message is settled."""
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(OSError, ValueError, AttributeError):      # full, closed, none
+            stream.flush()

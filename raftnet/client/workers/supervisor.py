@@ -1,0 +1,257 @@
+"""Supervisor: keeps a pool's processes running, hands them jobs, and shuts them down in order.
+
+Rules: everything here runs in one event loop. `_advance` is called after every event, and decides
+what to start next. A message counts as an attempt only if the function was called with it.
+"""
+
+import asyncio
+import contextlib
+import math
+from collections.abc import Coroutine
+from typing import Any, NamedTuple
+
+from raftnet.client.blocking.stopping import END_S
+from raftnet.client.values.checks import queue_name
+from raftnet.client.values.endings import Ending
+from raftnet.client.workers.channel import Program, Startup
+from raftnet.client.workers.cluster import PAUSE_S_MAX, PAUSE_S_MIN, Cluster
+from raftnet.client.workers.intake import Intake
+from raftnet.client.workers.log import PoolLog
+from raftnet.client.workers.orphans import Orphans
+from raftnet.client.workers.process import (
+    Job,
+    WorkerDiedError,
+    WorkerKilledError,
+    WorkerProcess,
+)
+from raftnet.client.workers.settling import Settling
+from raftnet.errors import MalformedError
+
+_TICK_S = 1.0
+_STARTS_MAX = 5             # attempts, if a new pool's process is killed each time
+_CUT_OFF = Ending("nack", 0.0, "the pool stopped before the job finished")
+_UNTOUCHED = Ending("release")
+
+
+class Options(NamedTuple):
+    """The checked arguments of a pool. Functions are packed by functions.py."""
+
+    queues: list[str]
+    function: str | bytes
+    setup: str | bytes | None
+    processes: int
+    concurrency: int
+    prefetch: int
+    lease_s: float
+    grace_s: float
+    time_limit_s: float | None
+    max_jobs: int | None
+    burst: bool
+
+
+class Supervisor:
+    """One run of a pool. Create it inside its event loop."""
+
+    def __init__(self, options: Options, program: Program, cluster: Cluster, log: PoolLog) -> None:
+        self._options = options
+        self._program = program
+        self._cluster = cluster
+        self._log = log
+        self._intake = Intake(cluster, options.queues, options.processes, options.lease_s,
+                              options.burst, self._spawn, log.warn)
+        self._settling = Settling(cluster, log, self._spawn, self._intake.finished)
+        self._processes: list[WorkerProcess] = []
+        self._orphans = Orphans()
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._started = 0           # processes of the initial set that are ready
+        self._stopping = asyncio.Event()
+        self._hurried = asyncio.Event()
+        self._error: BaseException | None = None        # the first that ended a task
+
+    def stop(self, hurry: bool = False) -> None:
+        """Start no more jobs. With `hurry`, do not wait for the running ones either."""
+        self._stopping.set()
+        if hurry:
+            self._hurried.set()
+
+    async def run(self) -> None:
+        """Run until `stop`, or the end of a burst. Raises the error that ended the pool."""
+        connecting = self._spawn(self._connect())
+        chores = [self._spawn(self._intake.extend_leases()), self._spawn(self._tick())]
+        self._tasks.difference_update(chores)       # they continue during the shutdown
+        await self._stopping.wait()
+        connecting.cancel()
+        await self._shut_down()
+        for task in chores:
+            task.cancel()
+        self._settling.abandon()
+        if self._error is not None:
+            raise self._error
+        self._log.tell(f"stopped; jobs completed: {self._settling.completed}")
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._on_task_done)
+        return task
+
+    def _on_task_done(self, task: "asyncio.Task[None]") -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._error = self._error or error
+            self.stop()
+        self._advance()
+
+    async def _connect(self) -> None:
+        await self._cluster.connect(queue_name(self._options.queues[0]))
+        self._spawn(self._keep_process())       # one first, so that a problem is reported once
+
+    async def _tick(self) -> None:
+        while True:
+            await asyncio.sleep(_TICK_S)
+            self._reap_orphans()
+            if self._options.burst:
+                self._intake.recheck()
+                self._advance()
+
+    def _reap_orphans(self) -> None:
+        self._orphans.reap([process.pid for process in self._processes])
+
+    # --- jobs
+
+    def _advance(self) -> None:
+        """Start the jobs that have a free process, and lease more messages."""
+        intake, options = self._intake, self._options
+        if self._stopping.is_set():
+            while intake.ready:
+                self._settling.add(Job(intake.ready.popleft(), ending=_UNTOUCHED))
+            return
+        while intake.ready and (process := self._free_process()) is not None:
+            message = intake.ready.popleft()
+            if message.lost:
+                intake.finished()
+            else:
+                process.send(message)
+        if options.burst and intake.is_exhausted:
+            self.stop()
+        else:
+            intake.refill(sum(map(self._capacity_of, self._processes)))
+
+    def _free_process(self) -> WorkerProcess | None:
+        found = min((process for process in self._processes if process.jobs_left),
+                    key=lambda process: len(process.jobs), default=None)
+        return found if found and len(found.jobs) < self._options.concurrency else None
+
+    def _capacity_of(self, process: WorkerProcess) -> int:
+        """Return how many messages to hold for a process. Prefetching grows with the jobs that are
+        done, so that a message that crashes the whole machine affects few others."""
+        prefetch = min(self._options.prefetch, 1 + self._settling.completed)
+        return int(min(max(self._options.concurrency, prefetch),
+                       len(process.jobs) + process.jobs_left))
+
+    def _on_job_done(self, job: Job) -> None:
+        if job.started is None:
+            self._intake.ready.appendleft(job.message)
+        else:
+            self._settling.add(job)
+        self._advance()
+
+    # --- processes
+
+    async def _keep_process(self) -> None:
+        """Run one process after another, until the pool stops."""
+        process = await self._start_initial()
+        if process is None:
+            return
+        self._note_started()
+        pause_s = PAUSE_S_MIN
+        while True:
+            if process is not None:
+                self._advance()
+                died = await process.wait()
+                self._processes.remove(process)
+                self._advance()
+            if self._stopping.is_set():
+                return
+            if process is not None and process.jobs_taken:
+                pause_s = PAUSE_S_MIN
+            else:
+                if process is not None:
+                    self._log.warn(f"{died} before its first job; restarting it")
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self._stopping.wait(), pause_s)
+                pause_s = min(2 * pause_s, PAUSE_S_MAX)
+            try:
+                process = await self._start()
+            except (WorkerDiedError, MalformedError) as error:
+                self._log.warn(f"cannot restart a worker process: {error}; retrying")
+                process = None
+
+    async def _start_initial(self) -> WorkerProcess | None:
+        """Start a process, retrying if it is killed. Any other failure ends the pool."""
+        for _ in range(_STARTS_MAX - 1):
+            try:
+                return await self._start()
+            except WorkerKilledError as error:
+                self._log.warn(f"{error} during startup; retrying")
+        return await self._start()
+
+    def _note_started(self) -> None:
+        self._started += 1
+        options = self._options
+        if self._started == 1:
+            for _ in range(options.processes - 1):
+                self._spawn(self._keep_process())
+        if self._started == options.processes and not self._stopping.is_set():
+            noun = "worker" if self._started == 1 else "workers"
+            self._log.tell(f"started {self._started} {noun} on {', '.join(options.queues)}")
+
+    async def _start(self) -> WorkerProcess | None:
+        """Return a process that is ready, or None if the pool stops first."""
+        if self._stopping.is_set():
+            return None
+        options, cluster = self._options, self._cluster
+        process = WorkerProcess(
+            Startup(options.function, options.setup, options.concurrency, options.time_limit_s,
+                    self._program, cluster.endpoint, cluster.timeout_s),
+            options.max_jobs or math.inf, self._on_job_done)
+        self._processes.append(process)
+        try:
+            await process.start()
+        except (WorkerDiedError, MalformedError):
+            self._processes.remove(process)
+            if self._stopping.is_set():
+                return None
+            raise
+        self._reap_orphans()        # notes its group
+        return process
+
+    # --- shutting down
+
+    async def _shut_down(self) -> None:
+        if self._error is None and not (self._options.burst and self._intake.is_exhausted):
+            self._log.tell(f"stopping; running jobs have {self._options.grace_s:g} s to finish")
+        self._intake.stop()
+        for process in self._processes:
+            process.retire()
+        self._advance()
+        finishing, hurried = map(asyncio.create_task, (self._finish(), self._hurried.wait()))
+        await asyncio.wait([finishing, hurried], timeout=self._options.grace_s,
+                           return_when=asyncio.FIRST_COMPLETED)
+        for process in self._processes:
+            process.kill(_CUT_OFF)
+        await asyncio.wait([finishing], timeout=END_S)      # then the leases expire by themselves
+        left = [finishing, hurried, *self._tasks]
+        for task in left:
+            task.cancel()
+        await asyncio.wait(left)
+
+    async def _finish(self) -> None:
+        """Wait until all processes have ended and all messages are settled."""
+        try:
+            while self._tasks:
+                await asyncio.wait(self._tasks)
+        except asyncio.CancelledError:
+            await self._cluster.close(0.0)
+            raise
+        await self._cluster.close()

@@ -1,0 +1,149 @@
+"""The main function of a worker process: loads the user's function, and calls it for each message.
+
+process.py starts it. A plain function runs in the main thread, one job at a time.
+"""
+
+import contextlib
+import inspect
+import os
+import sys
+import traceback
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from raftnet.client.client import Client
+from raftnet.client.values.endings import ACK, Ending, ending_after, is_request
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.workers import functions, isolation
+from raftnet.client.workers.channel import (
+    Channel,
+    Finished,
+    Loaded,
+    Settled,
+    Started,
+    Startup,
+)
+from raftnet.client.workers.functions import Function
+from raftnet.errors import MalformedError
+from raftnet.wire.queueresults import Outcome
+
+if TYPE_CHECKING:
+    from raftnet.client.workers.asyncjobs import AsyncJobs
+
+
+def main() -> None:
+    """Run jobs until the pool closes the socket whose descriptor is the first argument."""
+    isolation.isolate(isolation.take_stdin())
+    channel = Channel(int(sys.argv[1]))
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_child=channel.close)
+    with contextlib.closing(channel), contextlib.suppress(ConnectionError):
+        _serve(channel, next(iter(channel)))
+
+
+def _serve(channel: Channel, startup: Startup) -> None:
+    try:
+        function = _load(startup)
+        is_async = _is_async(function, startup.concurrency)
+    except MalformedError as error:
+        channel.send(Loaded(str(error)))
+        return
+    with Client(startup.endpoint, startup.timeout_s) as client:
+        worker = _Worker(channel, client, function, startup.time_limit_s)
+        with contextlib.closing(worker):
+            worker.run(is_async)
+
+
+def _load(startup: Startup) -> Function:
+    """Import the main program, call the setup function, and return the job's function."""
+    function, setup, program = startup.function, startup.setup, startup.program
+    sys.argv = program.argv
+    if setup is not None and functions.is_in_main(function) and not functions.is_in_main(setup):
+        functions.call_setup(setup)
+        setup = None
+    advice = "" if startup.setup else functions.SETUP_ADVICE
+    functions.import_main(program, advice)
+    if setup is not None:
+        functions.call_setup(setup)
+    return functions.unpack(function, advice)
+
+
+def _is_async(function: Function, concurrency: int) -> bool:
+    """Return whether to call the function inside the event loop."""
+    if inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(
+            type(function).__call__):
+        return True
+    if concurrency == 1:
+        return False            # a wrapper around an async function may run a loop of its own
+    if inspect.iscoroutinefunction(inspect.unwrap(function)):
+        return True
+    raise MalformedError(f"a concurrency of {concurrency} needs an async function, but "
+                         f"{functions.name_of(function)} is not one: define it with `async def`, "
+                         "or use more processes instead")
+
+
+class _Worker:
+    """The jobs of this process."""
+
+    def __init__(self, channel: Channel, client: Client, function: Function,
+                 time_limit_s: float | None) -> None:
+        self._channel = channel
+        self._client = client
+        self._function = function
+        self._time_limit_s = time_limit_s
+        self._async_jobs: AsyncJobs | None = None
+
+    def run(self, is_async: bool) -> None:
+        if is_async:
+            jobs = self._on_loop()
+            self._channel.send(Loaded())
+            jobs.serve(self._function, self._receive())
+            return
+        self._channel.send(Loaded())
+        for message in self._receive():
+            self._call(message)
+
+    def close(self) -> None:
+        if self._async_jobs is not None and not self._channel.is_forked:
+            self._async_jobs.close()
+
+    def _on_loop(self) -> "AsyncJobs":
+        if self._async_jobs is None:
+            from raftnet.client.workers.asyncjobs import AsyncJobs  # slow to load
+            self._async_jobs = AsyncJobs(self._channel, self._time_limit_s, self._finish)
+        return self._async_jobs
+
+    def _receive(self) -> Iterator[Any]:
+        for value in self._channel:
+            if isinstance(value, LeasedMessage):
+                value.client, value._in_pool, value._on_settled = self._client, True, self._settled
+            yield value
+
+    def _call(self, message: LeasedMessage) -> None:
+        self._channel.send(Started(message.delivery, False))
+        try:
+            found = self._function(message)
+        except BaseException as error:  # noqa: BLE001  # sys.exit() must not end the process
+            self._finish(message, error, None)
+            return
+        if inspect.iscoroutine(found):
+            self._on_loop().run_one(message, found)
+        else:
+            self._finish(message, None, None)
+
+    def _settled(self, message: LeasedMessage) -> None:
+        self._channel.send(Settled(message.delivery, message._ending or ACK,
+                                   Outcome.STALE if message._outcome is None else message._outcome))
+
+    def _finish(self, message: LeasedMessage, error: BaseException | None,
+                ending: Ending | None) -> None:
+        """Report the end of a job. `ending` overrides the one that follows from the exception."""
+        if self._channel.is_forked:     # the job's child ends as it would without a pool
+            raise error or SystemExit
+        isolation.flush_output()
+        if error is not None:
+            error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next   # not ours
+        ending = ending or ending_after(error, with_place=True)
+        is_failure = error is not None and not is_request(error) and ending.verb != "release"
+        trace = "".join(traceback.format_exception(error)) if is_failure else ""
+        self._channel.send(Finished(message.delivery, ending, trace))
