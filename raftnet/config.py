@@ -172,7 +172,8 @@ class MemoryConfig:
     limit_bytes: int = 0                    # of this process; 0: not known, and nothing is refused
     warn_percent: int = 75                  # of the limit: people are told
     full_percent: int = 90                  # what would make queues and keys hold more is refused
-    reserve_percent: int = 5                # small writes may use this much more, up to the limit
+    reserve_percent: int = 5                # small writes may use this much more,
+    reserve_end_percent_max: int = 98       # but never more than this
     keys_only_percent: int = 1              # the last part of that reserve is not for enqueues
     margin_percent: int = 10                # each ends only so far below where it begins
     buffers_divisor: int = 16               # requests that wait, and entries kept in memory, each

@@ -192,7 +192,8 @@ class Memory:
         if before != _Level.FULL or not state.serving_term:
             # The reserve starts at the usage that this leader found, because a fast producer
             # overshoots full_percent of a small limit between two measurements.
-            self._reserve_end_percent = min(worst.percent + config.reserve_percent, 100)
+            self._reserve_end_percent = min(worst.percent + config.reserve_percent,
+                                            config.reserve_end_percent_max)
         self._reserve.free_bytes = min(use.limit * self._reserve_end_percent // 100 - use.used
                                        for use in uses)
         self._reserve.keys_only_bytes = worst.limit * config.keys_only_percent // 100

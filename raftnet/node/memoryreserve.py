@@ -14,7 +14,8 @@ from raftnet.wire.operations import LISTS, Memory, Operation, select
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
 
 _SMALL_BYTES = 1024         # the largest command that may use the reserve
-# Estimates of the memory that an item needs in addition to its own bytes.
+# Estimates of the memory that an item needs in addition to its own bytes. Those count twice,
+# because the log holds them too.
 _KEY_BYTES, _MESSAGE_BYTES, _QUEUE_BYTES = 400, 100, 2_000
 _WRITES = select(lambda row: row.memory in (Memory.ADDS, Memory.PUTS))
 
@@ -40,7 +41,7 @@ class Reserve:
                 if len(write) > _SMALL_BYTES:
                     return False
                 if write[0] == Operation.KV_PUT:
-                    cost += len(write) + _KEY_BYTES
+                    cost += 2 * len(write) + _KEY_BYTES
                 else:
                     added, held = _weigh_enqueue(write, machine)
                     cost, must_stay = cost + added, max(must_stay, held + self.keys_only_bytes)
@@ -65,7 +66,7 @@ def _weigh_enqueue(command: bytes, machine: Machine) -> tuple[int, int]:
     """Return the bytes that an enqueue adds, and the bytes that its queue already holds."""
     decoded = (commands.decode_enqueue(command) if command[0] == Operation.ENQUEUE
                else queuecommands.decode_enqueue_with(command))
-    added = len(command) + _MESSAGE_BYTES * len(decoded[-1])
+    added = 2 * len(command) + _MESSAGE_BYTES * len(decoded[-1])
     queue = machine.executor.queues.by_name.get(decoded[0])
     if queue is None:
         return added + _QUEUE_BYTES, 0

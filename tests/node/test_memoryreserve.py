@@ -81,7 +81,7 @@ class ReserveTest(MemoryCase):
     def test_a_flood_ends_before_the_next_measurement(self):
         self.use(90)
         count = self.flood(lambda name: encode_kv_put(name, bytes(600)))
-        self.assertIn(count, range(40, 51))     # 50 kB, at about 1 kB each
+        self.assertIn(count, range(25, 35))     # 50 kB, at about 1.6 kB each
 
     def test_enqueues_to_many_queues_leave_room_for_locks(self):
         self.use(90)
@@ -95,10 +95,10 @@ class ReserveTest(MemoryCase):
         self.use(93)
         self.assert_only_workers_write()
 
-    def test_it_starts_after_an_overshoot_and_ends_at_the_limit(self):
-        self.use(97)
+    def test_it_starts_after_an_overshoot_and_ends_below_the_limit(self):
+        self.use(96)
         self.assert_only_workers_write()
-        self.use(100)
+        self.use(98)
         self.assert_full(LOCK)
 
     def test_released_locks_do_not_use_it_up(self):
