@@ -8,6 +8,7 @@ from tests.documents.blocks import Block
 DOCUMENTS = {
     "demonstration.md": "tests/tools/test_demo.py plays the same",
     "files.md": "tests/wire compares its tables and examples",
+    "workers.md": "tests/workers/test_programs.py and tests/systems/frameworks.py run its programs",
     "machines.md": "fourmachines.py runs it, on hosts of an emulated network",
     "peers.md": "tests/wire compares its tables and examples",
 }
@@ -27,9 +28,8 @@ BLOCKS = {
     "python3 tools/count.py": "takes minutes: .ci/run has the last line",
     "zattd -c zatt.conf": "tests/zatt/test_commandlines.py does the same",
     "raftnet zatt import": "tests/zatt/test_clients.py does the same",
-    "# pool.py": "tests/workers/test_programs.py runs it",
-    "# fanout.py": "as pool.py",
-    "# scheduler.py": "as pool.py",
+    "# fanout.py": "tests/workers/test_programs.py runs it",
+    "# scheduler.py": "as fanout.py",
 }
 # `.ci/run` runs them, by longer.py.
 LONGER = ("python3 tools/exactlyonce.py", "python3 tools/simulate.py --seed ",

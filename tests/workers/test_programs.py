@@ -1,4 +1,4 @@
-"""The programs of python.md, as their readers run them, while things go wrong."""
+"""The programs of python.md and workers.md, as their readers run them, while things go wrong."""
 
 import contextlib
 import itertools
@@ -18,7 +18,7 @@ from tests.documents import blocks
 from tests.thorough import only_thorough
 from tools.processes import ROOT, LocalCluster, wait_until
 
-_PAGE = "raftnet/docs/python.md"
+_PAGES = ("raftnet/docs/python.md", "raftnet/docs/workers.md")
 _LIMIT_S = 60.0
 _LINES_MAX = 20
 
@@ -32,7 +32,7 @@ class ProgramsCase(unittest.TestCase):
     def setUpClass(cls) -> None:
         cls.folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
         cls.texts = {}
-        for block in blocks.read(_PAGE):
+        for block in itertools.chain(*map(blocks.read, _PAGES)):
             name = block.text.partition(".py")[0].removeprefix("# ")
             if block.language == blocks.PYTHON and name.isidentifier():
                 cls.texts[name] = block.text
@@ -82,7 +82,7 @@ class Programs(ProgramsCase):
         self.client = self.enterContext(Client([cluster.node().address]))
 
     def test_they_are_short(self) -> None:
-        self.assertEqual(set(self.texts), {"pool", "fanout", "scheduler"})
+        self.assertEqual(set(self.texts), {"pool", "crawl", "fanout", "scheduler"})
         for name, text in self.texts.items():
             self.assertLess(len(text.splitlines()), _LINES_MAX, name)
 
