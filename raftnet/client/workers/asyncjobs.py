@@ -27,7 +27,6 @@ _BLOCKED_S = 0.3            # a loop that runs no callback for so long counts as
 _POLL_S = 0.05
 _EXECUTOR = "asyncio"       # the prefix of the default executor's thread names
 _PROCESS_EVENTS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"}
-_THREAD_EVENTS = {"_thread.start_new_thread", "_thread.start_joinable_thread"}
 
 
 class _Job:
@@ -36,16 +35,18 @@ class _Job:
     def __init__(self, delivery: int) -> None:
         self.delivery = delivery
         self.futures: set[asyncio.Future[Any] | Future[Any]] = set()
-        self.threads: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
         self.has_processes = False
+        self._earlier_threads = set(threading.enumerate())
 
     def add(self, future: "asyncio.Future[Any] | Future[Any]") -> None:
         self.futures.add(future)
         future.add_done_callback(self.futures.discard)
 
     def is_active(self) -> bool:
-        return (bool(self.futures) or any(thread.is_alive() for thread in list(self.threads))
-                or self.has_processes and _group_has_others())
+        """Return whether any of them may still be running. Every new thread counts as its own."""
+        threads = [thread for thread in set(threading.enumerate()) - self._earlier_threads
+                   if not thread.name.startswith(_EXECUTOR)]
+        return bool(self.futures or threads) or self.has_processes and _group_has_others()
 
 
 _current: contextvars.ContextVar[_Job | None] = contextvars.ContextVar("raftnet job", default=None)
@@ -65,7 +66,7 @@ class AsyncJobs:
         if time_limit_s is not None:
             self._loop.set_task_factory(self._create_task)
             self._loop.set_default_executor(_Executor(thread_name_prefix=_EXECUTOR))
-            sys.addaudithook(_note_start)
+            sys.addaudithook(_note_process)
 
     def serve(self, function: Function, received: Iterator[Any]) -> None:
         """Start a task for each message. The loop keeps running between jobs."""
@@ -134,14 +135,10 @@ class _Executor(ThreadPoolExecutor):
         return future
 
 
-def _note_start(event: str, arguments: tuple[Any, ...]) -> None:
-    """Note the processes and threads that the current job starts. This is an audit hook."""
+def _note_process(event: str, _: object) -> None:
+    """Note that the current job starts a process. This is an audit hook."""
     if event in _PROCESS_EVENTS and (job := _current.get()) is not None:
         job.has_processes = True
-    elif event in _THREAD_EVENTS and (job := _current.get()) is not None:
-        thread = getattr(arguments[0], "__self__", None)
-        if isinstance(thread, threading.Thread) and not thread.name.startswith(_EXECUTOR):
-            job.threads.add(thread)
 
 
 def _group_has_others() -> bool:

@@ -18,7 +18,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from raftnet.client.core.clocks import clock
 from raftnet.client.values.endings import Ending
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers import channel
@@ -47,7 +46,7 @@ class Job:
     """A message that was sent to a process."""
 
     message: LeasedMessage
-    started: float | None = None        # by `clock`; None if the function was never called
+    started: float | None = None        # the loop's time; None if the function was never called
     duration_s: float = 0.0
     ending: Ending | None = None
     outcome: Outcome | None = None      # once its message is settled
@@ -195,7 +194,7 @@ class WorkerProcess(asyncio.Protocol):
     def _note(self, job: Job, report: object) -> None:
         match report:
             case channel.Started(_, is_async):
-                job.started = clock()
+                job.started = self._loop.time()
                 self._set_timer(job, CANCEL_S if is_async else 0.0)
             case channel.Settled(_, ending, outcome):
                 job.ending, job.outcome = ending, outcome
@@ -214,7 +213,7 @@ class WorkerProcess(asyncio.Protocol):
         if job.timer is not None:
             job.timer.cancel()
         job.ending = job.ending or ending
-        job.duration_s = 0.0 if job.started is None else clock() - job.started
+        job.duration_s = 0.0 if job.started is None else self._loop.time() - job.started
         self._on_done(job)
 
     # --- the time limit
@@ -237,7 +236,7 @@ class WorkerProcess(asyncio.Protocol):
 
     def _kill_overdue(self, blocker: Job | None) -> None:
         """Kill the process. Only the blocker, or else the overdue jobs, use up an attempt."""
-        due = clock() - (self._startup.time_limit_s or 0.0)
+        due = self._loop.time() - (self._startup.time_limit_s or 0.0)
         for job in self.jobs.values():
             if job is blocker or blocker is None and job.started is not None and job.started <= due:
                 job.ending = job.ending or TIME_LIMIT

@@ -1,0 +1,225 @@
+"""The functions that the pools of these tests run. A message is a function's name and arguments."""
+
+import asyncio
+import contextlib
+import functools
+import multiprocessing
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+
+from raftnet.client import ErrorCode, RefusedError, Reject, Retry
+
+FOREVER_S = 600
+setups = []
+shared = {}
+
+
+def run(message):
+    name, *arguments = message.text.split(" ")
+    return globals()[name](message, *arguments)
+
+
+async def run_async(message):
+    await run(message)
+
+
+@functools.wraps(run_async)
+def wrapped(message):
+    return run_async(message)
+
+
+def report(message, value):
+    message.client.queue("seen").enqueue(json=value)
+
+
+def set_up():
+    setups.append("tests.workers.needs_setup" in sys.modules)
+
+
+# --- plain jobs
+
+
+def nothing(message):
+    pass
+
+
+def pid(message):
+    report(message, os.getpid())
+
+
+def queue(message):
+    report(message, message.queue)
+
+
+def fail(message, text="no route"):
+    raise ValueError(text)
+
+
+def reject(message):
+    raise Reject("no such user")
+
+
+def retry(message):
+    raise Retry(delay_s=60)
+
+
+def in_block(message, name):
+    with message:
+        globals()[name](message)
+
+
+def ack_and_die(message):
+    message.ack()
+    os._exit(3)
+
+
+def full_once(message):
+    if "was full" not in shared:
+        shared["was full"] = True
+        raise RefusedError(ErrorCode.FULL, "the memory is full")
+    report(message, message.deliveries)
+
+
+def follow_up(message, name):
+    message.client.queue(name).enqueue("queue")
+
+
+def wait(message):
+    """Report the pid, and wait until the test enqueues something to `go`."""
+    pid(message)
+    message.client.queue("go").dequeue(wait_s=FOREVER_S)
+
+
+def hold_the_gil(message):
+    pid(message)
+    sum(range(1 << 60))
+
+
+def sleep_in_helper(*_):
+    time.sleep(FOREVER_S)
+
+
+def start_helper():
+    return subprocess.Popen(["sleep", str(FOREVER_S)])
+
+
+def helpers(message, then):
+    """Start helpers in several ways, report their pids, and continue with another job."""
+    started = [start_helper().pid,
+               int(subprocess.check_output(f"sleep {FOREVER_S} >&- & echo $!", shell=True))]
+    if forked := os.fork():
+        report(message, [*started, forked])
+        globals()[then](message)
+    else:
+        sleep_in_helper()
+
+
+def die(message):
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def hang(message):
+    time.sleep(FOREVER_S)
+
+
+def children(message):
+    """Report how the children of a job end."""
+    ends = {"method": multiprocessing.get_start_method()}
+    child = multiprocessing.get_context("fork").Process(target=lambda: sleep_in_helper())
+    child.start()
+    child.terminate()
+    child.join()
+    ends["terminated"] = child.exitcode
+    if not (forked := os.fork()):
+        sys.exit(7)
+    ends["exited"] = os.waitstatus_to_exitcode(os.waitpid(forked, 0)[1])
+    os.kill(os.getpid(), signal.SIGTERM)        # as systemd sends it to every process
+    report(message, ends)
+
+
+# --- async jobs
+
+
+async def count_ticks(message):
+    """Keep a task on the loop, which is told by the cluster when to tick."""
+    async def tick():
+        await asyncio.to_thread(message.client.queue("go").dequeue, FOREVER_S)
+        report(message, "tick")
+    shared["task"] = asyncio.create_task(tick())
+
+
+async def loop_id(message):
+    report(message, shared.setdefault("loop", asyncio.get_running_loop())
+           is asyncio.get_running_loop())
+
+
+async def meet(message, count):
+    """Return only when so many jobs are running, and report the most that ever were."""
+    shared["running"] = shared.get("running", 0) + 1
+    shared["most"] = max(shared.get("most", 0), shared["running"])
+    await shared.setdefault("barrier", asyncio.Barrier(int(count))).wait()
+    shared["running"] -= 1
+    report(message, shared["most"])
+
+
+async def async_pid(message):
+    pid(message)
+
+
+async def await_forever(message):
+    await asyncio.sleep(FOREVER_S)
+
+
+async def await_in_block(message):
+    with message:
+        await asyncio.sleep(FOREVER_S)
+
+
+async def clean_up_helper(message):
+    with start_helper() as helper:
+        try:
+            await asyncio.sleep(FOREVER_S)
+        finally:
+            helper.kill()
+
+
+async def ignore_cancel(message):
+    while True:
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.sleep(FOREVER_S)
+
+
+async def leave_task(message):
+    await asyncio.wait([asyncio.create_task(asyncio.sleep(FOREVER_S))])
+
+
+async def leave_call(message):
+    await asyncio.to_thread(time.sleep, FOREVER_S)
+
+
+async def leave_thread(message):
+    threading.Thread(target=sleep_in_helper).start()
+    await asyncio.sleep(FOREVER_S)
+
+
+async def leave_process(message):
+    shared["helper"] = start_helper()
+    await asyncio.sleep(FOREVER_S)
+
+
+async def block_loop(message):
+    pid(message)
+    hang(message)
+
+
+async def bystander(message, key):
+    """Run until the process is killed. The second time, report the attempt."""
+    if key in message.client.kv:
+        report(message, message.deliveries)
+        return
+    message.client.kv[key] = ""
+    await asyncio.sleep(FOREVER_S)

@@ -1,0 +1,75 @@
+"""One pool on several queues, and the burst mode."""
+
+import unittest
+
+from tests.workers import jobs
+from tests.workers.pools import LIMIT_S, PoolCase
+
+
+class SeveralQueues(PoolCase):
+    def test_queues_take_turns(self):
+        for name, count in (("mail", 9), ("bills", 3), ("post", 3)):
+            self.client.queue(name).enqueue_batch(["queue"] * count)
+        self.client.work(jobs.run, queues=["mail", "bills", "post", "empty", "mail"], processes=1,
+                         burst=True)
+        self.assertEqual(self.seen(), ["mail", "bills", "post"] * 3 + ["mail"] * 6)
+
+    def test_the_command_line_serves_each_queue(self):
+        for name in ("mail", "bills"):
+            self.client.queue(name).enqueue("queue")
+        status, _, err = self.run_words("work", "tests.workers.jobs:run", "-q", "mail", "-q",
+                                        "bills", "--processes=1", "--burst")
+        self.assertEqual((status, self.seen()), (0, ["mail", "bills"]))
+        self.assertIn("started 1 worker on mail, bills\n", err)
+
+    def test_a_quiet_queue_gets_its_turn_beside_a_backlog(self):
+        self.queue.enqueue_batch(["wait"] * 5)
+        self.start_pool(queues=["quiet", "jobs"])
+        self.next_seen()
+        self.client.queue("quiet").enqueue("queue")
+        self.client.queue("go").enqueue_batch([""] * 5)
+        self.assertIn("quiet", [self.next_seen() for _ in range(3)])
+
+    def test_an_idle_pool_waits_on_each_queue_and_keeps_no_surplus(self):
+        names = ["jobs", "a", "b"]
+        for name in names:
+            self.client.queue(name).configure(delivery_limit=1)
+        self.start_pool(queues=names)
+        self.until(lambda: len(self.cluster.waits()) == 3, "the pool waits")
+        self.queue.enqueue("wait")
+        self.next_seen()
+        for name in "ab":
+            self.client.queue(name).enqueue("queue")
+        self.until(lambda: all(self.client.queue(name).size().messages for name in "ab"),
+                   "the messages that the busy pool received go back")
+        self.assertEqual([self.reasons(name) for name in "ab"], [{"queue": []}] * 2)
+        self.client.queue("go").enqueue("")
+        self.assertCountEqual([self.next_seen(), self.next_seen()], "ab")
+
+
+class Burst(PoolCase):
+    def test_it_runs_the_jobs_that_its_jobs_enqueue(self):
+        self.burst("follow_up first", queues=["first", "jobs"])
+        self.assertEqual(self.seen(), ["first"])
+
+    def test_it_repeats_a_job_without_backoff_and_leaves_a_delayed_one(self):
+        self.queue.configure(delivery_limit=3, backoff=0)
+        self.burst("fail", "retry", processes=2)
+        found = self.queue.describe()
+        self.assertEqual((len(self.reasons()["fail"]), found.ready, found.leased, found.delayed),
+                         (3, 0, 0, 1))
+
+    def test_it_takes_new_messages_while_a_job_runs(self):
+        self.queue.enqueue("wait")
+        pool = self.start_pool(processes=2, burst=True)
+        self.next_seen()
+        self.until(lambda: any("started 2" in record.getMessage() for record in self.records),
+                   "both processes are ready")
+        self.queue.enqueue("queue")
+        self.assertEqual((self.next_seen(), pool.ended.done()), ("jobs", False))
+        self.client.queue("go").enqueue("")
+        pool.ended.result(LIMIT_S)
+
+
+if __name__ == "__main__":
+    unittest.main()
