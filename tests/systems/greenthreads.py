@@ -1,4 +1,4 @@
-"""The blocking client under the real gevent and eventlet, which .ci/run installs.
+"""The blocking client and worker pools under the real gevent and eventlet, which .ci/run installs.
 
     python -m tests.systems.greenthreads
 
@@ -7,14 +7,17 @@ patch applied before raftnet is imported, and after.
 """
 
 import collections
+import itertools
 import os
 import subprocess
 import sys
+import tempfile
 import unittest
+from pathlib import Path
 
 from raftnet.client import Client
 from tests.support.secretfiles import secret_file
-from tools.processes import LocalCluster
+from tools.processes import ROOT, LocalCluster, wait_until
 
 THREADS, EACH = 20, 50
 PATCHES = {"gevent": "from gevent import monkey; monkey.patch_all()",
@@ -49,6 +52,23 @@ with ThreadPoolExecutor({THREADS}) as threads:
 
 # A new client finds the dead leader first.
 assert Client(servers).queue("done").size().messages == {THREADS}
+"""
+JOBS = """
+import asyncio, sys, time
+from concurrent.futures import ThreadPoolExecutor
+from raftnet.client import Client
+
+def plain(message):
+    with ThreadPoolExecutor(5) as threads:
+        list(threads.map(time.sleep, [0.01] * 5))
+    message.client.queue("done").enqueue(message.data)
+
+async def later(message):
+    await asyncio.sleep(0.01)
+    message.client.queue("done").enqueue(message.data)
+
+if __name__ == "__main__":
+    Client().queue("default").work(globals()[sys.argv[1]], processes=2)
 """
 
 
@@ -86,6 +106,44 @@ class GreenThreadsTest(unittest.TestCase):
         for name, patch in PATCHES.items():
             with self.subTest(name):
                 self.check(IMPORT, patch, secret=secret_file())
+
+
+class GreenPoolTest(unittest.TestCase):
+    """Worker pools whose job module applies the patch in its first line."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(LocalCluster(1)).start()
+        cls.client = cls.enterClassContext(Client(cls.cluster.addresses))
+
+    def check(self, *arguments):
+        for (library, patch), function in itertools.product(PATCHES.items(), ("plain", "later")):
+            with self.subTest(library=library, function=function):
+                self.run_pool(patch, [word.format(function) for word in arguments])
+
+    def run_pool(self, patch, arguments):
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
+        (folder / "jobs.py").write_text(patch + JOBS, "utf-8")
+        done = self.client.queue("done")
+        done.dequeue_many(100)
+        self.client.queue("default").enqueue_batch(["a", "b", "c"])
+        with subprocess.Popen([sys.executable, *arguments], cwd=folder, env=os.environ | {
+                "PYTHONPATH": ROOT, "RAFTNET_SERVERS": self.cluster.addresses[0]}) as pool:
+            try:
+                wait_until(lambda: done.size().messages >= 3 or pool.poll() is not None, 60,
+                           "the jobs are done")
+                pool.terminate()
+                self.assertEqual(pool.wait(60), 0)
+            finally:
+                pool.kill()
+        self.assertCountEqual([message.text for message in done.dequeue_many(100)], "abc")
+
+    def test_a_program_runs_its_jobs_and_stops_in_order(self):
+        self.check("-W", "ignore", "jobs.py", "{}")
+
+    def test_the_command_line_runs_the_jobs_and_stops_in_order(self):
+        self.check("-W", "ignore", os.path.join(ROOT, "mqclient.py"), "work", "jobs:{}", "--quiet",
+                   "--processes", "2")
 
 
 if __name__ == "__main__":

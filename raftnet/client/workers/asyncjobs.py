@@ -21,6 +21,7 @@ from raftnet.client.values.endings import Ending
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers.channel import PROBE, TIME_LIMIT, Blocker, Channel, Started
 from raftnet.client.workers.functions import Function
+from raftnet.client.workers.isolation import start_thread
 
 Finish = Callable[[LeasedMessage, BaseException | None, Ending | None], None]
 _BLOCKED_S = 0.3            # a loop that runs no callback for so long counts as blocked
@@ -83,7 +84,7 @@ class AsyncJobs:
             self._running.add(task)
             task.add_done_callback(self._running.discard)
 
-        threading.Thread(target=read, name="raftnet jobs", daemon=True).start()
+        start_thread(read, ())
         self._loop.run_forever()
 
     def run_one(self, message: LeasedMessage, coroutine: Awaitable[object]) -> None:

@@ -5,6 +5,7 @@ service manager sends them to every process, and only the pool decides when jobs
 processes handle signals as they do without a pool.
 """
 
+import _thread
 import contextlib
 import io
 import os
@@ -15,13 +16,16 @@ from collections.abc import Callable
 
 from raftnet.client.workers.signals import NUMBERS, Signals
 
+# Starts a real thread even after the user's code has applied the patches of gevent or eventlet.
+# `threading` does not list it, because gevent's patch fails during an import if it finds a thread.
+start_thread = _thread.start_new_thread
+
 
 def isolate(wait_for_pool: Callable[[], object]) -> None:
     """Prepare this process for jobs. `wait_for_pool` returns when the pool has died."""
     _ignore_signals()
     _write_whole_lines()
-    threading.Thread(target=_end_after, args=(wait_for_pool,), name="raftnet parent",
-                     daemon=True).start()
+    start_thread(_end_after, (wait_for_pool,))
 
 
 def take_stdin() -> Callable[[], object]:

@@ -19,7 +19,8 @@ class Signals:
         self._before: dict[int, Any] = {}
 
     def __enter__(self) -> Self:
-        if threading.current_thread() is threading.main_thread():
+        # Compare the names, because eventlet has a second object for the main thread.
+        if threading.current_thread().name == threading.main_thread().name:
             for number in NUMBERS:
                 before = signal.getsignal(number)
                 if before in (signal.SIG_DFL, signal.default_int_handler):
