@@ -26,8 +26,7 @@ class Program(NamedTuple):
     """The parts of the pool's program that a worker process takes over."""
 
     argv: list[str]
-    main: dict[str, str]        # how multiprocessing.spawn.prepare finds the main module
-    start_method: str | None    # of multiprocessing, if the program has chosen one
+    preparation: dict[str, Any]     # for multiprocessing.spawn.prepare: the main module and more
 
 
 class Startup(NamedTuple):

@@ -40,14 +40,18 @@ def describe_program() -> Program:
     """Return what a worker process needs to import the main program, as multiprocessing does."""
     if _importing_main:
         raise _UnguardedError(f"a worker process called work() itself: {GUARD}")
-    module, main = sys.modules["__main__"], {}
+    module = sys.modules["__main__"]
+    preparation: dict[str, Any] = {"name": "raftnet worker"}
     if name := getattr(getattr(module, "__spec__", None), "name", None):
-        main["init_main_from_name"] = name
+        preparation["init_main_from_name"] = name
     elif os.path.isfile(path := getattr(module, "__file__", None) or ""):
-        main["init_main_from_path"] = os.path.abspath(path)
-    multiprocessing = sys.modules.get("multiprocessing")
-    method = multiprocessing.get_start_method(allow_none=True) if multiprocessing else None
-    return Program(sys.argv, main, method)
+        preparation["init_main_from_path"] = os.path.abspath(path)
+    if multiprocessing := sys.modules.get("multiprocessing"):
+        # The key lets a job connect to a multiprocessing.Manager of the program.
+        preparation["authkey"] = bytes(multiprocessing.current_process().authkey)
+        if method := multiprocessing.get_start_method(allow_none=True):
+            preparation["start_method"] = method
+    return Program(sys.argv, preparation)
 
 
 def pack(function: Function | str) -> str | bytes:
@@ -79,10 +83,9 @@ def import_main(program: Program, advice: str) -> None:
     """Import the pool's main program under another name than __main__."""
     global _importing_main
     from multiprocessing import spawn
-    method = {"start_method": program.start_method} if program.start_method else {}
     _importing_main = True
     try:
-        spawn.prepare(program.main | method)
+        spawn.prepare(program.preparation)
     except _UnguardedError as error:
         raise MalformedError(str(error)) from error
     except BaseException as error:

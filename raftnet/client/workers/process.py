@@ -252,8 +252,11 @@ def _spawn(theirs: socket.socket) -> "subprocess.Popen[bytes]":
         return subprocess.Popen(
             command, stdin=subprocess.PIPE, creationflags=subprocess.CREATE_NEW_PROCESS_GROUP,
             startupinfo=subprocess.STARTUPINFO(lpAttributeList={"handle_list": [theirs.fileno()]}))
-    return subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=[theirs.fileno()],
-                            start_new_session=True)
+    # With a resource tracker of its own, a worker would delete the program's shared memory at exit.
+    tracker = sys.modules.get("multiprocessing.resource_tracker")
+    shared = [tracker.getfd()] if tracker else []
+    return subprocess.Popen([*command, *map(str, shared)], stdin=subprocess.PIPE,
+                            pass_fds=[theirs.fileno(), *shared], start_new_session=True)
 
 
 def _kill_group(popen: "subprocess.Popen[bytes]") -> None:

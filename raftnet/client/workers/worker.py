@@ -32,8 +32,12 @@ if TYPE_CHECKING:
 
 
 def main() -> None:
-    """Run jobs until the pool closes the socket whose descriptor is the first argument."""
+    """Run jobs until the pool closes the socket whose descriptor is the first argument. An
+    optional second argument is the descriptor of the program's resource tracker."""
     isolation.isolate(isolation.take_stdin())
+    if len(sys.argv) > 2:
+        from multiprocessing import resource_tracker
+        resource_tracker._resource_tracker._fd = int(sys.argv[2])   # type: ignore[attr-defined]
     channel = Channel(int(sys.argv[1]))
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=channel.close)
