@@ -68,6 +68,7 @@ class WorkerProcess(asyncio.Protocol):
         self._on_done = on_done
         self._loop = asyncio.get_running_loop()
         self._popen: subprocess.Popen[bytes] | None = None
+        self._socket: socket.socket
         self._transport: Any = None
         self._received = bytearray()
         self._loaded: asyncio.Future[channel.Loaded | None] = self._loop.create_future()
@@ -94,7 +95,7 @@ class WorkerProcess(asyncio.Protocol):
                 on_error.pop_all()
         except OSError as error:
             raise WorkerDiedError(f"cannot start a worker process: {error.strerror}") from error
-        self.pid = self._popen.pid
+        self.pid, self._socket = self._popen.pid, ours
         threading.Thread(target=self._reap, args=(self._popen,), name="raftnet reaper",
                          daemon=True).start()
         await self._loop.create_connection(lambda: self, sock=ours)
@@ -168,6 +169,9 @@ class WorkerProcess(asyncio.Protocol):
     def connection_lost(self, _: Exception | None) -> None:
         self._is_retired = True
         self._closed.set()
+        with contextlib.suppress(OSError):      # after a failed write, asyncio reads no more
+            while data := self._socket.recv(1 << 16):
+                self.data_received(data)
         if not self._loaded.done():
             self._loaded.set_result(None)
 
@@ -189,6 +193,7 @@ class WorkerProcess(asyncio.Protocol):
         job = self.jobs[message.delivery] = Job(message)
         self.jobs_taken += 1
         self._transport.write(channel.encode(message))
+        self._is_retired |= self._transport.is_closing()        # the process has died
         self._set_timer(job, CANCEL_S)
 
     def _note(self, job: Job, report: object) -> None:

@@ -1,0 +1,38 @@
+"""The pool reads the last reports of a dead worker process, also after writing to it has failed."""
+
+import asyncio
+import math
+import os
+import unittest
+
+from raftnet.client import LeasedMessage
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.workers.channel import Program, Startup
+from raftnet.client.workers.process import WorkerProcess
+from tools.processes import wait_until
+
+
+def job(message):
+    if message.text == "crash":
+        os._exit(3)
+
+
+class LastReports(unittest.TestCase):
+    def test_a_job_is_sent_before_the_crash_is_noticed(self):
+        async def run():
+            startup = Startup("tests.workers.test_last_reports:job", None, 1, None,
+                              Program([], {}, None), Endpoint(("127.0.0.1:1",)), None)  # not used
+            process = WorkerProcess(startup, math.inf, ended.append)
+            await process.start()
+            process.send(LeasedMessage(1, b"succeed", 1, 1))
+            process.send(LeasedMessage(2, b"crash", 2, 1))
+            # This blocks the loop, so the reports stay unread.
+            wait_until(lambda: process._popen.returncode is not None, 60, "the process crashes")
+            process.send(LeasedMessage(3, b"too late", 3, 1))
+            self.assertEqual(process.jobs_left, 0)
+            await process.wait()
+
+        ended = []
+        asyncio.run(run())
+        self.assertEqual([(job.message.text, job.started and job.ending.verb) for job in ended],
+                         [("succeed", "ack"), ("crash", "nack"), ("too late", None)])
