@@ -73,7 +73,7 @@ def in_block(message, name):
 
 
 def ack_and_die(message):
-    message.ack()
+    message.client.ack(message.receipt)
     os._exit(3)
 
 
@@ -111,11 +111,10 @@ def helpers(message, then):
     """Start helpers in several ways, report their pids, and continue with another job."""
     started = [start_helper().pid,
                int(subprocess.check_output(f"sleep {FOREVER_S} >&- & echo $!", shell=True))]
-    if forked := os.fork():
-        report(message, [*started, forked])
-        globals()[then](message)
-    else:
-        sleep_in_helper()
+    if then != "nothing":
+        started.append(os.fork() or sleep_in_helper())
+    report(message, started)
+    globals()[then](message)
 
 
 def die(message):

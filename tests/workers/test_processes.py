@@ -107,6 +107,23 @@ class Startup(PoolCase):
             out, err = self.program("app/program.py").communicate(timeout=LIMIT_S)
             self.assertEqual((out.split(), err), (order, ""))
 
+    @only_thorough
+    def test_a_program_that_was_packed_into_an_executable(self):
+        program = self.folder / "program"
+        program.write_text(
+            f"#!{sys.executable}\nimport multiprocessing.spawn, os, sys\n"
+            "from raftnet.client import Client\n"
+            "sys.frozen, sys.executable = True, os.path.abspath(__file__)\n"
+            "multiprocessing.set_executable(sys.executable)\n"
+            "def job(message):\n    print(message.text, os.getsid(0) == os.getpid())\n"
+            "multiprocessing.spawn.freeze_support()\n"
+            "assert len(sys.argv) == 1, 'started as an interpreter'\n"
+            "Client().work(job, 'jobs', processes=1, burst=True)\n")
+        program.chmod(0o700)
+        self.queue.enqueue("packed")
+        self.assertEqual(self.program("program").communicate(timeout=LIMIT_S),
+                         ("packed True\n", ""))
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -8,6 +8,7 @@ The pool's own process runs none of the user's code, so that code cannot delay l
     settling.py     acknowledges, retries or rejects the messages of finished jobs
     cluster.py      sends requests in the background, and retries them
     process.py      the handle on one worker process; enforces the time limit
+    spawning.py     starts that process, and kills its process group
     log.py          the log, with one line per job
     orphans.py      reaps orphans, if the program is process 1 of a container
 

@@ -7,16 +7,13 @@ process that has died.
 import asyncio
 import contextlib
 import inspect
-import multiprocessing
-import os
-import signal
 import traceback
 from multiprocessing.connection import Connection
 from typing import NamedTuple
 
 from raftnet.client.client import Client
 from raftnet.client.values.endings import reason_of
-from raftnet.client.workers import isolation, signals
+from raftnet.client.workers import isolation
 from raftnet.client.workers.functions import unpack
 
 
@@ -31,12 +28,7 @@ class Result(NamedTuple):
 def main(pipe: Connection, packed: str | bytes, servers: list[str],
          timeout_s: float | None) -> None:
     """Send one Result for loading the function, then one for each message."""
-    parent = multiprocessing.parent_process()
-    assert parent is not None, "started by a pool"
-    if hasattr(os, "setsid"):
-        os.setsid()
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, signals.NUMBERS)
-    isolation.isolate(parent.join)
+    isolation.isolate(isolation.leave_parent())
     function = unpack(packed)
     pipe.send(Result(None))
     with Client(servers, timeout_s) as client, contextlib.suppress(EOFError, OSError):

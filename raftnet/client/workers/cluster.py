@@ -2,7 +2,6 @@
 
 import asyncio
 import copy
-import math
 from collections.abc import Callable
 from typing import Any
 
@@ -20,6 +19,7 @@ from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 PAUSE_S_MIN = 0.5           # back-off after a transient error; it doubles
 PAUSE_S_MAX = 30.0
 _REPEAT_S = 10.0            # requests that fail together are reported once
+_CLOSE_S = 5.0              # long enough for a failover
 _TRANSIENT_CODES = {ErrorCode.DISK_FULL, ErrorCode.FULL, ErrorCode.SESSION_LIMIT,
                     ErrorCode.SESSION_EXPIRED, ErrorCode.BUSY, ErrorCode.NOT_READY,
                     ErrorCode.NOT_LEADER, ErrorCode.LEADERSHIP_LOST, ErrorCode.OUT_OF_ORDER}
@@ -76,6 +76,6 @@ class Cluster:
             self._reported = text, clock()
             self._log.warn(text)
 
-    async def close(self, limit_s: float = math.inf) -> None:
+    async def close(self, limit_s: float = _CLOSE_S) -> None:
         """Return the messages that cancelled leases have received, and close the connection."""
-        await self._runner._close(min(limit_s, self._runner.timeout_s))
+        await self._runner._close(limit_s)

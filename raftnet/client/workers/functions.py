@@ -7,11 +7,13 @@ processes can import. Every error is a MalformedError that says what to do.
 import importlib
 import inspect
 import io
+import multiprocessing
 import os
 import pickle
 import sys
 import traceback
 from collections.abc import Callable
+from multiprocessing import spawn
 from types import ModuleType
 from typing import Any
 
@@ -46,11 +48,10 @@ def describe_program() -> Program:
         preparation["init_main_from_name"] = name
     elif os.path.isfile(path := getattr(module, "__file__", None) or ""):
         preparation["init_main_from_path"] = os.path.abspath(path)
-    if multiprocessing := sys.modules.get("multiprocessing"):
-        # The key lets a job connect to a multiprocessing.Manager of the program.
-        preparation["authkey"] = bytes(multiprocessing.current_process().authkey)
-        if method := multiprocessing.get_start_method(allow_none=True):
-            preparation["start_method"] = method
+    # The key lets a job connect to a multiprocessing.Manager of the program.
+    preparation["authkey"] = bytes(multiprocessing.current_process().authkey)
+    if method := multiprocessing.get_start_method(allow_none=True):
+        preparation["start_method"] = method
     return Program(sys.argv, preparation)
 
 
@@ -82,7 +83,6 @@ def is_in_main(packed: str | bytes) -> bool:
 def import_main(program: Program, advice: str) -> None:
     """Import the pool's main program under another name than __main__."""
     global _importing_main
-    from multiprocessing import spawn
     _importing_main = True
     try:
         spawn.prepare(program.preparation)

@@ -8,6 +8,7 @@ processes handle signals as they do without a pool.
 import _thread
 import contextlib
 import io
+import multiprocessing
 import os
 import signal
 import sys
@@ -42,6 +43,17 @@ def take_stdin() -> Callable[[], object]:
             fcntl.fcntl(pipe, fcntl.F_SETOWN, -os.getpid())
             fcntl.fcntl(pipe, fcntl.F_SETFL, os.O_ASYNC)
     return lambda: os.read(pipe, 1)
+
+
+def leave_parent() -> Callable[[], object]:
+    """Start a new session in a process that multiprocessing has started. Return a function that
+    waits until the pool has died."""
+    parent = multiprocessing.parent_process()
+    assert parent is not None, "started by multiprocessing"
+    if hasattr(os, "setsid"):
+        os.setsid()
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, NUMBERS)
+    return parent.join
 
 
 def _end_after(wait_for_pool: Callable[[], object]) -> None:

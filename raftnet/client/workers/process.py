@@ -1,18 +1,14 @@
 """WorkerProcess: the pool's handle on one worker process, which also enforces the time limit.
 
-Rules: the process is a new interpreter, not a fork, because the pool has threads. It leads its own
-session, so Ctrl-C reaches only the pool. However it ends, its whole process group is killed before
-its jobs are reported, so that no helper of a job runs beside that job's retry.
+Rules: the process leads its own session, so Ctrl-C reaches only the pool. However it ends, its
+whole process group is killed before its jobs are reported, so that no helper of a job runs beside
+that job's retry.
 """
 
 import asyncio
 import contextlib
-import os
-import pickle
 import signal
 import socket
-import subprocess
-import sys
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -20,7 +16,7 @@ from typing import Any
 
 from raftnet.client.values.endings import Ending
 from raftnet.client.values.receipts import LeasedMessage
-from raftnet.client.workers import channel
+from raftnet.client.workers import channel, spawning
 from raftnet.client.workers.channel import TIME_LIMIT, Startup
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.wire.queueresults import Outcome
@@ -29,8 +25,6 @@ CANCEL_S = 1.0              # how long a cancelled async job gets to clean up
 _PROBE_S = 2.0              # how long a process gets to say which job blocks its event loop
 _EXIT_S = 3.0               # how long a process without jobs gets to exit by itself
 _BYSTANDER = Ending("release", 0.0, "its process was killed because of another job's time limit")
-_BOOTSTRAP = ("import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
-              "from raftnet.client.workers.worker import main; main()")
 
 
 class WorkerDiedError(RaftnetError):
@@ -67,8 +61,8 @@ class WorkerProcess(asyncio.Protocol):
         self._jobs_max = jobs_max
         self._on_done = on_done
         self._loop = asyncio.get_running_loop()
-        self._popen: subprocess.Popen[bytes] | None = None
         self._socket: socket.socket
+        self._popen: spawning.Spawned | None = None
         self._transport: Any = None
         self._received = bytearray()
         self._loaded: asyncio.Future[channel.Loaded | None] = self._loop.create_future()
@@ -91,7 +85,7 @@ class WorkerProcess(asyncio.Protocol):
             ours, theirs = socket.socketpair()
             with theirs, contextlib.ExitStack() as on_error:
                 on_error.enter_context(ours)
-                self._popen = _spawn(theirs)
+                self._popen = spawning.spawn(theirs)
                 on_error.pop_all()
         except OSError as error:
             raise WorkerDiedError(f"cannot start a worker process: {error.strerror}") from error
@@ -116,7 +110,7 @@ class WorkerProcess(asyncio.Protocol):
             await asyncio.wait_for(self._exited.wait(), _EXIT_S)
         self._kill_group()
         await self._exited.wait()
-        died = _describe_exit(self._popen.returncode)
+        died = _describe_exit(self._popen.returncode or 0)
         for job in list(self.jobs.values()):
             self._end(job, self._killed_for or Ending("nack", None, str(died)))
         return died
@@ -139,19 +133,10 @@ class WorkerProcess(asyncio.Protocol):
 
     def _kill_group(self) -> None:
         if self._popen is not None and self._popen.returncode is None:
-            _kill_group(self._popen)
+            spawning.kill_group(self._popen)
 
-    def _reap(self, popen: "subprocess.Popen[bytes]") -> None:
-        """Wait for the process, in a thread. The id of its group is not reused while it has
-        members, so the survivors can be killed afterwards."""
-        assert popen.stdin is not None, "it is a pipe"
-        with contextlib.suppress(OSError):
-            popen.stdin.write(pickle.dumps([str(folder) for folder in sys.path]))
-            popen.stdin.flush()
-        popen.wait()
-        _kill_group(popen)
-        with contextlib.suppress(OSError):
-            popen.stdin.close()
+    def _reap(self, popen: spawning.Spawned) -> None:
+        spawning.supervise(popen)
         with contextlib.suppress(RuntimeError):     # the pool has ended
             self._loop.call_soon_threadsafe(self._on_exit)
 
@@ -246,30 +231,6 @@ class WorkerProcess(asyncio.Protocol):
             if job is blocker or blocker is None and job.started is not None and job.started <= due:
                 job.ending = job.ending or TIME_LIMIT
         self.kill(_BYSTANDER)
-
-
-def _spawn(theirs: socket.socket) -> "subprocess.Popen[bytes]":
-    """Start an interpreter with this one's options, such as -O and -W, and give it the socket."""
-    flags = subprocess._args_from_interpreter_flags()   # type: ignore[attr-defined]
-    command = [sys.executable, *flags, "-P", "-c", _BOOTSTRAP, str(theirs.fileno())]
-    if sys.platform == "win32":
-        theirs.set_inheritable(True)
-        return subprocess.Popen(
-            command, stdin=subprocess.PIPE, creationflags=subprocess.CREATE_NEW_PROCESS_GROUP,
-            startupinfo=subprocess.STARTUPINFO(lpAttributeList={"handle_list": [theirs.fileno()]}))
-    # With a resource tracker of its own, a worker would delete the program's shared memory at exit.
-    tracker = sys.modules.get("multiprocessing.resource_tracker")
-    shared = [tracker.getfd()] if tracker else []
-    return subprocess.Popen([*command, *map(str, shared)], stdin=subprocess.PIPE,
-                            pass_fds=[theirs.fileno(), *shared], start_new_session=True)
-
-
-def _kill_group(popen: "subprocess.Popen[bytes]") -> None:
-    with contextlib.suppress(OSError):      # nobody is left
-        if hasattr(os, "killpg"):
-            os.killpg(popen.pid, signal.SIGKILL)
-        else:
-            popen.kill()
 
 
 def _describe_exit(status: int) -> WorkerDiedError:

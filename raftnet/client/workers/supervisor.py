@@ -235,12 +235,15 @@ class Supervisor:
         for process in self._processes:
             process.retire()
         self._advance()
+        loop = asyncio.get_running_loop()
+        last = loop.time() + END_S      # the least time for settling, however short the grace time
         finishing, hurried = map(asyncio.create_task, (self._finish(), self._hurried.wait()))
         await asyncio.wait([finishing, hurried], timeout=self._options.grace_s,
                            return_when=asyncio.FIRST_COMPLETED)
         for process in self._processes:
             process.kill(_CUT_OFF)
-        await asyncio.wait([finishing], timeout=END_S)      # then the leases expire by themselves
+            last = loop.time() + END_S
+        await asyncio.wait([finishing], timeout=last - loop.time())     # then the leases expire
         left = [finishing, hurried, *self._tasks]
         for task in left:
             task.cancel()

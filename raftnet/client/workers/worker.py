@@ -1,14 +1,15 @@
 """The main function of a worker process: loads the user's function, and calls it for each message.
 
-process.py starts it. A plain function runs in the main thread, one job at a time.
+spawning.py starts it. A plain function runs in the main thread, one job at a time.
 """
 
 import contextlib
 import inspect
 import os
+import socket
 import sys
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from raftnet.client.client import Client
@@ -34,11 +35,20 @@ if TYPE_CHECKING:
 def main() -> None:
     """Run jobs until the pool closes the socket whose descriptor is the first argument. An
     optional second argument is the descriptor of the program's resource tracker."""
-    isolation.isolate(isolation.take_stdin())
     if len(sys.argv) > 2:
         from multiprocessing import resource_tracker
         resource_tracker._resource_tracker._fd = int(sys.argv[2])   # type: ignore[attr-defined]
-    channel = Channel(int(sys.argv[1]))
+    _run(int(sys.argv[1]), isolation.take_stdin())
+
+
+def main_if_frozen(theirs: socket.socket) -> None:
+    """Run jobs in a process that multiprocessing has started."""
+    _run(theirs.detach(), isolation.leave_parent())
+
+
+def _run(descriptor: int, wait_for_pool: Callable[[], object]) -> None:
+    isolation.isolate(wait_for_pool)
+    channel = Channel(descriptor)
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=channel.close)
     with contextlib.closing(channel), contextlib.suppress(ConnectionError):
@@ -120,6 +130,7 @@ class _Worker:
     def _receive(self) -> Iterator[Any]:
         for value in self._channel:
             if isinstance(value, LeasedMessage):
+                self._client._client_state.handed_over[value.id, value.delivery] = value
                 value.client, value._in_pool, value._on_settled = self._client, True, self._settled
             yield value
 
