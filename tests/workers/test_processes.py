@@ -117,6 +117,7 @@ class Startup(PoolCase):
             "multiprocessing.set_executable(sys.executable)\n"
             "def job(message):\n    print(message.text, os.getsid(0) == os.getpid())\n"
             "multiprocessing.spawn.freeze_support()\n"
+            "if 'resource_tracker import' in sys.argv[-1]:\n    sys.exit(exec(sys.argv[-1]))\n"
             "assert len(sys.argv) == 1, 'started as an interpreter'\n"
             "Client().work(job, 'jobs', processes=1, burst=True)\n")
         program.chmod(0o700)
