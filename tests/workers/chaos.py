@@ -12,6 +12,7 @@ import contextlib
 import json
 import os
 import random
+import re
 import signal
 import subprocess
 import sys
@@ -26,6 +27,7 @@ from tools.processes import ROOT, LocalCluster, die_with_parent, wait_until
 JOBS = 5_000
 QUEUES = ("mail", "bills", "reports")
 WAIT_S = 240            # only a guard against hanging; no lease or grace time ends earlier
+OUTAGE = re.compile(r"(?!.*worker process).*; retrying( for up to \d+ s)?")     # a line of the log
 HELPERS = ("subprocess", "system", "fork")
 # What happens while each pool is busy. It then gets SIGTERM; the last one when all jobs have ended.
 ROUNDS = ("nothing", "leader killed", "leader killed with SIGTERM", "nothing", "leader killed")
@@ -151,7 +153,7 @@ class Chaos:
         self._lines += [line for line in lines if "outcome" in line]
         done = sum(line.get("outcome") == "done" for line in lines)
         others = [line["text"] for line in lines if "outcome" not in line
-                  and not line["text"].startswith("cluster unavailable")]
+                  and not OUTAGE.fullmatch(line["text"])]
         assert others == ["started 4 workers on " + ", ".join(QUEUES),
                           f"stopping; running jobs have {WAIT_S} s to finish",
                           f"stopped; jobs completed: {done}"], f"{done} jobs were done: {others}"
