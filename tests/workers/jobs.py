@@ -169,6 +169,12 @@ async def async_pid(message):
     pid(message)
 
 
+async def exit_in_task(message):
+    async def leave():
+        sys.exit(5)
+    await asyncio.create_task(leave())
+
+
 async def await_forever(message):
     await asyncio.sleep(FOREVER_S)
 

@@ -21,6 +21,12 @@ class OneLoop(PoolCase):
         self.burst("loop_id", "loop_id")
         self.assertEqual(self.seen(), [True, True])
 
+    def test_sys_exit_in_a_task_fails_only_its_job(self):
+        self.burst("async_pid", "exit_in_task", "async_pid", function="run_async")
+        first, last = self.seen()
+        self.assertEqual(first, last)
+        self.assertRegex(self.reasons()["exit_in_task"][0], "^SystemExit: 5 ")
+
     def test_concurrency(self):
         self.burst(*["meet 4"] * 12, function="wrapped", concurrency=4, prefetch=12)
         self.assertEqual(self.seen(), [4] * 12)

@@ -85,7 +85,12 @@ class AsyncJobs:
             task.add_done_callback(self._running.discard)
 
         start_thread(read, ())
-        self._loop.run_forever()
+        while True:
+            try:
+                return self._loop.run_forever()
+            except (SystemExit, KeyboardInterrupt):     # in a task; the job that awaits it fails
+                if self._channel.is_forked:
+                    raise
 
     def run_one(self, message: LeasedMessage, coroutine: Awaitable[object]) -> None:
         """Run the coroutine that a plain function has returned."""

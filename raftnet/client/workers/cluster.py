@@ -46,7 +46,8 @@ class Cluster:
     async def connect(self, queue: bytes) -> None:
         """Raise RaftnetError unless the cluster answers. Later problems go to the pool's log."""
         await self.try_once(lambda _: queues.size(queue))
-        self._nodes.nobody, self._nodes.redirected = self._report, None
+        self._nodes.redirected = None
+        self._nodes.nobody = lambda text: self._report(text.partition(" for up to ")[0])
 
     async def try_once(self, request: Request) -> Any:
         """Return the result of a request, or raise its error."""

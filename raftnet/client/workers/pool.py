@@ -17,10 +17,9 @@ from raftnet.client.workers.channel import Program
 from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.functions import Function, describe_program, pack
 from raftnet.client.workers.log import PoolLog
-from raftnet.client.workers.process import WorkerDiedError
 from raftnet.client.workers.signals import Signals
 from raftnet.client.workers.supervisor import Options, Supervisor
-from raftnet.errors import MalformedError, RaftnetError
+from raftnet.errors import MalformedError
 
 PROCESSES_MAX = 1_000
 QUEUES_MAX = 1_000
@@ -86,8 +85,6 @@ class WorkerPool:
                 self.stop()
                 _wait(done)
                 raise
-        if isinstance(self._error, WorkerDiedError):
-            raise RaftnetError(f"{self._error} during startup (see stderr for the cause)")
         if self._error is not None:
             raise self._error
 

@@ -88,7 +88,8 @@ class WorkerProcess(asyncio.Protocol):
                 self._popen = spawning.spawn(theirs)
                 on_error.pop_all()
         except OSError as error:
-            raise WorkerDiedError(f"cannot start a worker process: {error.strerror}") from error
+            raise WorkerDiedError(f"cannot start a worker process ({error.strerror}): use fewer "
+                                  "processes, or raise the system's limit") from error
         self.pid, self._socket = self._popen.pid, ours
         threading.Thread(target=self._reap, args=(self._popen,), name="raftnet reaper",
                          daemon=True).start()
@@ -96,7 +97,8 @@ class WorkerProcess(asyncio.Protocol):
         self._transport.write(channel.encode(self._startup))
         loaded = await self._loaded
         if loaded is None:
-            raise await self.wait()
+            died = await self.wait()
+            raise type(died)(f"{died} during startup (see stderr for the cause)")
         if loaded.error:
             await self.wait()
             raise MalformedError(loaded.error)

@@ -73,7 +73,8 @@ class Settling:
                 outcomes = await self._cluster.perform(
                     lambda caller: leases.settle(caller, messages, ending))
         for job, outcome in zip(jobs, outcomes, strict=True):
-            job.ending, job.outcome = ending, outcome
+            # The message knows the request that was executed: a nack, if a release was refused.
+            job.ending, job.outcome = job.message._ending or ending, outcome
         await self._conclude(jobs)
 
     async def _conclude(self, jobs: list[Job]) -> None:

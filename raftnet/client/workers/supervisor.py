@@ -193,7 +193,7 @@ class Supervisor:
             try:
                 return await self._start()
             except WorkerKilledError as error:
-                self._log.warn(f"{error} during startup; retrying")
+                self._log.warn(f"{error}; retrying")
         return await self._start()
 
     def _note_started(self) -> None:
