@@ -1,4 +1,4 @@
-"""An abbreviated option keeps the meaning that it had before --secret was added."""
+"""An abbreviated option keeps the meaning that it had before newer options were added."""
 
 import argparse
 import unittest
@@ -7,6 +7,9 @@ from raftnet.cli import parsers
 from raftnet.localcluster import command as localcluster
 from raftnet.zatt import settings
 from tests.cli.test_completion import all_parsers
+
+NEWER = {"--secret", "--time-limit", "--concurrency", "--max-jobs", "--setup", "--burst", "--quiet",
+         "--log-format"}
 
 
 class AbbreviationTest(unittest.TestCase):
@@ -17,12 +20,13 @@ class AbbreviationTest(unittest.TestCase):
             before = argparse.ArgumentParser(add_help=False)
             names = set(parser._option_string_actions)
             self.assertIn("--secret", names, parser.prog)
-            for name in names - {"--secret"}:
+            for name in names - NEWER:
                 before.add_argument(name)
             for prefix in {name[:end] for name in names for end in range(3, len(name) + 1)}:
                 old, new = ({found[1] for found in each._get_option_tuples(prefix)}
                             for each in (before, parser))
-                self.assertEqual(new, old or {"--secret"}, (parser.prog, prefix))
+                added = {name for name in names & NEWER if name.startswith(prefix)}
+                self.assertEqual(new, old or added, (parser.prog, prefix))
 
     def test_typed(self):
         for option in ("--s", "--se"):

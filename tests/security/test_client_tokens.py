@@ -275,7 +275,7 @@ class OtherUsersTest(TokenCase):
         future = self.threads.submit(pool.run)
         jobs.enqueue(self.name)
         arguments = root.queue(f"{self.name}.done").dequeue(wait_s=60).text
-        self.assertIn("raftnet.client.workers.worker", arguments)
+        self.assertIn("worker.main()", arguments)
         self.assertNotIn(client.endpoint.credentials[0].token[-32:], arguments)
         return pool, future
 

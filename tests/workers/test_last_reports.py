@@ -21,7 +21,7 @@ class LastReports(unittest.TestCase):
     def test_a_job_is_sent_before_the_crash_is_noticed(self):
         async def run():
             startup = Startup("tests.workers.test_last_reports:job", None, 1, None,
-                              Program([], {}, None), Endpoint(("127.0.0.1:1",)), None)  # not used
+                              Program([], {}), Endpoint(("127.0.0.1:1",)), None)    # not used
             process = WorkerProcess(startup, math.inf, ended.append)
             await process.start()
             process.send(LeasedMessage(1, b"succeed", 1, 1))
