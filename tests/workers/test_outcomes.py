@@ -145,6 +145,12 @@ class PrintedLog(PoolCase):
             "mqclient: stopped; jobs completed: 1"))
         self.assertNotIn("raftnet/client", "".join(trace))
 
+    def test_inspect_escapes_the_reason_on_a_terminal(self):
+        self.queue.enqueue("job")
+        self.queue.lease(60)[0].reject("a\x1b[2J\nb")
+        shown = self.run_on_terminal("inspect", "-q", "jobs.dead", "-s", self.leader.address)[1]
+        self.assertTrue(shown.endswith(": a\\x1b[2J\\nb\n"), shown)
+
     def test_quiet_json(self):
         (line,) = map(json.loads, self.lines("--quiet", "--log-format", "json"))
         self.assertIsNotNone(datetime.fromisoformat(line.pop("time")).tzinfo)

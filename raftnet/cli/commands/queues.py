@@ -7,6 +7,7 @@ from raftnet.cli.commands import (QUEUE, Argument, Commands, Section, argument, 
                                   one_of, resume_option)
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
+from raftnet.cli.terminal.text import one_line
 from raftnet.client.client import Client
 from raftnet.client.queue import Moved, Queue
 from raftnet.client.values.checks import to_bytes
@@ -134,7 +135,10 @@ def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> in
         output.document([inspected_object(message, now_ms) for message in found])
     else:
         for message in found:
-            output.lines(_inspected_lines(message, now_ms, arguments.sent))
+            first, *events = _inspected_lines(message, now_ms, arguments.sent)
+            if output.readable:         # a reason may quote whatever a job has received
+                events = [one_line(line.decode("utf-8", "backslashreplace")) for line in events]
+            output.lines([first, *events])
     return DONE if found else NOTHING_THERE
 
 
