@@ -13,8 +13,9 @@ from raftnet.client.calls.steps import Operation
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.resume import Resumed
 from raftnet.client.workers.log import PoolLog
-from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
+from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 
 PAUSE_S_MIN = 0.5           # back-off after a transient error; it doubles
 PAUSE_S_MAX = 30.0
@@ -56,20 +57,34 @@ class Cluster:
     async def perform(self, request: Request) -> Any:
         """Return the result of a request, however long an outage lasts. Raises RefusedError if the
         refusal cannot heal, as after a restore."""
-        pause_s = PAUSE_S_MIN
+        pause_s, token = PAUSE_S_MIN, None
         while True:
             try:
-                return await self.try_once(request)
+                return await (self._resume(request, token) if token else self.try_once(request))
             except NoAnswerError as error:
+                token = self._runner.resume_token if error.problem and not error.known else None
                 if not is_shut_out(error.__cause__):        # else the next attempt raises that
                     problem = f"cluster unavailable ({error.problem})" if error.problem else error
                     self._report(f"{problem}; retrying")
             except RefusedError as error:
                 if error.code not in _TRANSIENT_CODES and error.limit not in _TRANSIENT_LIMITS:
                     raise
+                token = None
                 self._report(f"{error}; retrying")
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+    async def _resume(self, request: Request, token: str) -> Any:
+        """Ask for the outcome of a request that timed out. A new request would leave the messages
+        of the old one leased to nobody, and they would lose an attempt."""
+        session, sequence, number = token.split(":")
+        resumed = self._runner._client_state.resumed        # taken before the first await
+        resumed.append(Resumed(bytes.fromhex(session), int(sequence), int(number, 16)))
+        try:
+            return await self.try_once(request)
+        except (MalformedError, RefusedError):              # the outcome is no longer available
+            resumed.clear()
+        return await self.try_once(request)
 
     def _report(self, text: str) -> None:
         last, when = self._reported
