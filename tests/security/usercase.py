@@ -22,7 +22,7 @@ from tools.processes import ROOT, wait_until
 
 WAIT_S = 60.0
 LOG_ALL = ("--log-all", "--log-level", "debug")
-_SNAPSHOT_CHILD, _WORKER = "raftnet.server.snapshotchild", "--multiprocessing-fork"
+_SNAPSHOT_CHILD, _WORKER = "raftnet.server.snapshotchild", "worker.main()"
 _PRINTS_URL = re.compile(r"\btoken (create|url)\b")
 _JOBS = """
 def run(job):

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import dataclasses
 import functools
 import multiprocessing
 import os
@@ -16,6 +17,11 @@ from raftnet.client import ErrorCode, RefusedError, Reject, Retry
 FOREVER_S = 600
 setups = []
 shared = {}
+
+
+@dataclasses.dataclass(frozen=True)
+class FrozenError(Exception):
+    pass
 
 
 def run(message):
@@ -38,6 +44,10 @@ def report(message, value):
 
 def set_up():
     setups.append("tests.workers.needs_setup" in sys.modules)
+
+
+def create_loop():
+    asyncio.set_event_loop(shared.setdefault("loop", asyncio.new_event_loop()))
 
 
 # --- plain jobs
@@ -111,6 +121,8 @@ def helpers(message, then):
     """Start helpers in several ways, report their pids, and continue with another job."""
     started = [start_helper().pid,
                int(subprocess.check_output(f"sleep {FOREVER_S} >&- & echo $!", shell=True))]
+    if then != "hold_the_gil":      # only a pool that is still alive finds other groups
+        started.append(subprocess.Popen(["sleep", str(FOREVER_S)], process_group=0).pid)
     if then != "nothing":
         started.append(os.fork() or sleep_in_helper())
     report(message, started)
@@ -167,6 +179,14 @@ async def meet(message, count):
 
 async def async_pid(message):
     pid(message)
+
+
+async def raise_frozen(message):
+    raise FrozenError
+
+
+async def bad_retry(message):
+    raise type("Later", (Retry,), {"delay_s": -1})
 
 
 async def exit_in_task(message):

@@ -21,11 +21,17 @@ class OneLoop(PoolCase):
         self.burst("loop_id", "loop_id")
         self.assertEqual(self.seen(), [True, True])
 
-    def test_sys_exit_in_a_task_fails_only_its_job(self):
-        self.burst("async_pid", "exit_in_task", "async_pid", function="run_async")
+    def test_unusual_exceptions_fail_only_their_job(self):
+        self.burst("async_pid", "exit_in_task", "raise_frozen", "bad_retry", "async_pid",
+                   function="run_async")
         first, last = self.seen()
         self.assertEqual(first, last)
-        self.assertRegex(self.reasons()["exit_in_task"][0], "^SystemExit: 5 ")
+        self.assertEqual([reason.partition(" (")[0] for (reason,) in self.reasons().values()],
+                         ["SystemExit: 5", "FrozenError", "retry requested"])
+
+    def test_jobs_use_the_loop_that_was_created_before_them(self):
+        self.burst("loop_id", function="run_async", setup="tests.workers.jobs:create_loop")
+        self.assertEqual(self.seen(), [True])
 
     def test_concurrency(self):
         self.burst(*["meet 4"] * 12, function="wrapped", concurrency=4, prefetch=12)

@@ -1,5 +1,6 @@
 """How a pool settles each kind of job, and what its log says."""
 
+import asyncio
 import inspect
 import json
 import logging
@@ -12,8 +13,10 @@ from datetime import datetime
 from unittest import mock
 
 from raftnet.client import ErrorCode, MalformedError, RefusedError
+from raftnet.client.calls import leases
 from raftnet.client.workers import log
-from tests.client.fakenode import Refuse
+from raftnet.client.workers.cluster import Cluster
+from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE, Refuse
 from tests.workers import jobs
 from tests.workers.pools import LIMIT_S, PoolCase
 
@@ -96,6 +99,20 @@ class Endings(PoolCase):
         with self.assertRaises(RefusedError) as raised:
             pool.ended.result(LIMIT_S)
         self.assertEqual(raised.exception.code, ErrorCode.WRONG_CLUSTER)
+
+    def test_a_lease_that_timed_out_is_resumed_and_not_repeated(self):
+        async def lease():
+            connection = Cluster(self.client, mock.Mock())
+            found = await connection.perform(
+                lambda caller: leases.lease(caller, b"jobs", 60, 1, 0, None))
+            await connection.close()
+            return [message.text for message in found]
+
+        self.queue.enqueue_batch(["first", "second"])
+        self.client.timeout_s = 0.1
+        self.leader.script += [SILENT_AFTER, SILENT_BEFORE]
+        self.assertEqual(asyncio.run(lease()), ["first"])
+        self.assertEqual(self.cluster.messages(b"jobs"), [b"second"])
 
     def test_a_handler_that_blocks_delays_no_job(self):
         handler, unblocked = logging.Handler(), threading.Event()

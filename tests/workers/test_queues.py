@@ -1,7 +1,9 @@
 """One pool on several queues, and the burst mode."""
 
 import unittest
+from unittest import mock
 
+from raftnet.client.workers import supervisor
 from tests.workers import jobs
 from tests.workers.pools import LIMIT_S, PoolCase
 
@@ -58,6 +60,11 @@ class Burst(PoolCase):
         found = self.queue.describe()
         self.assertEqual((len(self.reasons()["fail"]), found.ready, found.leased, found.delayed),
                          (3, 0, 0, 1))
+
+    def test_it_ends_even_if_asking_all_queues_takes_longer_than_a_tick(self):
+        self.enterContext(mock.patch.object(supervisor, "_TICK_S", 0.001))
+        self.burst(queues=[f"empty {number}" for number in range(50)])
+        self.assertEqual(self.records[-1].getMessage(), "stopped; jobs completed: 0")
 
     def test_it_takes_new_messages_while_a_job_runs(self):
         self.queue.enqueue("wait")

@@ -14,7 +14,7 @@ from raftnet.client.values.checks import (
     reason_text,
 )
 from raftnet.client.values.times import Time
-from raftnet.errors import ErrorCode, RaftnetError, RefusedError
+from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
 FULL_DELAY_S = 2.0          # before a job is retried that failed because the nodes' memory is full
 _PATH_BYTES_MAX = 80        # two paths must leave room for the exception in a reason
@@ -79,7 +79,10 @@ def ending_after(error: BaseException | None, with_place: bool = False) -> Endin
     if isinstance(leaf, Reject):
         return Ending("reject", 0.0, _text_of(leaf.reason))
     if isinstance(leaf, Retry):
-        return Ending("nack", leaf.delay_s, _text_of(leaf.reason) or "retry requested")
+        delay_s = None
+        with contextlib.suppress(MalformedError):       # a subclass may have set any value
+            delay_s = Retry(leaf.delay_s).delay_s
+        return Ending("nack", delay_s, _text_of(leaf.reason) or "retry requested")
     if not isinstance(error, Exception) and not with_place:
         return Ending("nack", 0.0, reason_of(error))    # Ctrl-C or a cancellation is no failure
     for cause in _causes(error):

@@ -11,10 +11,11 @@ import contextvars
 import os
 import sys
 import threading
+import traceback
+import warnings
 import weakref
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 from raftnet.client.values.endings import Ending
@@ -22,6 +23,7 @@ from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers.channel import PROBE, TIME_LIMIT, Blocker, Channel, Started
 from raftnet.client.workers.functions import Function
 from raftnet.client.workers.isolation import start_thread
+from raftnet.client.workers.spawning import session_members
 
 Finish = Callable[[LeasedMessage, BaseException | None, Ending | None], None]
 _BLOCKED_S = 0.3            # a loop that runs no callback for so long counts as blocked
@@ -47,7 +49,9 @@ class _Job:
         """Return whether any of them may still be running. Every new thread counts as its own."""
         threads = [thread for thread in set(threading.enumerate()) - self._earlier_threads
                    if not thread.name.startswith(_EXECUTOR)]
-        return bool(self.futures or threads) or self.has_processes and _group_has_others()
+        if self.futures or threads:
+            return True
+        return self.has_processes and session_members(os.getpid()) != {os.getpid()}
 
 
 _current: contextvars.ContextVar[_Job | None] = contextvars.ContextVar("raftnet job", default=None)
@@ -60,7 +64,7 @@ class AsyncJobs:
         self._channel = channel
         self._time_limit_s = time_limit_s
         self._finish = finish
-        self._runner = asyncio.Runner()
+        self._runner = asyncio.Runner(loop_factory=_loop_of_imports)
         self._loop = self._runner.get_loop()
         self._running: set[asyncio.Task[None]] = set()
         self._owners = weakref.WeakKeyDictionary[Any, int]()        # task -> delivery
@@ -82,7 +86,15 @@ class AsyncJobs:
         def start(message: LeasedMessage) -> None:
             task = self._loop.create_task(self._run(message, function))
             self._running.add(task)
-            task.add_done_callback(self._running.discard)
+            task.add_done_callback(end)
+
+        def end(task: asyncio.Task[None]) -> None:
+            self._running.discard(task)
+            try:
+                task.result()
+            except BaseException:  # noqa: BLE001  # the job was not reported, and the pool waits
+                traceback.print_exc()
+                os._exit(1)
 
         start_thread(read, ())
         while True:
@@ -147,14 +159,10 @@ def _note_process(event: str, _: object) -> None:
         job.has_processes = True
 
 
-def _group_has_others() -> bool:
-    """Return whether this process group has other live members. Only Linux can say no."""
-    if sys.platform != "linux":
-        return True
-    own = str(os.getpid())
-    for path in Path("/proc").glob("[0-9]*/stat"):
-        with contextlib.suppress(OSError, ValueError):      # it has ended meanwhile
-            state, _, group = path.read_bytes().rpartition(b")")[2].decode().split()[:3]
-            if group == own != path.parent.name and state != "Z":
-                return True
-    return False
+def _loop_of_imports() -> asyncio.AbstractEventLoop:
+    """Return the loop that the user's modules have bound objects to, or else a new one."""
+    with warnings.catch_warnings(action="ignore"), contextlib.suppress(RuntimeError):
+        if not (loop := asyncio.get_event_loop()).is_closed():
+            return loop
+    asyncio.set_event_loop(loop := asyncio.new_event_loop())
+    return loop

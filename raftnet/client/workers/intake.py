@@ -74,8 +74,8 @@ class Intake:
         self._finished += count
 
     def recheck(self) -> None:
-        """Ask the empty queues again. Only a burst needs this, because its requests never wait."""
-        for source in self._sources.values():
+        """Ask the empty queues again if jobs are running. A burst needs this: it never waits."""
+        for source in self._sources.values() if self._held else ():
             source.empty_after = None
 
     def stop(self) -> None:

@@ -13,6 +13,7 @@ import socket
 import subprocess
 import sys
 from multiprocessing.spawn import get_executable
+from pathlib import Path
 
 _IMPORT = "from raftnet.client.workers import worker; "
 _FROM_STDIN = ("import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
@@ -62,8 +63,8 @@ def spawn(theirs: socket.socket) -> Spawned:
 
 
 def supervise(process: Spawned) -> None:
-    """Let the process run, wait for its end, and kill its surviving descendants. The id of its
-    group is not reused while that has members. Its stdin stays open as the pool's sign of life."""
+    """Let the process run, wait for its end, and kill its surviving descendants. Its pid is
+    not reused while its session has members. Its stdin stays open as the pool's sign of life."""
     with contextlib.suppress(OSError), process.stdin or contextlib.nullcontext() as stdin:
         if stdin is not None:
             with contextlib.suppress(OSError):
@@ -71,6 +72,23 @@ def supervise(process: Spawned) -> None:
                 stdin.flush()
         process.wait()
         kill_group(process)
+        killed: set[int] = set()
+        while found := session_members(process.pid) - killed:   # `timeout` has its own group
+            killed |= found
+            for pid in found:
+                with contextlib.suppress(OSError):
+                    os.kill(pid, signal.SIGKILL)
+
+
+def session_members(session: int) -> set[int]:
+    """Return the live processes of a session. Only Linux can list them; elsewhere it is empty."""
+    found = set()
+    for path in Path("/proc").glob("[0-9]*") if sys.platform == "linux" else ():
+        with contextlib.suppress(OSError):      # it has ended meanwhile
+            if os.getsid(int(path.name)) == session and (
+                    (path / "stat").read_bytes().rpartition(b") ")[2][:1] != b"Z"):
+                found.add(int(path.name))
+    return found
 
 
 def kill_group(process: Spawned) -> None:

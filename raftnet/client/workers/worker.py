@@ -156,8 +156,8 @@ class _Worker:
         if self._channel.is_forked:     # the job's child ends as it would without a pool
             raise error or SystemExit
         isolation.flush_output()
-        if error is not None:
-            error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next   # not ours
+        if error is not None:           # drop our own frame; the exception may be immutable
+            BaseException.with_traceback(error, error.__traceback__ and error.__traceback__.tb_next)
         ending = ending or ending_after(error, with_place=True)
         is_failure = error is not None and not is_request(error) and ending.verb != "release"
         trace = "".join(traceback.format_exception(error)) if is_failure else ""
