@@ -4,8 +4,8 @@ import asyncio
 import os
 import pickle
 import tempfile
-import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 from raftnet.cli.editing.completion import Names
@@ -112,11 +112,10 @@ class EndpointTest(unittest.TestCase):
         client = self.enterContext(Client(self.endpoint))
         client.queue("jobs").enqueue("job")
         pool = WorkerPool(client.queue("jobs"), move, processes=1)
-        thread = threading.Thread(target=pool.run)
-        thread.start()
-        self.addCleanup(thread.join)
+        ended = self.enterContext(ThreadPoolExecutor(1)).submit(pool.run)
         self.addCleanup(pool.stop)
-        wait_until(lambda: self.cluster.messages(b"moved"), 60, "the job is done")
+        wait_until(lambda: ended.result() if ended.done() else self.cluster.messages(b"moved"), 60,
+                   "the job is done")
         self.assert_connected()
 
     def test_why_and_completion(self):

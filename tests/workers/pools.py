@@ -30,7 +30,7 @@ class PoolCase(CommandLineCase):
         self.client = self.enterContext(Client([self.leader.address]))
         self.queue = self.client.queue("jobs")
         self.queue.configure(delivery_limit=1)
-        self.records = []
+        self.records, self.pools = [], []
         logger, handler = logging.getLogger("raftnet"), logging.Handler()
         handler.emit = self.records.append
         logger.addHandler(handler)
@@ -45,6 +45,7 @@ class PoolCase(CommandLineCase):
         pool = WorkerPool([self.client.queue(name) for name in queues], function,
                           **{"processes": 1} | options)
         pool.ended = Future()
+        self.pools.append(pool)
 
         def run():
             try:
@@ -66,7 +67,7 @@ class PoolCase(CommandLineCase):
         self.start_pool(function, burst=True, **options).ended.result(LIMIT_S)
 
     def next_seen(self):
-        return wait_until(self.client.queue("seen").dequeue, LIMIT_S, "a job reports").json()
+        return self.until(self.client.queue("seen").dequeue, "a job reports").json()
 
     def seen(self):
         return [message.json() for message in self.client.queue("seen").dequeue_many(1000)]
@@ -81,7 +82,14 @@ class PoolCase(CommandLineCase):
         return [record.job for record in list(self.records) if hasattr(record, "job")]
 
     def until(self, condition, what):
-        return wait_until(condition, LIMIT_S, what)
+        """Wait for a condition. If a pool fails meanwhile, raise its exception."""
+        def check():
+            for pool in self.pools:
+                if pool.ended.done():
+                    pool.ended.result()
+            return condition()
+
+        return wait_until(check, LIMIT_S, what)
 
     def until_gone(self, pids):
         self.until(lambda: not any(map(is_running, pids)), "the processes have ended")
