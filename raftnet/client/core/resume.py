@@ -56,6 +56,12 @@ class Resumed:
         minutes = (number or 0) >> 4 * CHECKSUM_DIGITS
         self.sent = float(minutes * _MINUTE_S)      # as in a Token
 
+    @classmethod
+    def from_token(cls, token: str) -> "Resumed":
+        """Parse the text of a Token. It is not validated, so it must not be user input."""
+        session, sequence, number = token.split(":")
+        return cls(bytes.fromhex(session), int(sequence), int(number, 16))
+
     def session(self, marked: bytes, request_ids: Iterator[int]) -> ClientSession:
         """Return the session as before the request. Raises MalformedError for another request."""
         if self._forks != forks.count:

@@ -77,9 +77,8 @@ class Cluster:
     async def _resume(self, request: Request, token: str) -> Any:
         """Ask for the outcome of a request that timed out. A new request would leave the messages
         of the old one leased to nobody, and they would lose an attempt."""
-        session, sequence, number = token.split(":")
         resumed = self._runner._client_state.resumed        # taken before the first await
-        resumed.append(Resumed(bytes.fromhex(session), int(sequence), int(number, 16)))
+        resumed.append(Resumed.from_token(token))
         try:
             return await self.try_once(request)
         except (MalformedError, RefusedError):              # the outcome is no longer available
