@@ -75,6 +75,12 @@ class MachineConfig:
     redrive_count_max: int = 1_000          # messages of one REDRIVE
     shown_count_max: int = 1_000            # leases or messages of one LEASES or INSPECT
     list_count_max: int = 10_000            # keys of one KV_LIST
+    served_per_command_max: int = 1_000     # messages for waiters of a queue with groups or limits
+    subscribers_max: int = 100              # of one topic
+    subscriptions_max: int = 100_000
+    copies_per_request_max: int = 1_000_000     # of messages that are enqueued to topics
+    schedules_max: int = 10_000
+    schedule_message_bytes_max: int = 64 * KIB
 
 
 @dataclass(slots=True)

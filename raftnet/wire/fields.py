@@ -53,6 +53,13 @@ def take_text(data: bytes, offset: int) -> tuple[bytes, int]:
     return take_name(data, offset, empty=True)
 
 
+def take_flag(data: bytes, offset: int) -> tuple[bool, int]:
+    """Return the flag at `offset`, and the offset after it."""
+    if offset >= len(data) or data[offset] > 1:
+        raise MalformedError("a flag is missing, or is neither 0 nor 1")
+    return data[offset] == 1, offset + 1
+
+
 def take_counted(data: bytes, offset: int) -> tuple[bytes, int]:
     """Bytes with their number (u32) before them."""
     if offset + 4 > len(data):

@@ -28,7 +28,8 @@ class Per(Enum):
     HELD = auto()       # like READY, including delayed and leased messages
     MOVED = auto()      # each dead letter that may be moved, up to the limit that ends the command
     SCANNED = auto()    # like MOVED, and each message that REDRIVE_WITH may skip
-    LISTED = auto()     # each queue, key or token, up to the limit that ends the command
+    LISTED = auto()     # each row of a listing, up to the limit that ends the command
+    TICKED = auto()     # each copy of a schedule's message
 
 
 class Cost(NamedTuple):
@@ -45,6 +46,7 @@ class Memory(Enum):
     NONE = auto()       # neither adds nor frees anything that counts
     ADDS = auto()       # stores about as many bytes as the command has
     ACKS = auto()       # frees the messages of its receipts
+    STORES = auto()     # like ACKS, and stores the result of a job
     PUTS = auto()       # like ADDS, and frees the old value of its key
     DELETES = auto()    # frees the value of its key
 
@@ -59,6 +61,7 @@ class Field(Enum):
     SETTINGS = auto()       # the settings of a CONFIGURE, which may name a dead-letter queue
     TEXT = auto()           # a text that names nothing
     U64 = auto()            # a number that names nothing
+    RESULT = auto()         # a flag and counted bytes that name nothing
 
 
 class Rule(NamedTuple):
@@ -158,6 +161,16 @@ class Operation(IntEnum):
                   _on(Field.U64, Field.RECEIPTS))
     REJECT = Row(37, 4, "reject", Cost(Per.RECEIPT, 300), Memory.NONE,
                  _on(Field.TEXT, Field.RECEIPTS))
+    SEND = Row(38, 4, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
+    ACK_WITH = Row(39, 4, "ack", Cost(Per.COMMAND), Memory.STORES,
+                   _on(Field.RESULT, Field.RECEIPTS))
+    SUBSCRIBE = Row(40, 4, "subscribe", Cost(Per.COMMAND), Memory.NONE, _on(Field.NAME, Field.NAME))
+    SCHEDULE = Row(41, 4, "schedule", Cost(Per.COMMAND), Memory.ADDS, _NAMED)
+    SUBSCRIPTIONS = Row(42, 4, "subscriptions", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX),
+                        reads=True)
+    SCHEDULES = Row(43, 4, "schedules", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX),
+                    reads=True)
+    TICK = Row(44, 4, "tick", Cost(Per.TICKED), Memory.NONE, Rule(Role.ROOT))
 
 
 ROWS = tuple(operation.row for operation in Operation)

@@ -51,6 +51,9 @@ class Setting(IntEnum):
     BACKOFF_MS = 8          # delay of the first retry, doubling with each delivery
     BACKOFF_MAX_MS = 9      # and no longer than this
     EXPIRED = 10            # what becomes of messages whose time to live ends: Expired
+    GROUP_LIMIT = 11        # messages of one group that may be ready or in flight; 0: unlimited
+    LEASED_MAX = 12         # messages that may be leased at once; 0: unlimited
+    RATE_PER_DAY = 13       # deliveries per day, spread evenly; 0: unlimited
 
 
 class Overflow(IntEnum):
@@ -73,9 +76,11 @@ SETTING_DEFAULTS = {
     int(Setting.MESSAGES_MAX): 0, int(Setting.BYTES_MAX): 0,
     int(Setting.OVERFLOW): int(Overflow.REFUSE), int(Setting.DEDUP_WINDOW_MS): 300_000,
     int(Setting.BACKOFF_MS): 1_000, int(Setting.BACKOFF_MAX_MS): 600_000,
-    int(Setting.EXPIRED): int(Expired.DEAD_LETTER)}
+    int(Setting.EXPIRED): int(Expired.DEAD_LETTER), int(Setting.GROUP_LIMIT): 1,
+    int(Setting.LEASED_MAX): 0, int(Setting.RATE_PER_DAY): 0}
 # The version of the replicated state that they came with; all others with version 2.
-SETTING_SINCE = {int(Setting.EXPIRED): 3}
+SETTING_SINCE = {int(Setting.EXPIRED): 3, int(Setting.GROUP_LIMIT): 4, int(Setting.LEASED_MAX): 4,
+                 int(Setting.RATE_PER_DAY): 4}
 
 _U32 = struct.Struct(">I")
 _U64 = struct.Struct(">Q")
@@ -95,12 +100,18 @@ _NEWER_FORMS = {row.number: bytes((row.newer_form,)) for row in ROWS if row.newe
 def encode_enqueue_with(queue: bytes, messages: list[bytes], priority: int = 0, delay_ms: int = 0,
                         ttl_ms: int = 0, dedup_ids: list[bytes] | None = None) -> bytes:
     """Append the messages, all or none. Result: their ids, and which of them were there already."""
+    return encode_command(Operation.ENQUEUE_WITH, encode_name(queue),
+                          *encode_with_options(messages, priority, delay_ms, ttl_ms, dedup_ids))
+
+
+def encode_with_options(messages: list[bytes], priority: int, delay_ms: int, ttl_ms: int,
+                        dedup_ids: list[bytes] | None) -> tuple[bytes, ...]:
+    """Return the parts that ENQUEUE_WITH and SEND end with."""
     count = len(messages)
     dedup = (bytes(count) if dedup_ids is None
              else b"".join([encode_text(dedup_id) for dedup_id in dedup_ids]))
     lengths = struct.pack(f">{count}I", *map(len, messages))
-    return encode_command(Operation.ENQUEUE_WITH, encode_name(queue),
-                          _WITH.pack(priority, delay_ms, ttl_ms, count), dedup, lengths, *messages)
+    return _WITH.pack(priority, delay_ms, ttl_ms, count), dedup, lengths, *messages
 
 
 def decode_enqueue_with(
@@ -108,10 +119,16 @@ def decode_enqueue_with(
     """(queue, priority, delay_ms, ttl_ms, deduplication ids, messages); an id for each message,
     empty where it has none."""
     queue, offset = take_name(command)
+    return queue, *take_with_options(command, offset, "ENQUEUE_WITH")
+
+
+def take_with_options(command: bytes, offset: int,
+                      operation: str) -> tuple[int, int, int, list[bytes], list[bytes]]:
+    """Return the priority, delay, time to live, deduplication ids and messages from `offset` on."""
     (priority, delay_ms, ttl_ms, count), offset = take(_WITH, command, offset)
     end = len(command)
     if offset + count > end:
-        raise MalformedError("ENQUEUE_WITH: the count does not fit")
+        raise MalformedError(f"{operation}: the count does not fit")
     if command.startswith(bytes(count), offset):        # none has an id
         dedup_ids = [b""] * count
         offset += count
@@ -122,8 +139,8 @@ def decode_enqueue_with(
             dedup_ids.append(dedup_id)
     messages: list[bytes] = []
     if not split_messages(command, offset, end, count, end, messages):
-        raise MalformedError("ENQUEUE_WITH: the count or the lengths do not fit")
-    return queue, priority, delay_ms, ttl_ms, dedup_ids, messages
+        raise MalformedError(f"{operation}: the count or the lengths do not fit")
+    return priority, delay_ms, ttl_ms, dedup_ids, messages
 
 
 def enqueue_with_encoder(queue: bytes, priority: int, delay_ms: int,

@@ -35,6 +35,14 @@ class Reason(IntEnum):
     REJECTED = 6
 
 
+class Bound(IntEnum):
+    """The limit that holds ready messages back. Part of the protocol: never renumber."""
+
+    NONE = 0
+    LEASED_MAX = 1
+    RATE = 2
+
+
 class Leased(NamedTuple):
     """A message taken under a lease."""
 
@@ -44,12 +52,16 @@ class Leased(NamedTuple):
     message: bytes
 
     sent_ms = 0             # replicated time; 0: not known, or not told
+    group = b""             # empty: none
+    keep_ms = 0             # above 0, the message is a job
 
 
 class LeasedWith(Leased):
     """The same with what a LEASE_WITH tells beyond."""
 
     sent_ms: int
+    group: bytes
+    keep_ms: int
 
 
 class Event(NamedTuple):
@@ -77,6 +89,31 @@ class Description(NamedTuple):
     dedup_ids: int
     settings: dict[int, int | bytes]        # by Setting, all of them
 
+    behind = 0              # messages that wait for their turn in a group
+    groups = 0              # groups with a message that is ready, leased or waiting for a retry
+    subscribers = 0         # above 0, the queue is a topic
+    bound = 0               # a Bound
+
+
+class DescriptionWith(Description):
+    """A Description with the values that version 4 of the replicated state adds."""
+
+    behind: int
+    groups: int
+    subscribers: int
+    bound: int
+
+    @classmethod
+    def of(cls, description: Description, *added: int) -> "DescriptionWith":
+        """Return the description with `behind`, `groups`, `subscribers` and `bound`."""
+        made = cls(*description)
+        made.behind, made.groups, made.subscribers, made.bound = added
+        return made
+
+    def added(self) -> tuple[int, int, int, int]:
+        """Return the values that `of` takes after the description."""
+        return self.behind, self.groups, self.subscribers, self.bound
+
 
 class LeaseUnderWay(NamedTuple):
     """A delivery that was not ended yet. Times in ms of replicated time."""
@@ -101,12 +138,16 @@ class Inspected(NamedTuple):
     message: bytes
 
     sent_ms = 0             # replicated time; 0: not known, or not told
+    group = b""             # empty: none
+    keep_ms = 0             # above 0, the message is a job
 
 
 class InspectedWith(Inspected):
     """The same with what an INSPECT_WITH tells beyond."""
 
     sent_ms: int
+    group: bytes
+    keep_ms: int
 
 
 _U32 = struct.Struct(">I")
@@ -115,6 +156,7 @@ _TWO_U64 = struct.Struct(">QQ")
 _COUNTED = struct.Struct(">QI")             # replicated time now, count
 _DESCRIPTION = struct.Struct(">B7Q8Q")
 _DESCRIPTION_WITH = struct.Struct(">B7QB")  # without the settings, but how many there are
+_DESCRIPTION_END = struct.Struct(">QQIB")   # see DescriptionWith.added
 _SETTING = struct.Struct(">BQ")
 _LEASED = struct.Struct(">QQII")            # id, delivery, deliveries, length
 _ONE_LEASED = struct.Struct(">IQQII")       # count, and a _LEASED
@@ -179,15 +221,26 @@ def decode_lease_result(payload: bytes) -> list[Leased]:
     return leased
 
 
-def encode_lease_with_result(now_ms: int, leased: list[tuple[int, int, int, int, bytes]]) -> bytes:
+def encode_tags(group: bytes, keep_ms: int) -> bytes:
+    """Return the end of a row of LEASE_WITH or INSPECT_WITH, which most messages do not have."""
+    return encode_text(group) + _U64.pack(keep_ms) if group or keep_ms else b""
+
+
+def _take_tags(row: bytes, offset: int) -> tuple[bytes, int]:
+    group, offset = take_text(row, offset)
+    return group, take(_U64, row, offset)[0][0]
+
+
+def encode_lease_with_result(now_ms: int,
+                             leased: list[tuple[int, int, int, int, bytes, bytes]]) -> bytes:
     """u64 replicated time now, u32 count; of each u32 length of the rest, u64 id, u64 delivery, u32
-    deliveries, u64 when it was sent, u32 length, the message."""
+    deliveries, u64 when it was sent, u32 length, the message, its tags (`encode_tags`)."""
     parts = [_COUNTED.pack(now_ms, len(leased))]
     rest = _LEASED_WITH.size - _U32.size
-    for message_id, delivery, deliveries, sent_ms, message in leased:
+    for message_id, delivery, deliveries, sent_ms, message, tags in leased:
         size = len(message)
-        parts += (_LEASED_WITH.pack(rest + size, message_id, delivery, deliveries, sent_ms, size),
-                  message)
+        parts += (_LEASED_WITH.pack(rest + size + len(tags), message_id, delivery, deliveries,
+                                    sent_ms, size), message, tags)
     return b"".join(parts)
 
 
@@ -198,12 +251,14 @@ def decode_lease_with_result(payload: bytes) -> tuple[int, list[LeasedWith]]:
     for _ in range(count):
         row, following = take_counted(payload, offset)
         (_, message_id, delivery, deliveries, sent_ms, _), _ = take(_LEASED_WITH, payload, offset)
-        message, _ = take_counted(row, _LEASED_WITH.size - 2 * _U32.size)
+        message, end = take_counted(row, _LEASED_WITH.size - 2 * _U32.size)
         if not (message_id and delivery and deliveries):
             raise MalformedError("a leased message has an id, delivery number or delivery count of "
                                  "0")
         found = LeasedWith(message_id, delivery, deliveries, message)
         found.sent_ms = sent_ms
+        if end < len(row):
+            found.group, found.keep_ms = _take_tags(row, end)
         leased.append(found)
         offset = following
     check_end(payload, offset)
@@ -270,11 +325,14 @@ def decode_describe_result(payload: bytes) -> Description:
 
 def encode_describe_with_result(description: Description) -> bytes:
     """u8 configured, seven u64, u8 count, so many settings (u8 setting, u64 value), text dead
-    letter. More may follow."""
+    letter; for a DescriptionWith also its added values. More may follow."""
     *numbers, settings = description
-    return b"".join((_DESCRIPTION_WITH.pack(*numbers, len(_NUMBERS)),
-                     *[_SETTING.pack(setting, settings[setting]) for setting in _NUMBERS],
-                     encode_text(settings[Setting.DEAD_LETTER])))
+    rows = [_SETTING.pack(setting, settings[setting]) for setting in _NUMBERS
+            if setting in settings]
+    end = (_DESCRIPTION_END.pack(*description.added())
+           if isinstance(description, DescriptionWith) else b"")
+    return b"".join((_DESCRIPTION_WITH.pack(*numbers, len(rows)), *rows,
+                     encode_text(settings[Setting.DEAD_LETTER]), end))
 
 
 def decode_describe_with_result(payload: bytes) -> Description:
@@ -285,10 +343,14 @@ def decode_describe_with_result(payload: bytes) -> Description:
         (setting, value), offset = take(_SETTING, payload, offset)
         if setting in _NUMBERS:
             found[setting] = value
-    dead_letter, _ = take_text(payload, offset)
+    dead_letter, offset = take_text(payload, offset)
     if configured > 1:
         raise MalformedError("a flag must be 0 or 1")
-    return Description(bool(configured), *numbers, {int(Setting.DEAD_LETTER): dead_letter} | found)
+    description = Description(bool(configured), *numbers,
+                              {int(Setting.DEAD_LETTER): dead_letter} | found)
+    if offset == len(payload):
+        return description
+    return DescriptionWith.of(description, *take(_DESCRIPTION_END, payload, offset)[0])
 
 
 def encode_leases_result(now_ms: int, leases: list[tuple]) -> bytes:
@@ -366,10 +428,10 @@ def _take_inspected(data: bytes, offset: int) -> tuple[tuple, int]:
 
 def encode_inspect_with_result(now_ms: int, messages: list[tuple]) -> bytes:
     """u64 replicated time now, u32 count; of each u32 length of the rest, the fields of Inspected,
-    u64 when it was sent."""
+    u64 when it was sent, its tags (`encode_tags`)."""
     parts = [_COUNTED.pack(now_ms, len(messages))]
-    for *fields, sent_ms in messages:
-        parts.append(encode_counted(_encode_inspected(*fields) + _U64.pack(sent_ms)))
+    for *fields, sent_ms, tags in messages:
+        parts.append(encode_counted(_encode_inspected(*fields) + _U64.pack(sent_ms) + tags))
     return b"".join(parts)
 
 
@@ -381,7 +443,9 @@ def decode_inspect_with_result(payload: bytes) -> tuple[int, list[InspectedWith]
         row, offset = take_counted(payload, offset)
         fields, at = _take_inspected(row, 0)
         found = InspectedWith(*fields)
-        (found.sent_ms,), _ = take(_U64, row, at)
+        (found.sent_ms,), at = take(_U64, row, at)
+        if at < len(row):
+            found.group, found.keep_ms = _take_tags(row, at)
         messages.append(found)
     check_end(payload, offset)
     return now_ms, messages

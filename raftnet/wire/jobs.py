@@ -1,0 +1,84 @@
+"""The commands for groups and results, and the key in which a job's state is stored.
+
+As in commands.py, an encoder returns a command with its length and a decoder takes it without.
+Decoders raise MalformedError.
+
+    SEND      name, text group, u64 keep_ms, then the rest of an ENQUEUE_WITH
+    ACK_WITH  flag failed, u32 length, the result, u32 count (always 1), the receipt
+"""
+
+import struct
+from typing import NamedTuple
+
+from raftnet.errors import MalformedError
+from raftnet.wire import fields, queuecommands
+from raftnet.wire.operations import Operation
+
+PENDING, DONE, FAILED = b"pending", b"done", b"failed"      # the first line of a job's key
+STATE_BYTES_MAX = len(FAILED) + 1       # a result is shorter than a value by this much
+JOB_QUEUE_BYTES_MAX = 229               # leaves room in a key for "/jobs/" and any id
+_U64 = struct.Struct(">Q")
+
+
+class Send(NamedTuple):
+    """The arguments of an enqueue. All messages share the options."""
+
+    queue: bytes
+    messages: list[bytes]
+    priority: int = 0
+    delay_ms: int = 0
+    ttl_ms: int = 0
+    dedup_ids: list[bytes] | None = None    # one for each message; empty if it has none
+    group: bytes = b""
+    keep_ms: int = 0                        # above 0, the messages are jobs
+
+
+def encode_send(send: Send) -> bytes:
+    """Return a SEND. Its result is that of an ENQUEUE_WITH."""
+    return fields.encode_command(
+        Operation.SEND, fields.encode_name(send.queue), fields.encode_text(send.group),
+        _U64.pack(send.keep_ms), *queuecommands.encode_with_options(
+            send.messages, send.priority, send.delay_ms, send.ttl_ms, send.dedup_ids))
+
+
+def decode_send(command: bytes) -> Send:
+    """Return the arguments of a SEND."""
+    queue, offset = fields.take_name(command)
+    group, offset = fields.take_text(command, offset)
+    (keep_ms,), offset = fields.take(_U64, command, offset)
+    priority, delay_ms, ttl_ms, dedup_ids, messages = queuecommands.take_with_options(
+        command, offset, "SEND")
+    return Send(queue, messages, priority, delay_ms, ttl_ms, dedup_ids, group, keep_ms)
+
+
+def encode_ack_with(receipt: tuple[int, int], result: bytes, failed: bool = False) -> bytes:
+    """Return an ACK_WITH. Its result is that of an ACK."""
+    return fields.encode_command(Operation.ACK_WITH, bytes((failed,)),
+                                 fields.encode_counted(result),
+                                 queuecommands.encode_receipts([receipt]))
+
+
+def decode_ack_with(command: bytes) -> tuple[tuple[int, int], bytes, bool]:
+    """Return the arguments of `encode_ack_with`."""
+    failed, offset = fields.take_flag(command, 1)
+    result, offset = fields.take_counted(command, offset)
+    receipts = queuecommands.take_receipts(command, offset)
+    if len(receipts) != 1:
+        raise MalformedError(f"ACK_WITH takes one receipt, not {len(receipts)}")
+    return receipts[0], result, failed
+
+
+def job_key(queue: bytes, message_id: int) -> bytes:
+    """Return the key that holds a job's state."""
+    return b"%b/jobs/%d" % (queue, message_id)
+
+
+def encode_job_value(state: bytes, text: bytes) -> bytes:
+    """Return the value of a job's key. `text` is the result, or the reason for a failure."""
+    return b"%b\n%b" % (state, text) if text else state
+
+
+def decode_job_value(value: bytes) -> tuple[bytes, bytes]:
+    """Return the arguments of `encode_job_value`. Users may have stored any value."""
+    state, _, text = value.partition(b"\n")
+    return state, text

@@ -1,0 +1,48 @@
+"""The pages in which subscriptions and schedules are listed.
+
+Rows are sorted by a pair of names, and a cursor is the pair after which a page starts. A page is
+a flag that says whether more rows follow, u32 count, and the rows.
+"""
+
+import struct
+from collections.abc import Callable
+from typing import TypeVar
+
+from raftnet.wire import fields
+
+Cursor = tuple[bytes, bytes]
+Row = TypeVar("Row")
+
+START: Cursor = (b"", b"")
+ROWS_MAX = 1_000            # the highest limit of a command
+_HEAD = struct.Struct(">?I")
+HEAD_BYTES = _HEAD.size
+
+
+def encode_pair(pair: Cursor) -> bytes:
+    """Return two texts."""
+    return fields.encode_text(pair[0]) + fields.encode_text(pair[1])
+
+
+def take_pair(data: bytes, offset: int) -> tuple[Cursor, int]:
+    """Return the two texts at `offset`, and the offset after them."""
+    first, offset = fields.take_text(data, offset)
+    second, offset = fields.take_text(data, offset)
+    return (first, second), offset
+
+
+def encode_page(more: bool, encoded_rows: list[bytes]) -> bytes:
+    """Return a page."""
+    return _HEAD.pack(more, len(encoded_rows)) + b"".join(encoded_rows)
+
+
+def decode_page(payload: bytes,
+                take_row: Callable[[bytes, int], tuple[Row, int]]) -> tuple[bool, list[Row]]:
+    """Return whether more rows follow the last one, and the rows."""
+    (more, count), offset = fields.take(_HEAD, payload, 0)
+    rows = []
+    for _ in range(count):
+        row, offset = take_row(payload, offset)
+        rows.append(row)
+    fields.check_end(payload, offset)
+    return more, rows

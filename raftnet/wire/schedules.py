@@ -1,0 +1,126 @@
+"""The commands on schedules, and their results (protocol.md, Schedules).
+
+As in commands.py, an encoder returns a command with its length and a decoder takes it without.
+Decoders raise MalformedError. Rule and zone are texts that only clients and the leader read.
+
+    SCHEDULE   name queue, name, text rule, text zone, text group, u8 priority, u64 ttl_ms,
+               u32 length, the message
+    SCHEDULES  text prefix, a cursor (pages.py), u32 limit
+    TICK       name queue, name, u64 version, u64 next, u64 following, i32 offset of following
+"""
+
+import struct
+from typing import NamedTuple
+
+from raftnet.wire import fields, pages
+from raftnet.wire.operations import Operation
+from raftnet.wire.pages import START, Cursor
+
+TICK_PLACEHOLDER = b"{tick}"
+_OPTIONS = struct.Struct(">BQ")     # priority, time to live
+_TIMES = struct.Struct(">QQQi")     # version, two Unix times, a UTC offset
+_U32 = struct.Struct(">I")
+
+
+class Schedule(NamedTuple):
+    """A schedule. A SCHEDULE command has the fields up to `message`; the machine sets the rest."""
+
+    queue: bytes
+    name: bytes
+    rule: bytes = b""       # "every 60s" or five cron fields; empty in a command that removes it
+    zone: bytes = b""       # such as "Europe/Berlin"
+    group: bytes = b""
+    priority: int = 0
+    ttl_ms: int = 0
+    message: bytes = b""    # always empty in a listing
+    version: int = 0        # the index of the entry that set it
+    last_s: int = 0         # Unix time of the last tick; 0: none yet
+    next_s: int = 0         # Unix time of the next tick; 0: not planned yet
+    offset_s: int = 0       # the zone's UTC offset at `next_s`
+
+
+class Tick(NamedTuple):
+    """The leader's request to enqueue a schedule's message and plan the following tick."""
+
+    queue: bytes
+    name: bytes
+    version: int
+    next_s: int             # as the leader found it; 0 only plans
+    following_s: int
+    offset_s: int           # the zone's UTC offset at `following_s`
+
+
+def _encode_definition(schedule: Schedule) -> bytes:
+    return b"".join((
+        fields.encode_name(schedule.queue), fields.encode_name(schedule.name),
+        *map(fields.encode_text, (schedule.rule, schedule.zone, schedule.group)),
+        _OPTIONS.pack(schedule.priority, schedule.ttl_ms), fields.encode_counted(schedule.message)))
+
+
+def _take_definition(data: bytes, offset: int) -> tuple[Schedule, int]:
+    queue, offset = fields.take_name(data, offset)
+    name, offset = fields.take_name(data, offset)
+    rule, offset = fields.take_text(data, offset)
+    zone, offset = fields.take_text(data, offset)
+    group, offset = fields.take_text(data, offset)
+    (priority, ttl_ms), offset = fields.take(_OPTIONS, data, offset)
+    message, offset = fields.take_counted(data, offset)
+    return Schedule(queue, name, rule, zone, group, priority, ttl_ms, message), offset
+
+
+def encode_schedule(schedule: Schedule) -> bytes:
+    """Return a SCHEDULE, which sets or removes. Its status is EMPTY if nothing changed."""
+    return fields.encode_command(Operation.SCHEDULE, _encode_definition(schedule))
+
+
+def decode_schedule(command: bytes) -> Schedule:
+    """Return the argument of `encode_schedule`."""
+    schedule, offset = _take_definition(command, 1)
+    fields.check_end(command, offset)
+    return schedule
+
+
+def encode_schedules(prefix: bytes = b"", after: Cursor = START,
+                     limit: int = pages.ROWS_MAX) -> bytes:
+    """Return a SCHEDULES, which lists the schedules of the queues that start with the prefix."""
+    return fields.encode_command(Operation.SCHEDULES, fields.encode_text(prefix),
+                                 pages.encode_pair(after), _U32.pack(limit))
+
+
+def decode_schedules(command: bytes) -> tuple[bytes, Cursor, int]:
+    """Return the arguments of `encode_schedules`."""
+    prefix, offset = fields.take_text(command, 1)
+    after, offset = pages.take_pair(command, offset)
+    return prefix, after, fields.take_rest(_U32, command, offset)[0]
+
+
+def encode_row(schedule: Schedule) -> bytes:
+    """Return a schedule as it is written in the result of SCHEDULES and in a snapshot."""
+    return _encode_definition(schedule) + _TIMES.pack(
+        schedule.version, schedule.last_s, schedule.next_s, schedule.offset_s)
+
+
+def take_row(data: bytes, offset: int) -> tuple[Schedule, int]:
+    """Return the row at `offset`, and the offset after it."""
+    schedule, offset = _take_definition(data, offset)
+    (version, last_s, next_s, offset_s), offset = fields.take(_TIMES, data, offset)
+    return schedule._replace(version=version, last_s=last_s, next_s=next_s,
+                             offset_s=offset_s), offset
+
+
+def decode_schedules_result(payload: bytes) -> tuple[bool, list[Schedule]]:
+    """Return whether more rows follow the last one, and the schedules."""
+    return pages.decode_page(payload, take_row)
+
+
+def encode_tick(tick: Tick) -> bytes:
+    """Return a TICK, which only the leader's own session may send."""
+    return fields.encode_command(Operation.TICK, fields.encode_name(tick.queue),
+                                 fields.encode_name(tick.name), _TIMES.pack(*tick[2:]))
+
+
+def decode_tick(command: bytes) -> Tick:
+    """Return the argument of `encode_tick`."""
+    queue, offset = fields.take_name(command)
+    name, offset = fields.take_name(command, offset)
+    return Tick(queue, name, *fields.take_rest(_TIMES, command, offset))

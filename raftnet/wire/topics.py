@@ -1,0 +1,52 @@
+"""The commands on subscriptions, and their results (protocol.md, Topics).
+
+As in commands.py, an encoder returns a command with its length and a decoder takes it without.
+Decoders raise MalformedError.
+
+    SUBSCRIBE      name queue, name topic, flag subscribed
+    SUBSCRIPTIONS  text prefix, flag by_queue, a cursor (pages.py), u32 limit
+"""
+
+import struct
+
+from raftnet.wire import fields, pages
+from raftnet.wire.operations import Operation
+from raftnet.wire.pages import START, Cursor
+
+_U32 = struct.Struct(">I")
+
+
+def encode_subscribe(queue: bytes, topic: bytes, subscribed: bool = True) -> bytes:
+    """Return a SUBSCRIBE, which adds or removes. Its status is EMPTY if nothing changed."""
+    return fields.encode_command(Operation.SUBSCRIBE, fields.encode_name(queue),
+                                 fields.encode_name(topic), bytes((subscribed,)))
+
+
+def decode_subscribe(command: bytes) -> tuple[bytes, bytes, bool]:
+    """Return the arguments of `encode_subscribe`."""
+    queue, offset = fields.take_name(command)
+    topic, offset = fields.take_name(command, offset)
+    subscribed, offset = fields.take_flag(command, offset)
+    fields.check_end(command, offset)
+    return queue, topic, subscribed
+
+
+def encode_subscriptions(prefix: bytes = b"", by_queue: bool = False, after: Cursor = START,
+                         limit: int = pages.ROWS_MAX) -> bytes:
+    """Return a SUBSCRIPTIONS. It lists the pairs (topic, queue), or with `by_queue` the pairs
+    (queue, topic), in which both names start with the prefix."""
+    return fields.encode_command(Operation.SUBSCRIPTIONS, fields.encode_text(prefix),
+                                 bytes((by_queue,)), pages.encode_pair(after), _U32.pack(limit))
+
+
+def decode_subscriptions(command: bytes) -> tuple[bytes, bool, Cursor, int]:
+    """Return the arguments of `encode_subscriptions`."""
+    prefix, offset = fields.take_text(command, 1)
+    by_queue, offset = fields.take_flag(command, offset)
+    after, offset = pages.take_pair(command, offset)
+    return prefix, by_queue, after, fields.take_rest(_U32, command, offset)[0]
+
+
+def decode_subscriptions_result(payload: bytes) -> tuple[bool, list[tuple[bytes, bytes]]]:
+    """Return whether more rows follow the last one, and the pairs."""
+    return pages.decode_page(payload, pages.take_pair)
