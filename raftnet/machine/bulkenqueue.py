@@ -2,8 +2,8 @@
 
 A stream of lines sends a command per line, and a command costs several times as much as its
 message. Rules: state and reply equal those of one command at a time. That holds if no command has
-side effects: nobody waits at the queue, and no message is evicted. An enqueue adds all of its
-messages or none, so after a refusal the commands can be tried one by one.
+side effects: nobody waits at the queue, it is no topic, and no message is evicted. An enqueue adds
+all of its messages or none, so after a refusal the commands can be tried one by one.
 """
 
 from raftnet.machine.executor import Executor
@@ -35,8 +35,8 @@ def enqueue_with(executor: Executor, body: bytes, offset: int, count: int) -> li
 
 def _perform(executor: Executor, name: bytes, command: bytes) -> int | None:
     queue = executor.queues.by_name.get(name)
-    if queue is not None and (queue.waiters or queue.settings is not None
-                              and queue.settings.overflow):
+    if queue is not None and (queue.waiters or queue.subscribers
+                              or queue.settings is not None and queue.settings.overflow):
         return None
     first_id = executor.next_message_id
     executor.begin_request()

@@ -14,6 +14,7 @@ says how each operation is counted.
 from struct import Struct, error
 
 from raftnet.machine.executor import Executor
+from raftnet.machine.queue import Queue
 from raftnet.wire.operations import LISTS, ROWS, Cost, Operation, Per, select
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 
@@ -25,7 +26,9 @@ _SPECIAL = 75               # a message that has anything special, or whose queu
 _KNOWN = 125                # one with a deduplication id
 SERVED = 250                # who waits for it
 _MOVED = 120                # a message that goes elsewhere
-_LISTED = 35                # a key, a queue or a token
+_TAGGED = 250               # more for a message with a group or a keep time, coming or going
+_COPY = 60                  # for each subscriber that gets the messages of a command
+_LISTED = 35                # a row of a listing
 _CONDITION = 50
 _RECEIPT_BYTES = 16
 _PASSED_PER_MOVED = 10      # dead letters that are looked at for each that may go
@@ -33,10 +36,12 @@ _GUESSED_MAX = 1 << 20      # more than that is as much as any batch takes
 _LENGTH_BYTES = 4           # before each command
 _REPEATED_BYTES_MIN = 200   # fewer are quickly counted
 _WITH_BYTES = 17            # of an ENQUEUE_WITH, between the name and the count
+_SEND_BYTES = 26            # of a SEND, between the name and the count, beside the group
 _PASSED = 10                # one that REDRIVE_WITH looks at
 _PLAIN_PASSED = 10          # so many plain ones count one there
 _ENQUEUE, _ENQUEUE_WITH = int(Operation.ENQUEUE), int(Operation.ENQUEUE_WITH)
 _DEQUEUE, _TRANSACT = int(Operation.DEQUEUE), int(Operation.TRANSACT)
+_SEND = int(Operation.SEND)
 SIMPLE = select(lambda row: row.cost.per is Per.BYTE)
 _BY_LENGTH = SIMPLE | select(lambda row: row.cost.per is Per.RECEIPT)
 _BY_COUNT = select(lambda row: row.cost.per in (Per.READY, Per.HELD))
@@ -161,6 +166,8 @@ class _Counter:
         there = 0 if queue is None else queue.ready() if cost.per is _READY else queue.held()
         is_ordinary = queue is None or queue.ordinary
         each = cost.weight if is_ordinary else cost.special_weight
+        if not is_ordinary and queue.has_tags:
+            each, there = each + _TAGGED, queue.held()      # each that leaves lets the next in
         self.work += each * min(_u32(data, behind)[0], self._added + there)
         if is_ordinary and data[start] == _DEQUEUE:
             self.work -= _COMMAND - _TAKING
@@ -183,7 +190,8 @@ class _Counter:
     def add_listed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         executor = self._executor
         there_are = (len(executor.kv.by_key) + len(executor.queues.by_name)
-                     + len(executor.tokens.by_name))
+                     + len(executor.tokens.by_name) + executor.topics.by_topic.size
+                     + executor.schedules.keys.size)
         self.work += _LISTED * min(_u32(data, end - 4)[0], there_are)
 
     def add_enqueued(self, cost: Cost, data: bytes, start: int, end: int) -> None:
@@ -192,21 +200,49 @@ class _Counter:
         queue = self._executor.queues.by_name.get(data[start + 2:behind])
         if operation == _ENQUEUE_WITH:
             behind += _WITH_BYTES
+        elif operation == _SEND:
+            behind += _SEND_BYTES + data[behind]
         count = min(_u32(data, behind)[0], (end - behind) // _LENGTH_BYTES)
         self._added += count
         if operation == _ENQUEUE and (queue is None or queue.ordinary):
             self.work += _PLAIN * count
             return
         self.is_plain = False
-        self.work += _COMMAND - _RUN + (_KNOWN if operation == _ENQUEUE_WITH else _SPECIAL) * count
+        each = (_KNOWN if operation == _ENQUEUE_WITH else _SPECIAL if operation == _ENQUEUE
+                else _KNOWN + _TAGGED)
+        self.work += _COMMAND - _RUN + each * count
         if queue is None:
             return
+        if queue.subscribers:
+            self._add_copies(queue, count, each, end - start)
+        else:
+            self._add_effects(queue, count, end - start)
+
+    def add_ticked(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        queue = self._executor.queues.by_name.get(data[start + 2:start + 2 + data[start + 1]])
+        self.work += _COMMAND + _TAGGED
+        if queue is not None:
+            self._add_copies(queue, 1, _TAGGED, 0)
+
+    def _add_copies(self, topic: Queue, count: int, each: int, size: int) -> None:
+        """Count what a command of `size` bytes with `count` messages does to the subscribers."""
+        by_name = self._executor.queues.by_name
+        for name in topic.subscribers:
+            queue = by_name.get(name)
+            if queue is None or queue.ordinary:
+                self.work += _COPY + (_PLAIN if each == _SPECIAL else each) * count
+            else:
+                self.work += _COPY + each * count
+                self._add_effects(queue, count, size)
+
+    def _add_effects(self, queue: Queue, count: int, size: int) -> None:
+        """Count the waiters that new messages serve, and the old messages that they evict."""
         if queue.waiters:
             self.work += SERVED * min(count, len(queue.waiters))
         settings = queue.settings
         if settings is not None and settings.overflow:
             # Old ones make room, about as many as the command has bytes for.
-            moved = count + (end - start) // self._executor.config.overflow_extra_bytes
+            moved = count + size // self._executor.config.overflow_extra_bytes
             self.work += _MOVED * min(moved, queue.ready())
 
 
@@ -215,5 +251,6 @@ _BY_UNIT = {
     Per.BYTE: None, Per.COMMAND: None, Per.ENQUEUED: _Counter.add_enqueued,
     Per.RECEIPT: _Counter.add_receipts, Per.READY: _Counter.add_counted,
     Per.HELD: _Counter.add_counted, Per.MOVED: _Counter.add_moved,
-    Per.SCANNED: _Counter.add_scanned, Per.LISTED: _Counter.add_listed}
+    Per.SCANNED: _Counter.add_scanned, Per.LISTED: _Counter.add_listed,
+    Per.TICKED: _Counter.add_ticked}
 _COUNTING = {row.number: (count, row.cost) for row in ROWS if (count := _BY_UNIT[row.cost.per])}

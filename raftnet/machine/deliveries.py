@@ -1,26 +1,30 @@
 """Deliveries: messages that are leased, come back, wait for a delay, run out of time, or become
 dead letters (protocol.md, Leases).
 
-Rules: a message is always in exactly one state: ready, delayed, leased, or gone (taken,
-acknowledged, purged, expired). Each change inside an atomic list is noted in the executor's
-journal, with the call that undoes it. One entry carries out at most `expiries_per_entry_max` of
-each kind of what is due, in the order of (time, number); the next entries do the rest.
+Rules: a message is always in exactly one state: ready, delayed, leased, behind others of its group,
+or gone (taken, acknowledged, purged, expired). Each change inside an atomic list is noted in the
+executor's journal, with the call that undoes it. One entry carries out at most
+`expiries_per_entry_max` of each kind of what is due, in the order of (time, number); the next
+entries do the rest. A message with tags enters and leaves through admission.py.
 """
 
 from operator import attrgetter
 
+from raftnet.machine import admission
 from raftnet.machine.deadlines import DueQueues
 from raftnet.machine.eventcounts import (DELIVERY_LIMIT, DONE, EXPIRED, RELEASED, add_events,
                                          count_events)
+from raftnet.machine.groups import was_delivered
 from raftnet.machine.handlers import LIMIT, OK, REPLY_FULL, Result
 from raftnet.machine.leases import Lease
 from raftnet.machine.message import Message, later, longer_history
 from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES, Queue
 from raftnet.machine.senttimes import SPARE, Finder, forget
 from raftnet.machine.settings import Settings, default_dead_letter, defaults_of
+from raftnet.wire import jobs
 from raftnet.wire.queuecommands import Expired
 from raftnet.wire.queueresults import (Event, Reason, encode_lease_result,
-                                       encode_lease_with_result)
+                                       encode_lease_with_result, encode_tags)
 
 _DROP = int(Expired.DROP)
 _LEASE_EXPIRED, _TTL_EXPIRED = int(Reason.LEASE_EXPIRED), int(Reason.TTL_EXPIRED)
@@ -87,11 +91,16 @@ class Deliveries:
     def _move(self, to: bytes, message: Message, origin: bytes, event: Event) -> None:
         queue = self._executor.queues.make(to)
         ttl_ms = 0 if queue.settings is None else queue.settings.ttl_ms
-        self.put(to, queue, Message(
+        tags, put = message.tags, self.put
+        if tags and not origin:
+            if message.keep_ms and self._executor.admission.why_no_jobs(to, queue, 1):
+                tags = encode_tags(message.group, 0)
+            put = self._executor.admission.enter
+        put(to, queue, Message(
             self.place(), message.id, message.body, message.priority, 0,
             later(self._executor.now_ms, ttl_ms) if ttl_ms else 0, origin,
             self._with_event(message, event), message.sent_ms,
-            0 if origin else self._executor.now_ms))
+            0 if origin else self._executor.now_ms, tags))
 
     def _with_event(self, message: Message, event: Event) -> tuple[Event, ...]:
         """Its history with one event more, as far as that is kept."""
@@ -139,10 +148,10 @@ class Deliveries:
             else:
                 message = Message(place, what.id, what.body, priority, what.deliveries + 1,
                                   what.expires_ms, what.origin, what.history, what.sent_ms,
-                                  what.ready_ms)
+                                  what.ready_ms, what.tags)
             leased.append(Lease(delivery, message, name, deadline_ms, now_ms, consumer))
-            rows.append((message.id, delivery, message.deliveries, message.sent_ms, message.body)
-                        if tells_sent else
+            rows.append((message.id, delivery, message.deliveries, message.sent_ms, message.body,
+                         message.tags) if tells_sent else
                         (message.id, delivery, message.deliveries, message.body))
             delivery += 1
         leases.begin(leased)
@@ -184,7 +193,7 @@ class Deliveries:
                 forget(times, queue.ids)
             if (watched := executor.queue_watch) is not None:
                 watched.add(name)
-        return (OK, encode_lease_with_result(now_ms, [(place, delivery, 1, sent_ms, body)])
+        return (OK, encode_lease_with_result(now_ms, [(place, delivery, 1, sent_ms, body, b"")])
                 if tells_sent else encode_lease_result([(place, delivery, 1, body)])), left
 
     def _undo_lease(self, queue: Queue, leased: list[Lease], items: list) -> None:
@@ -212,16 +221,20 @@ class Deliveries:
         executor.touched(lease.queue)
         return queue
 
-    def acknowledge(self, lease: Lease) -> None:
-        """`finish`, of a message that is done with. That makes nothing ready, so outside of a list
-        nothing is to be settled while what else is leased keeps the queue."""
+    def acknowledge(self, lease: Lease, state: bytes = jobs.DONE, result: bytes = b"") -> None:
+        """End the delivery of a completed message, and store the outcome if it is a job. Outside
+        of a transaction, the queue needs no settling unless it may vanish, let a message in, or
+        serve a waiter."""
         executor = self._executor
         queue = executor.queues.by_name[lease.queue]
         queue.done += 1
-        if executor.journal is not None or queue.leased.size == 1:
+        if (executor.journal is not None or queue.leased.size == 1 or lease.message.tags
+                or queue.waiters and queue.settings is not None and queue.settings.leased_max):
             if executor.journal is not None:
                 executor.journal.append((add_events, queue, DONE, -1))
             self.finish(lease)
+            if lease.message.tags:
+                executor.admission.leave(lease.queue, queue, lease.message, state, result)
             return
         executor.leases.end(lease)
         queue.end_lending(lease)
@@ -311,12 +324,14 @@ class Deliveries:
                           lease.consumer, text)
             if dead and (reason == _REJECTED or 0 < settings.delivery_limit <= deliveries):
                 count_events(executor, queue, DELIVERY_LIMIT)
+                if message.tags:
+                    executor.admission.fail(name, queue, message, admission.DEAD, text)
                 self.bury(name, dead, message, event)
                 return True
             history = self._with_event(message, event)
         message = Message(message.place, message.id, message.body, message.priority, deliveries,
                           message.expires_ms, message.origin, history, message.sent_ms,
-                          message.ready_ms)
+                          message.ready_ms, message.tags)
         if delay_ms is None:
             delay_ms = min(settings.backoff_max_ms, settings.backoff_ms
                            << min(message.deliveries - 1, _DOUBLINGS_MAX))
@@ -326,6 +341,9 @@ class Deliveries:
             due_ms = later(executor.now_ms, delay_ms)
             if message.expires_ms:
                 due_ms = min(due_ms, message.expires_ms)
+            if message.tags and not was_delivered(message):
+                # RELEASE has reset its count, so only a new place tells it from a new message.
+                message = message.at(self.place(), message.ready_ms)
             self.delay(name, queue, due_ms, message)
         else:
             ready.append(message)
@@ -335,16 +353,18 @@ class Deliveries:
 
     def due_ms(self) -> int:
         """Nothing here is due before this."""
-        return min(self._executor.leases.due_ms(), self.delays.due_ms(), self.expiries.due_ms(),
-                   self.dedups.due_ms())
+        due_ms = self._executor.leases.due_ms()
+        for due in self._executor.queues.due:
+            if due.noted:
+                due_ms = min(due_ms, due.due_ms())
+        return due_ms
 
     def earliest_ms(self) -> int | None:
         """Replicated time at which something here is due next; None: never."""
         lease = self._executor.leases.earliest()
         times = [] if lease is None else [lease.deadline_ms]
-        for due in (self.delays, self.expiries, self.dedups):
-            first = due.earliest()
-            if first is not None:
+        for due in self._executor.queues.due:
+            if due.noted and (first := due.earliest()) is not None:
                 times.append(first[0])
         return min(times, default=None)
 
@@ -371,20 +391,27 @@ class Deliveries:
     def _end_delay(self, name: bytes, queue: Queue) -> None:
         due_ms, message = queue.end_delay()
         if message.expires_ms and message.expires_ms <= self._executor.now_ms:
-            self._time_out(name, queue, message)
+            self._time_out(name, queue, message, was_delivered(message))
+        elif message.tags and not was_delivered(message):
+            self._executor.admission.join(name, queue, message.at(self.place(), due_ms))
         else:
-            self.put(name, queue, Message(
-                self.place(), message.id, message.body, message.priority, message.deliveries,
-                message.expires_ms, message.origin, message.history, message.sent_ms, due_ms))
+            self.put(name, queue, message.at(self.place(), due_ms))
 
     def _expire(self, name: bytes, queue: Queue) -> None:
-        self._time_out(name, queue, queue.expire())
+        message = queue.expiries.earliest()[2]
+        is_behind = queue.groups is not None and queue.groups.is_behind(message)
+        if is_behind:
+            queue.remove_behind(message)
+        else:
+            queue.remove(message)
+        self._time_out(name, queue, message, not is_behind)
 
     def _forget(self, _: bytes, queue: Queue) -> None:
         queue.dedup.remove_first()
         self._executor.dedup_count -= 1
 
-    def _time_out(self, name: bytes, queue: Queue, message: Message) -> None:
+    def _time_out(self, name: bytes, queue: Queue, message: Message,
+                  is_inside: bool = True) -> None:
         """A message that is nowhere any more has come to the end of its time: it is gone, or a dead
         letter where the queue was told of a queue for these, and not to drop it. Where that was the
         last that happened to it too, it is gone: queues could send it round in a circle for ever.
@@ -392,6 +419,8 @@ class Deliveries:
         settings = queue.settings
         dead = b"" if settings is None or settings.expired == _DROP else settings.dead_letter
         executor = self._executor
+        if message.tags:
+            executor.admission.fail(name, queue, message, admission.EXPIRED, is_inside=is_inside)
         if not dead or message.history and message.history[-1].reason == _TTL_EXPIRED:
             count_events(executor, queue, EXPIRED)
         else:

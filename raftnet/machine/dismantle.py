@@ -46,8 +46,11 @@ def _all(machine: Machine, step: int) -> Iterator[int]:
     yield from _entries(executor.queues.gone, step)
     yield from _given_back(executor.leases.by_delivery, step)
     yield from _given_back(executor.leases._deadlines, step)
-    for due in (executor.deliveries.delays, executor.deliveries.expiries,
-                   executor.deliveries.dedups):
+    yield from _entries(executor.schedules.by_key, step)
+    for pairs in (executor.topics.by_topic, executor.topics.by_queue, executor.schedules.keys,
+                  executor.schedules.by_next):
+        yield from _given_back(pairs, step)
+    for due in executor.queues.due:
         yield from _entries(due.noted, step)
         yield from _given_back(due._deadlines, step)
     while executor.kv.give_back(step):
@@ -72,6 +75,9 @@ def _queue(queue: Queue, step: int) -> Iterator[int]:
     for names in (queue.expiries, queue.leased, queue.delayed):
         if names is not None:
             yield from _given_back(names, step)
+    if queue.groups is not None:
+        yield from _given_back(queue.groups.behind, step)
+        yield from _given_back(queue.groups.inside, step)
     if queue.dedup is not None:
         yield from _given_back(queue.dedup.by_id, step)
         yield from _given_back(queue.dedup._deadlines, step)

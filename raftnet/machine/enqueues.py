@@ -1,5 +1,5 @@
 """Enqueues with anything special: maxima and overflow, delay, time to live, priority, deduplication
-ids. Plain ones are in executor.py.
+ids, groups and jobs. Plain ones are in executor.py.
 
 Rules: an enqueue adds all of its messages or none. When a queue is full and its overflow goes to
 the dead letters, its oldest ready messages make room. One enqueue moves about as many as it brings,
@@ -8,6 +8,7 @@ which may be undone and repeated, that also counts against what the request may 
 live begins when the message is first ready.
 """
 
+from raftnet.machine import admission
 from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.eventcounts import count_events
@@ -15,15 +16,19 @@ from raftnet.machine.handlers import FULL, LIMIT, OK, REPLY_FULL, Prepared, Resu
 from raftnet.machine.message import Message, later
 from raftnet.machine.queue import Queue
 from raftnet.machine.settings import defaults_of
-from raftnet.wire import commands, queuecommands
+from raftnet.wire import commands, jobs, queuecommands
 from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Overflow
-from raftnet.wire.queueresults import Event, Reason, encode_enqueue_with_result
+from raftnet.wire.queueresults import Event, Reason, encode_enqueue_with_result, encode_tags
 
+_SEND = int(Operation.SEND)
 _REFUSE = int(Overflow.REFUSE)
 _OVERFLOW = int(Reason.OVERFLOW)
 _RESULT_BYTES = 4           # of an ENQUEUE_WITH, and
 _RESULT_ROW_BYTES = 9       # for each message
+
+Options = tuple[int, int, int, bytes]       # priority, delay_ms, ttl_ms (0: the queue's), tags
+_NO_OPTIONS = (0, 0, 0, b"")
 
 
 class Enqueues:
@@ -37,31 +42,42 @@ class Enqueues:
         self._deliveries = deliveries
 
     def enqueue(self, name: bytes, queue: Queue, messages: list[bytes]) -> Result:
-        """A plain ENQUEUE into a configured queue."""
-        refusal = self._make_room(name, queue, messages)
-        if refusal is not None:
-            return refusal
-        first_id = self._executor.next_message_id
-        self._add(name, queue, messages, 0, 0, queue.settings.ttl_ms)
+        """Perform a plain ENQUEUE into a configured queue or a topic."""
+        if queue.subscribers:
+            first_id = self._executor.topics.publish(queue, messages, _NO_OPTIONS)
+            if type(first_id) is not int:
+                return first_id
+        else:
+            refusal = self.make_room(name, queue, messages)
+            if refusal is not None:
+                return refusal
+            first_id = self._executor.next_message_id
+            self.add(name, queue, messages, _NO_OPTIONS)
         return OK, commands.encode_enqueue_result(first_id)
 
-    @handles(Operation.ENQUEUE_WITH)
+    @handles(Operation.ENQUEUE_WITH, Operation.SEND)
     def _prepare_with(self, command: bytes) -> Prepared:
-        name, priority, delay_ms, ttl_ms, dedup_ids, messages = (
-            queuecommands.decode_enqueue_with(command))
-        config = self._config
+        config, tags, keep_ms = self._config, b"", 0
+        if command[0] == _SEND:
+            name, messages, priority, delay_ms, ttl_ms, dedup_ids, group, keep_ms = (
+                jobs.decode_send(command))
+            tags = encode_tags(group, keep_ms)
+        else:
+            name, priority, delay_ms, ttl_ms, dedup_ids, messages = (
+                queuecommands.decode_enqueue_with(command))
         if priority >= config.priorities:
             return LIMIT, b"priorities"
         if delay_ms > config.delay_ms_max:
             return LIMIT, b"delay_ms_max"
-        if ttl_ms > config.ttl_ms_max:
+        if ttl_ms > config.ttl_ms_max or keep_ms > config.ttl_ms_max:
             return LIMIT, b"ttl_ms_max"
         if max(map(len, messages)) > self._executor.message_bytes_max:
             return LIMIT, b"message_bytes_max"
-        return OK, (self._enqueue_with, name, (priority, delay_ms, ttl_ms, dedup_ids, messages))
+        return OK, (self._enqueue_with, name,
+                    ((priority, delay_ms, ttl_ms, tags), keep_ms, dedup_ids, messages))
 
     def _enqueue_with(self, name: bytes, what: tuple) -> Result:
-        priority, delay_ms, ttl_ms, dedup_ids, messages = what
+        options, keep_ms, dedup_ids, messages = what
         executor = self._executor
         size = _RESULT_BYTES + _RESULT_ROW_BYTES * len(messages)
         if size > executor.room:
@@ -77,12 +93,19 @@ class Enqueues:
             if executor.dedup_count + len(known) > self._config.dedup_ids_max:
                 return LIMIT, b"dedup_ids_max"
         new = [message for message, found in zip(messages, ids) if found is None]
-        if new and queue.settings is not None:
-            refusal = self._make_room(name, queue, new)
-            if refusal is not None:
-                return refusal
-        next_id = executor.next_message_id
-        self._add(name, queue, new, priority, delay_ms, ttl_ms or settings.ttl_ms)
+        if keep_ms and new and (limit := executor.admission.why_no_jobs(name, queue, len(new))):
+            return executor.text(LIMIT, limit)
+        if queue.subscribers and new:
+            next_id = executor.topics.publish(queue, new, options)
+            if type(next_id) is not int:
+                return next_id
+        else:
+            if new and queue.settings is not None:
+                refusal = self.make_room(name, queue, new)
+                if refusal is not None:
+                    return refusal
+            next_id = executor.next_message_id
+            self.add(name, queue, new, options)
         duplicates = []
         for at, found in enumerate(ids):
             duplicates.append(found is not None)
@@ -140,7 +163,7 @@ class Enqueues:
 
     # --- room
 
-    def _make_room(self, name: bytes, queue: Queue, messages: list[bytes]) -> Result | None:
+    def make_room(self, name: bytes, queue: Queue, messages: list[bytes]) -> Result | None:
         """Let the messages fit into the queue's maxima; the refusal where they do not."""
         settings = queue.settings
         messages_max, bytes_max = settings.messages_max, settings.bytes_max
@@ -174,6 +197,8 @@ class Enqueues:
             executor.touched(name)
             message = queue.message_of(item)
             count_events(executor, queue, _OVERFLOW)
+            if message.tags:
+                executor.admission.fail(name, queue, message, admission.DEAD)
             self._deliveries.bury(name, dead, message, Event(
                 0, executor.now_ms, executor.index, message.deliveries, _OVERFLOW, b"", b""))
             executor.moves = max(0, executor.moves - 1)
@@ -191,13 +216,15 @@ class Enqueues:
             return b"bytes_max"
         return None
 
-    def _add(self, name: bytes, queue: Queue, messages: list[bytes], priority: int, delay_ms: int,
-             ttl_ms: int) -> None:
-        """They take the next ids."""
+    def add(self, name: bytes, queue: Queue, messages: list[bytes], options: Options) -> None:
+        """Add messages for which there is room. They take the next ids."""
         executor, deliveries = self._executor, self._deliveries
         if not messages:
             return
-        if not (priority or delay_ms or ttl_ms):
+        priority, delay_ms, ttl_ms, tags = options
+        if not ttl_ms and queue.settings is not None:
+            ttl_ms = queue.settings.ttl_ms
+        if not (priority or delay_ms or ttl_ms or tags):
             executor.append(name, queue, messages)
             return
         sent_ms = executor.sent_ms
@@ -205,7 +232,11 @@ class Enqueues:
         expires_ms = later(ready_ms, ttl_ms) if ttl_ms else 0
         for body in messages:
             place = deliveries.place()
-            if delay_ms:
+            if tags:
+                executor.admission.enter(name, queue, Message(
+                    place, place, body, priority, 0, expires_ms, b"", (), sent_ms, 0, tags),
+                    ready_ms if delay_ms else 0)
+            elif delay_ms:
                 deliveries.delay(name, queue, ready_ms, Message(
                     place, place, body, priority, 0, expires_ms, b"", (), sent_ms))
             elif expires_ms:

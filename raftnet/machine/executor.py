@@ -13,9 +13,9 @@ more of those than it has bytes itself.
 The straight lines (enqueue_runs, dequeue_single) are for ordinary queues
 (queue.py), and all that they know of the rest is that flag.
 
-The other operations are in enqueues.py, queueoperations.py, moves.py, kvoperations.py and
-tokens.py. Their classes get this object, use only its public names, and have handlers
-(handlers.py). The function that a handler returns reports each queue that it changes with
+The other operations are in enqueues.py, queueoperations.py, moves.py, topics.py, schedules.py,
+kvoperations.py and tokens.py. Their classes get this object, use only its public names, and have
+handlers (handlers.py). The function that a handler returns reports each queue that it changes with
 `touched`. Where `journal` is not None it appends the (function, *arguments) that undo each change.
 """
 
@@ -24,6 +24,7 @@ from collections.abc import Callable
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine import transactions
+from raftnet.machine.admission import Admission
 from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.enqueues import Enqueues
@@ -33,13 +34,16 @@ from raftnet.machine.handlers import (EMPTY, LIMIT, MALFORMED, OK, REPLY_FULL, U
 from raftnet.machine.kv import KeyValue
 from raftnet.machine.kvoperations import KvOperations
 from raftnet.machine.leases import Leases
+from raftnet.machine.limits import Limits, permitted
 from raftnet.machine.message import later
 from raftnet.machine.moves import Moves
 from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES, Item, Queue
 from raftnet.machine.queueoperations import QueueOperations
 from raftnet.machine.queues import Queues
+from raftnet.machine.schedules import Schedules
 from raftnet.machine.senttimes import SPARE, forget
 from raftnet.machine.tokens import TokenOperations, Tokens
+from raftnet.machine.topics import Topics
 from raftnet.machine.waits import Wait, Waits
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.operations import LISTS, Operation
@@ -79,29 +83,37 @@ class Executor:
         self.room = 0                   # bytes that this request's results may still have
         self.listings = 0               # QUEUES that this request may still ask
         self.moves = 0                  # what it may still move or pass over without returning it
+        self.copies = 0                 # that it may still make for the subscribers of topics
+        self.may_be_due = False         # a dequeue may have changed a key or a deadline
         self.is_alone = True            # False during a request of several commands
         self.journal: list[tuple] | None = None     # what to undo; None: not inside a list
         self._touched: dict[bytes, None] = {}       # queues, in the order of the first time
         # The last DEQUEUE of one message, and its queue: consumers send the same bytes for ever.
         self._single: tuple[bytes | None, bytes] = (None, b"")
         self.deliveries = Deliveries(self)
-        self._enqueues = Enqueues(self, self.deliveries)
+        self.admission = Admission(self)
+        self.limits = Limits(self)
+        self.topics = Topics(self)
+        self.schedules = Schedules(self)
+        self.enqueues = Enqueues(self, self.deliveries)
         self._queue_operations = QueueOperations(self, self.deliveries)
-        self._handlers = handlers_of(self, self._enqueues, self._queue_operations,
+        self._handlers = handlers_of(self, self.enqueues, self._queue_operations,
                                      Moves(self, self.deliveries), KvOperations(self),
-                                     TokenOperations(self))
+                                     TokenOperations(self), self.topics, self.schedules)
 
     def release(self) -> None:
         """Of no use any more: let go of the modules of operations, which hold on to this object, so
         that it is freed without the collector."""
         self._handlers = {}
-        self.deliveries = self._enqueues = self._queue_operations = None
+        self.deliveries = self.enqueues = self._queue_operations = None
+        self.admission = self.limits = self.topics = self.schedules = None
 
     def begin_request(self) -> None:
         """The commands to come share one reply."""
         self.room = self.result_bytes_max
         self.listings = self.config.listings_per_request_max
         self.moves = self.config.purge_count_max
+        self.copies = self.config.copies_per_request_max
 
     def enqueue_runs(self, runs: list[tuple[bytes, list[bytes]]]) -> int | None:
         """Perform the ENQUEUEs of commands.decode_enqueues; the id of the first message.
@@ -185,9 +197,10 @@ class Executor:
         elif wait_ms > self.config.wait_ms_max:
             return self.text(LIMIT, b"wait_ms_max")
         queue = self.queues.by_name.get(name)
-        if queue is not None and queue.ready():
-            result, self.room = self._fetch(name, queue, count, self.room, lease_ms, consumer,
-                                            tells_sent)
+        is_ready = queue is not None and queue.ready()
+        if is_ready and (queue.ordinary or not queue.waiters and permitted(queue, now_ms)):
+            result, self.room = self.fetch(name, queue, count, self.room, lease_ms, consumer,
+                                           tells_sent)
             self.settle_touched()
             return result
         if len(self.waits.pending) >= self.config.waiters_max:
@@ -195,6 +208,8 @@ class Executor:
         wait = self.waits.begin(session, sequence, later(now_ms, wait_ms), name, count, lease_ms,
                                 consumer, tells_sent)
         self.queues.make(name).add_waiter(wait)
+        if is_ready:
+            self.limits.note(name, queue)
         return None
 
     def end_wait(self, wait: Wait, status: int) -> None:
@@ -310,10 +325,10 @@ class Executor:
         return OK, (self._list, after, limit)
 
     @handles(Operation.EXECUTE, Operation.TRANSACT,
-             Operation.CLOSE, Operation.CANCEL, Operation.TIME)
+             Operation.CLOSE, Operation.CANCEL, Operation.TIME, Operation.TICK)
     def _refuse_misplaced(self, command: bytes) -> Prepared:
         """Refuse a command that is not allowed here. `perform` takes lists before it looks for a
-        handler, and Machine takes the other three where they are allowed."""
+        handler, and Machine takes the others where they are allowed."""
         return UNKNOWN, b""
 
     def _counted(self, function, name: bytes, count: int) -> Prepared:
@@ -325,8 +340,9 @@ class Executor:
 
     def _enqueue(self, name: bytes, messages: list[bytes]) -> Result:
         queue = self.queues.make(name)
-        if queue.settings is not None and queue.settings.bind_enqueues:
-            return self._enqueues.enqueue(name, queue, messages)
+        if not queue.ordinary and (queue.subscribers or queue.settings is not None
+                                   and queue.settings.bind_enqueues):
+            return self.enqueues.enqueue(name, queue, messages)
         first_id = self.next_message_id
         if queue.ordinary and self.journal is None:
             self.next_message_id = first_id + len(messages)
@@ -370,7 +386,7 @@ class Executor:
         if queue is None or not queue.ready():
             return EMPTY, b""
         if self.journal is not None or not queue.ordinary:
-            result, self.room = self._fetch(name, queue, count, self.room, 0, b"", False)
+            result, self.room = self.fetch(name, queue, count, self.room, 0, b"", False)
             return result
         taken, self.room = queue.take(count, self.room)
         if not taken:
@@ -383,10 +399,12 @@ class Executor:
             self.queues.settle(name)
         return OK, commands.encode_messages(taken)
 
-    def _fetch(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
-               consumer: bytes, tells_sent: bool) -> tuple[Result, int]:
+    def fetch(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
+              consumer: bytes, tells_sent: bool) -> tuple[Result, int]:
         """Take messages for ever or, with `lease_ms`, so long; the result, and the room left. At
         least one is ready."""
+        if queue.has_tags or queue.settings is not None and queue.settings.has_limit:
+            return self.limits.take(name, queue, count, room, lease_ms, consumer, tells_sent)[:2]
         if lease_ms:
             return self.deliveries.lease(name, queue, count, room, lease_ms, consumer, tells_sent)
         if queue.special is None and queue.levels is None:      # all are plain, of priority 0
@@ -437,13 +455,16 @@ class Executor:
 
     def _serve(self, name: bytes, queue: Queue) -> None:
         """Give the messages to those who wait, in order of asking, each up to its count."""
-        while queue.waiters is not None and queue.ready():
-            wait = queue.first_waiter()
-            queue.remove_waiter(wait)
-            self.waits.end(wait)
-            result, _ = self._fetch(name, queue, wait.count, self.result_bytes_max, wait.lease_ms,
-                                    wait.consumer, wait.tells_sent)
-            self.ended.append((wait, *result))
+        if queue.groups or queue.settings is not None and queue.settings.has_limit:
+            self.limits.serve(name, queue, self.config.served_per_command_max)
+        else:
+            while queue.waiters is not None and queue.ready():
+                wait = queue.first_waiter()
+                queue.remove_waiter(wait)
+                self.waits.end(wait)
+                result, _ = self.fetch(name, queue, wait.count, self.result_bytes_max,
+                                       wait.lease_ms, wait.consumer, wait.tells_sent)
+                self.ended.append((wait, *result))
         self._touched.pop(name, None)       # by what was fetched; the caller settles it
 
 

@@ -133,7 +133,7 @@ def _encode_leased(held: list[Lease], is_with: bool) -> bytes:
             for lease in held])
     return encode_lease_with_result(held[0].taken_ms, [
         (lease.message.id, lease.delivery, lease.message.deliveries, lease.message.sent_ms,
-         lease.message.body) for lease in held])
+         lease.message.body, lease.message.tags) for lease in held])
 
 
 def highest_delivery(kept: bytes, count_max: int) -> int:

@@ -34,7 +34,7 @@ from raftnet.machine.sessions import Session, Sessions
 from raftnet.machine.versions import hide_newer
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.membership import decode_membership
-from raftnet.wire import commands, operations, requests
+from raftnet.wire import commands, operations, requests, schedules
 from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.requests import (
     INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, SESSION_BYTES)
@@ -42,7 +42,7 @@ from raftnet.wire.requests import (
 _STAMP_BYTES = 8
 _CLOSE_COMMAND = bytes((Operation.CLOSE,))
 _MAY_WAIT = operations.select(lambda row: row.waits)
-_CANCEL, _TIME = int(Operation.CANCEL), int(Operation.TIME)
+_CANCEL, _TIME, _TICK = map(int, (Operation.CANCEL, Operation.TIME, Operation.TICK))
 _BATCH = int(EntryKind.BATCH)
 _ENQUEUE, _DEQUEUE, _CLOSE = map(int, (Operation.ENQUEUE, Operation.DEQUEUE, Operation.CLOSE))
 _LENGTH_BYTES = 4                           # before each request, and before each command
@@ -217,8 +217,8 @@ class Machine:
             self.time_ms = executor.now_ms = stamp_ms
             executor.state_version = version = self.state_version
             executor.sent_ms = stamp_ms if version >= _SENT_SINCE else 0
-            # What has ended may be due for nothing. The short way below makes nothing that is ever
-            # due but a session's use, which comes later.
+            # What has ended may be due for nothing. Unless it sets `may_be_due`, the short way below
+            # makes nothing that is ever due but a session's use, which comes later.
             looks = stamp_ms >= self._due_ms
             if looks:
                 self._expire(applied)
@@ -251,7 +251,8 @@ class Machine:
             if executor.ended:
                 self._complete(applied)
             rest = stop
-        if looks:
+        if looks or executor.may_be_due:
+            executor.may_be_due = False
             self._due_ms = min(self.sessions.due_ms, executor.waits.due_ms(),
                                executor.deliveries.due_ms(), executor.kv.due_ms())
             if executor.kv.changes:
@@ -339,6 +340,8 @@ class Machine:
             self.executor.end_wait(wait, EMPTY)
         self.executor.deliveries.carry_out()
         self.executor.kv.expire(now_ms, self._config.expiries_per_entry_max)
+        if self.executor.limits.due.noted:
+            self.executor.limits.wake()
         self.executor.settle_touched()
         # First the replies of the waits: that counts as a use of their sessions.
         self._complete(applied)
@@ -526,6 +529,8 @@ class Machine:
             if operation == _TIME:
                 commands.decode_nothing(command)
                 return OK
+            if operation == _TICK:
+                return self.executor.schedules.tick(schedules.decode_tick(command))
         except MalformedError:
             return MALFORMED
         return UNKNOWN

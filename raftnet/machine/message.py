@@ -2,24 +2,25 @@
 
 Rules: never changed; what happens to a message makes a new one of it, so that undoing means to put
 the old one back. An ordinary message (queue.py) becomes one with its first delivery. A plain
-message has no deliveries, expiry, origin or history, and its place is its id; senttimes.py knows
-when it was sent. A ready Message looks like a plain one only after a RELEASE.
+message has no deliveries, expiry, origin, history or tags, and its place is its id; senttimes.py
+knows when it was sent. A ready Message looks like a plain one only after a RELEASE.
 """
 
 from raftnet.wire.queueresults import Event
 
 U64_MAX = 0xFFFF_FFFF_FFFF_FFFF     # of the numbers and times in snapshots and results
+_KEEP_BYTES = 8
 
 
 class Message:
     """A message with all that is known of it."""
 
     __slots__ = ("place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "history",
-                 "sent_ms", "ready_ms")
+                 "sent_ms", "ready_ms", "tags")
 
     def __init__(self, place: int, message_id: int, body: bytes, priority: int, deliveries: int,
                  expires_ms: int, origin: bytes, history: tuple[Event, ...], sent_ms: int = 0,
-                 ready_ms: int = 0):
+                 ready_ms: int = 0, tags: bytes = b""):
         self.place = place              # order of delivery within the priority; each is given once
         self.id = message_id
         self.body = body
@@ -32,6 +33,22 @@ class Message:
         # When its last delay ended or it was redriven; 0: use sent_ms. For statistics only: it is
         # no part of the replicated state or of a snapshot.
         self.ready_ms = ready_ms
+        self.tags = tags                # group and keep time (queueresults.encode_tags), or empty
+
+    @property
+    def group(self) -> bytes:
+        """The name of its group; empty if it has none."""
+        return self.tags[1:-_KEEP_BYTES]
+
+    @property
+    def keep_ms(self) -> int:
+        """How long its outcome is stored; 0 if it is no job."""
+        return int.from_bytes(self.tags[-_KEEP_BYTES:])
+
+    def at(self, place: int, ready_ms: int) -> "Message":
+        """Return the same message with a new place."""
+        return Message(place, self.id, self.body, self.priority, self.deliveries, self.expires_ms,
+                       self.origin, self.history, self.sent_ms, ready_ms, self.tags)
 
 
 def later(now_ms: int, span_ms: int) -> int:

@@ -6,12 +6,16 @@ REDRIVE looks at the messages from the head on, ten for each that it may move. R
 over those that were only enqueued, at no cost, and says where the next one is to go on.
 """
 
+from collections.abc import Iterator
+from itertools import islice
 from typing import Any
 
-from raftnet.machine import middle
+from raftnet.machine import admission, middle
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.eventcounts import PURGED, PURGED_LEASED, count_events
+from raftnet.machine.groups import was_delivered
 from raftnet.machine.handlers import LIMIT, OK, REPLY_FULL, Prepared, Result, handles
+from raftnet.machine.message import Message
 from raftnet.machine.queue import Item, Queue
 from raftnet.wire import queuecommands, queueresults
 from raftnet.wire.operations import Operation
@@ -83,30 +87,42 @@ class Moves:
         if queue is None:
             return OK, queueresults.encode_purge_result(0, 0)
         limit, leased = min(what[0], executor.moves), what[1]
-        journal = executor.journal
         executor.touched(name)
         removed = 0
-        while removed < limit:
-            item = queue.take_oldest()
-            if item is None:
-                break
-            if journal is not None:
-                journal.append((queue.put_back, [item]))
-            removed += 1
-        while removed < limit and queue.delayed:
-            delayed = queue.end_delay()
-            if journal is not None:
-                journal.append((queue.delay, *delayed))
-            removed += 1
-        while removed < limit and leased and queue.leased:
-            self._deliveries.finish(executor.leases.by_delivery[queue.leased.first()])
-            count_events(executor, queue, PURGED_LEASED)
+        for message, is_inside in islice(self._remove_each(queue, leased), limit):
+            if isinstance(message, Message) and message.tags:
+                executor.admission.fail(name, queue, message, admission.PURGED,
+                                        is_inside=is_inside)
             removed += 1
         if removed:
             count_events(executor, queue, PURGED, removed)
         executor.moves -= removed
-        left = queue.ready() + len(queue.delayed or ()) + (len(queue.leased or ()) if leased else 0)
+        left = queue.held() - (0 if leased else len(queue.leased or ()))
         return OK, queueresults.encode_purge_result(removed, left)
+
+    def _remove_each(self, queue: Queue, leased: bool) -> Iterator[tuple[bytes | Message, bool]]:
+        """Remove one message in each step, and yield it with whether it was inside its group.
+        Messages that are behind go first, so that none is let in."""
+        executor = self._executor
+        journal = executor.journal
+        while queue.groups is not None and queue.groups.behind:
+            message = queue.groups.behind.first()[2]
+            executor.admission.remove_behind(queue, message)
+            yield message, False
+        while (item := queue.take_oldest()) is not None:
+            if journal is not None:
+                journal.append((queue.put_back, [item]))
+            yield item[1], True
+        while queue.delayed:
+            due_ms, message = queue.end_delay()
+            if journal is not None:
+                journal.append((queue.delay, due_ms, message))
+            yield message, was_delivered(message)
+        while leased and queue.leased:
+            lease = executor.leases.by_delivery[queue.leased.first()]
+            self._deliveries.finish(lease)
+            count_events(executor, queue, PURGED_LEASED)
+            yield lease.message, True
 
     def _redrive(self, name: bytes, what: tuple[bytes, int]) -> Result:
         executor = self._executor
@@ -138,7 +154,7 @@ class Moves:
         if executor.journal is not None:
             executor.journal.append((queue.put_back, passed))
             executor.journal.append((queue.take_mixed, len(stay), _NO_ROOM_LIMIT))
-        self._send_back(queue, moving)
+        self._send_back(name, queue, moving)
         return OK, queueresults.encode_redrive_result(len(moving), queue.ready())
 
     def _redrive_with(self, name: bytes, choice: Choice) -> Result:
@@ -169,7 +185,7 @@ class Moves:
             if journal is not None:
                 journal.append((middle.put_back, queue, plain))
             found = sorted(found + plain, key=lambda item: (-item[2], item[0]))
-        self._send_back(queue, [(_destination(item, name, to), item) for item in found])
+        self._send_back(name, queue, [(_destination(item, name, to), item) for item in found])
         return OK, queueresults.encode_redrive_with_result(len(found), queue.ready(), following)
 
     def _look(self, name: bytes, queue: Queue, choice: Choice) -> tuple[list[Item], bytes]:
@@ -191,12 +207,14 @@ class Moves:
                 found.append((message.place, message, message.priority))
         return found, b""
 
-    def _send_back(self, queue: Queue, moving: list[tuple[bytes, Item]]) -> None:
+    def _send_back(self, name: bytes, queue: Queue, moving: list[tuple[bytes, Item]]) -> None:
         executor = self._executor
         if moving:
             count_events(executor, queue, _REDRIVEN, len(moving))
         for destination, item in moving:
             message = queue.message_of(item)
+            if message.tags:
+                executor.admission.fail(name, queue, message, admission.MOVED)
             self._deliveries.send_back(destination, message, Event(
                 0, executor.now_ms, executor.index, message.deliveries, _REDRIVEN, b"", b""))
 

@@ -6,10 +6,10 @@ message that is more (message.py) lies beside them, among the special ones of it
 are in order of place as well: whichever has the lower place is next. So a message that came back
 from a delivery is where it was, and one that vanishes from the middle leaves nothing.
 
-While a queue is `ordinary` (plain messages of priority 0, no waiters, no settings that an enqueue
-of one has to heed; whatever else is out or delayed) the straight lines of executor.py touch the
-deques themselves. Where all messages are plain and of priority 0, `take` and `head` do; else these
-are `take_mixed` and `head_mixed`.
+While a queue is `ordinary` (plain messages of priority 0, no waiters, no subscribers, no settings
+that an enqueue or dequeue has to heed; whatever else is out or delayed) the straight lines of
+executor.py touch the deques themselves. Where all messages are plain and of priority 0, `take` and
+`head` do; else these are `take_mixed` and `head_mixed`.
 
 What an `undo_` method or `put_back` takes back is the last thing that was done and not yet taken
 back. Nothing here knows limits, commands or sessions, nor what the time is.
@@ -24,6 +24,7 @@ from itertools import islice
 from raftnet.machine import senttimes
 from raftnet.machine.deadlines import Deadlines
 from raftnet.machine.dedup import Dedup
+from raftnet.machine.groups import Groups
 from raftnet.machine.leases import Lease, Leases
 from raftnet.machine.message import Message
 from raftnet.machine.settings import Settings
@@ -71,24 +72,30 @@ class Queue(Level):
 
     __slots__ = ("size_bytes", "away_bytes", "ordinary", "waiters", "levels", "leased", "delayed",
                  "settings", "dedup", "expiries", "sent", "sent_above", "done", "events",
-                 "held_before", "leased_before")
+                 "held_before", "leased_before", "groups", "has_tags", "free_ns", "subscribers")
 
     def __init__(self):
         self.ids = deque()
         self.messages = deque()
         self.special = None
         self.size_bytes = 0                 # of all that are ready, without overhead
-        self.away_bytes = 0                 # of all that are leased or delayed
+        self.away_bytes = 0                 # of all that are leased, delayed or behind
         self.ordinary = True
         # In order of asking, by (session, sequence); None: nobody waits.
         self.waiters: OrderedDict[tuple[bytes, int], Wait] | None = None
         self.levels: dict[int, Level] | None = None             # by priority, from 1
         self.leased: SortedSet | None = None                  # deliveries
-        # (time, place, message), of delayed ones and of ready ones.
+        # (time, place, message), of delayed ones; and of those that are ready or behind.
         self.delayed: Deadlines | None = None
         self.expiries: Deadlines | None = None
         self.settings: Settings | None = None
         self.dedup: Dedup | None = None
+        self.groups: Groups | None = None
+        # False: no message is in a group or a job. True only selects a slower path with the same
+        # results, so it is never reset and is no part of the replicated state.
+        self.has_tags = False
+        self.free_ns = 0                    # the state of its rate (limits.py)
+        self.subscribers: tuple[bytes, ...] = ()        # sorted; with any, this is a topic
         # When plain messages were sent (senttimes.py): of priority 0, and of the others by
         # priority; here, because a level that vanished in a list may come back.
         self.sent = senttimes.no_times()
@@ -111,9 +118,10 @@ class Queue(Level):
         return count
 
     def held(self) -> int:
-        """All messages: ready, leased, delayed."""
+        """All messages: ready, leased, delayed, behind."""
         return (self.ready() + (0 if self.leased is None else self.leased.size)
-                + (0 if self.delayed is None else self.delayed.size))
+                + (0 if self.delayed is None else self.delayed.size)
+                + (0 if self.groups is None else self.groups.behind.size))
 
     def plain(self) -> bool:
         """It is ordinary, and there is nothing to tidy: where it is vacant, it is as a new one."""
@@ -123,7 +131,8 @@ class Queue(Level):
     def vacant(self) -> bool:
         """Nothing is there that would be missed: the queue need not exist."""
         return not (self.messages or self.special is not None or self.leased or self.levels
-                    or self.delayed or self.waiters or self.dedup or self.settings is not None)
+                    or self.delayed or self.waiters or self.dedup or self.settings is not None
+                    or self.subscribers)
 
     def tidy(self) -> None:
         """Drop what is empty; not while something may be taken back."""
@@ -135,6 +144,8 @@ class Queue(Level):
             self.delayed = None
         if self.dedup is not None and not self.dedup:
             self.dedup = None
+        if self.groups is not None and not self.groups:
+            self.groups = None
         if self.sent_above is not None:
             levels = self.levels or {}
             self.sent_above = {priority: times for priority, times in self.sent_above.items()
@@ -145,7 +156,8 @@ class Queue(Level):
     def update_ordinary(self) -> None:
         """Whether it is ordinary, after something changed."""
         self.ordinary = not (self.special is not None or self.levels or self.waiters
-                             or self.settings is not None and self.settings.bind_enqueues)
+                             or self.subscribers
+                             or self.settings is not None and self.settings.is_special)
 
     # --- when messages were sent
 
@@ -356,15 +368,8 @@ class Queue(Level):
             self._remove_special(what)
         self.update_ordinary()
 
-    def expire(self) -> Message:
-        """Remove the ready message whose time ends first, wherever it is."""
-        message = self.expiries.earliest()[2]
-        self._remove_special(message)
-        self.update_ordinary()
-        return message
-
     def first_expiry(self) -> tuple[int, int] | None:
-        """(time, place) of that."""
+        """Return (time, place) of the message, ready or behind, whose time to live ends first."""
         first = None if self.expiries is None else self.expiries.earliest()
         return first and first[:2]
 
@@ -423,11 +428,30 @@ class Queue(Level):
         first = None if self.delayed is None else self.delayed.earliest()
         return first and first[:2]
 
+    # --- messages behind others of their group
+
+    def behind(self) -> int:
+        """Return how many messages wait for their turn."""
+        return 0 if self.groups is None else self.groups.behind.size
+
+    def put_behind(self, message: Message) -> None:
+        """Hold a message until its turn. Its time to live keeps running."""
+        self.groups.behind.add((message.group, message.place, message))
+        self.away_bytes += len(message.body)
+        if message.expires_ms:
+            self._note_expiry(message)
+
+    def remove_behind(self, message: Message) -> None:
+        """Undo a `put_behind`."""
+        self.groups.behind.discard((message.group, message.place, message))
+        self.away_bytes -= len(message.body)
+        if message.expires_ms:
+            self.expiries.discard((message.expires_ms, message.place, message))
+
     # --- waiters
 
     def add_waiter(self, wait: Wait) -> None:
-        """Let it wait behind the others. Invariant: a queue with messages has no waiters."""
-        assert not self.ready(), "a queue with messages answers at once"
+        """Add a waiter after the others. Only limits.py lets one wait while messages are ready."""
         if self.waiters is None:
             self.waiters = OrderedDict()
         self.waiters[wait.session, wait.first_sequence] = wait
@@ -504,4 +528,4 @@ class Queue(Level):
 
 
 def _length(what: bytes | Message) -> int:
-    return len(what) if type(what) is bytes else len(what.body)
+    return len(what) if type(what) is bytes else len(what.body) + len(what.tags)

@@ -8,6 +8,7 @@ byte for each receipt, whose command has sixteen. A list ends where the room doe
 
 from itertools import islice
 
+from raftnet.machine import limits
 from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.eventcounts import RELEASED
@@ -16,10 +17,10 @@ from raftnet.machine.handlers import (EMPTY, IN_USE, LIMIT, OK, REPLY_FULL, STAL
 from raftnet.machine.leases import Lease
 from raftnet.machine.queue import Queue
 from raftnet.machine.settings import Settings, defaults_of
-from raftnet.wire import queuecommands, queueresults
+from raftnet.wire import jobs, queuecommands, queueresults
 from raftnet.wire.operations import Operation
-from raftnet.wire.queuecommands import Setting
-from raftnet.wire.queueresults import Description, Outcome, Reason
+from raftnet.wire.queuecommands import SETTING_SINCE, Setting
+from raftnet.wire.queueresults import Description, DescriptionWith, Outcome, Reason
 
 _, _STALE, _DEAD_LETTERED = map(int, Outcome)       # 0 is DONE
 _NACKED, _REJECTED = int(Reason.NACKED), int(Reason.REJECTED)
@@ -27,6 +28,8 @@ _DEAD_LETTER = int(Setting.DEAD_LETTER)
 _ONE_DONE = (OK, queueresults.encode_outcomes_result(b"\0"))
 _DESCRIPTION_BYTES = 122            # of DESCRIBE beside the dead-letter queue's name
 _DESCRIPTION_WITH_BYTES = 140       # the same of DESCRIBE_WITH
+_GROUPS_BYTES = 48                  # that DESCRIBE_WITH has more since groups and limits
+_GROUPS_SINCE = SETTING_SINCE[Setting.GROUP_LIMIT]
 _LIST_BYTES = 12                    # of LEASES and INSPECT: replicated time, count
 _LEASE_BYTES = 37                   # of one of LEASES, beside the consumer
 _MESSAGE_BYTES = 27                 # of one of INSPECT, beside message, origin and history
@@ -81,6 +84,13 @@ class QueueOperations:
         if len(receipts) == 1:
             return OK, (self._ack, receipts, None)
         return self._receipts(self._ack, receipts, None)
+
+    @handles(Operation.ACK_WITH)
+    def _prepare_ack_with(self, command: bytes) -> Prepared:
+        receipt, result, failed = jobs.decode_ack_with(command)
+        if len(result) > self._executor.message_bytes_max - jobs.STATE_BYTES_MAX:
+            return LIMIT, b"message_bytes_max"
+        return OK, (self._ack_with, receipt, (jobs.FAILED if failed else jobs.DONE, result))
 
     @handles(Operation.NACK)
     def _prepare_nack(self, command: bytes) -> Prepared:
@@ -163,7 +173,8 @@ class QueueOperations:
             return REPLY_FULL, b""
         count, lease_ms, consumer, tells_sent = what
         first = executor.leases.next_delivery
-        result, executor.room = self._deliveries.lease(
+        take = self._deliveries.lease if queue.ordinary else executor.fetch
+        result, executor.room = take(
             name, queue, min(count, executor.moves), executor.room, lease_ms, consumer, tells_sent)
         executor.moves -= executor.leases.next_delivery - first
         return result
@@ -184,6 +195,13 @@ class QueueOperations:
             else:
                 acknowledge(lease)
         return self._outcomes(outcomes)
+
+    def _ack_with(self, receipt: tuple[int, int], outcome: tuple[bytes, bytes]) -> Result:
+        lease = self._deliveries.held(*receipt)
+        if lease is None:
+            return self._outcomes(bytearray((_STALE,)))
+        self._deliveries.acknowledge(lease, *outcome)
+        return _ONE_DONE
 
     def _give_back(self, receipts: list[tuple[int, int]],
                    how: tuple[int, bytes, int | None]) -> Result:
@@ -241,6 +259,8 @@ class QueueOperations:
     def _set(self, queue: Queue, settings: Settings | None) -> None:
         executor, before = self._executor, queue.settings
         executor.configured += (settings is not None) - (before is not None)
+        if before is not None and before.rate_per_day != (settings and settings.rate_per_day):
+            executor.limits.set_free(queue, 0)
         queue.settings = settings
         queue.update_ordinary()
         if executor.journal is not None:
@@ -288,16 +308,26 @@ class QueueOperations:
         settings = (queue and queue.settings) or defaults_of(name)
         size = len(settings.dead_letter) + (
             _DESCRIPTION_WITH_BYTES if tells_all else _DESCRIPTION_BYTES)
+        tells_groups = tells_all and executor.state_version >= _GROUPS_SINCE
+        size += _GROUPS_BYTES if tells_groups else 0
         if size > executor.room:
             return REPLY_FULL, b""
         executor.room -= size
+        values = settings.by_number()
         if queue is None:
-            description = Description(False, 0, 0, 0, 0, 0, 0, 0, settings.by_number())
+            queue = executor.queues.forgotten       # always empty
+        description = Description(
+            queue.settings is not None, queue.ready(), queue.size_bytes,
+            len(queue.delayed or ()), len(queue.leased or ()), len(queue.waiters or ()),
+            queue.size_bytes + queue.away_bytes, len(queue.dedup or ()), values)
+        if tells_groups:
+            description = DescriptionWith.of(
+                description, queue.behind(), len(queue.groups or ()), len(queue.subscribers),
+                limits.bound_of(queue, executor.now_ms))
         else:
-            description = Description(
-                queue.settings is not None, queue.ready(), queue.size_bytes,
-                len(queue.delayed or ()), len(queue.leased or ()), len(queue.waiters or ()),
-                queue.size_bytes + queue.away_bytes, len(queue.dedup or ()), settings.by_number())
+            description = description._replace(settings={
+                setting: value for setting, value in values.items()
+                if SETTING_SINCE.get(setting, 0) < _GROUPS_SINCE})
         return OK, (queueresults.encode_describe_with_result(description) if tells_all
                     else queueresults.encode_describe_result(description))
 
@@ -332,14 +362,14 @@ class QueueOperations:
             message = queue.message_of(item)
             room -= _MESSAGE_BYTES + len(message.body) + len(message.origin)
             if tells_sent:
-                room -= _SENT_BYTES
+                room -= _SENT_BYTES + len(message.tags)
             for event in message.history:
                 room -= _EVENT_BYTES + len(event.consumer) + len(event.text)
             if room < 0:
                 break
             row = (message.id, message.priority, message.deliveries, message.expires_ms,
                    message.origin, message.history, message.body)
-            found.append((*row, message.sent_ms) if tells_sent else row)
+            found.append((*row, message.sent_ms, message.tags) if tells_sent else row)
         if not found:
             return executor.no_room()
         encode = (queueresults.encode_inspect_with_result if tells_sent

@@ -1,8 +1,9 @@
 """Queues: all queues by name, and their names in order.
 
-Rules: a queue without messages (ready, leased or delayed), waiters, settings and deduplication ids
-does not exist. The names are put in order when somebody asks, or when many came and went: a queue
-that is filled and emptied again and again costs its place in the order only once in a while.
+Rules: a queue without messages (ready, leased or delayed), waiters, settings, subscribers and
+deduplication ids does not exist. The names are put in order when somebody asks, or when many came
+and went: a queue that is filled and emptied again and again costs its place in the order only once
+in a while.
 """
 
 from collections.abc import Iterator
@@ -97,7 +98,8 @@ class Queues:
                 break
             queue = self.by_name[name]
             count = queue.ready()
-            if count or queue.leased or queue.delayed or queue.settings is not None:
+            if (count or queue.leased or queue.delayed or queue.settings is not None
+                    or queue.subscribers):
                 room -= len(name) + 9
                 if room < 0:
                     return found, True, passed

@@ -27,11 +27,30 @@ class Settings(NamedTuple):
     backoff_ms: int
     backoff_max_ms: int
     expired: int                # wire.queuecommands.Expired
+    group_limit: int = 1        # 0: none
+    leased_max: int = 0         # 0: none
+    rate_per_day: int = 0       # 0: none
 
     @property
     def bind_enqueues(self) -> bool:
         """Whether they have a say in what becomes of a plain message that is enqueued."""
         return bool(self.ttl_ms or self.messages_max or self.bytes_max)
+
+    @property
+    def has_maximum(self) -> bool:
+        """Whether the queue can be full."""
+        return bool(self.messages_max or self.bytes_max)
+
+    @property
+    def has_limit(self) -> bool:
+        """Whether the queue may have to hold ready messages back."""
+        return bool(self.leased_max or self.rate_per_day)
+
+    @property
+    def is_special(self) -> bool:
+        """Whether a queue with these settings is not ordinary (queue.py)."""
+        return bool(self.ttl_ms or self.messages_max or self.bytes_max or self.leased_max
+                    or self.rate_per_day)
 
     def changed(self, changes: dict[int, int | bytes]) -> "Settings":
         """With other values, by Setting."""

@@ -180,6 +180,16 @@ class SortedSet:
         which = max(bisect_right(self._firsts, item) - 1, 0)
         yield from self._from(which, bisect_right, item)
 
+    def first_after(self, item: tuple) -> tuple | None:
+        """Return the first item that is greater than `item`, or None."""
+        following = bisect_right(self._firsts, item)
+        if following:
+            chunk = self._chunks[following - 1]
+            at = bisect_right(chunk, item)
+            if at < len(chunk):
+                return chunk[at]
+        return self._firsts[following] if following < len(self._firsts) else None
+
     def from_prefix(self, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:
         """The items that begin with `prefix` and are strictly behind `after`, in order, as they are
         asked for."""

@@ -44,17 +44,25 @@ def perform(executor, command: bytes) -> Result:
     failing = first_failing(executor, conditions)
     if failing is not None:
         return CONFLICT, encode_conflict_result(failing)
-    leases = executor.leases
-    counters = executor.next_message_id, leases.next_delivery
-    executor.journal = []
+    counters = begin(executor)
     failure, results = _perform_all(actions)
+    end(executor, counters, undo=failure is not None)
+    return failure or (OK, commands.encode_execute_result(results))
+
+
+def begin(executor) -> tuple[int, int]:
+    """Start a journal, and return the counters that `end` needs."""
+    executor.journal = []
+    return executor.next_message_id, executor.leases.next_delivery
+
+
+def end(executor, counters: tuple[int, int], undo: bool) -> None:
+    """Close the journal. With `undo`, restore the state as it was at `begin`."""
     journal, executor.journal = executor.journal, None
-    if failure is None:
-        return OK, commands.encode_execute_result(results)
-    for function, *arguments in reversed(journal):
-        function(*arguments)
-    executor.next_message_id, leases.next_delivery = counters
-    return failure
+    if undo:
+        for function, *arguments in reversed(journal):
+            function(*arguments)
+        executor.next_message_id, executor.leases.next_delivery = counters
 
 
 def _perform_all(actions: list[tuple]) -> tuple[Result | None, list[Result]]:

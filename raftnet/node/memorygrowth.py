@@ -75,5 +75,5 @@ def _listed(command: bytes, machine: Machine) -> tuple[int, int]:
 
 # An effect that is missing here fails the import.
 _BY_EFFECT = {Memory.NONE: None, Memory.ADDS: _enqueued, Memory.ACKS: _acknowledged,
-              Memory.PUTS: _put, Memory.DELETES: _deleted}
+              Memory.PUTS: _put, Memory.DELETES: _deleted, Memory.STORES: None}
 _WEIGHTS = {row.number: _listed if row.is_list else _BY_EFFECT[row.memory] for row in ROWS}

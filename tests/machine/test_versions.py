@@ -21,7 +21,7 @@ from tests.machine.test_machine import Workload
 
 THIS = STATE_VERSION
 NEXT = THIS + 1
-NEWER = 40              # an operation that came with NEXT: appends a message
+NEWER = 200             # an operation that came with NEXT: appends a message
 NEWER_COMMAND = b"\0\0\0\3" + bytes((NEWER,)) + b"ab"
 MEMBERSHIP = Membership(b"c" * 16, (Member(1, "a:1", True),))
 

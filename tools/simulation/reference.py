@@ -185,7 +185,8 @@ class Reference:
             return result
         if operation == Operation.LEASE_WITH:
             now_ms, leases = queueresults.decode_lease_with_result(payload)
-            rows = [(leased.id, leased.delivery, leased.deliveries, leased.sent_ms, leased.message)
+            rows = [(leased.id, leased.delivery, leased.deliveries, leased.sent_ms, leased.message,
+                     b"")
                     for leased in leases
                     if self.state.find(leased.id, leased.delivery) is not None]
             return (status, queueresults.encode_lease_with_result(now_ms, rows)) if rows else (

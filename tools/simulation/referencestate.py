@@ -225,7 +225,7 @@ class State(ReferenceKeys, ReferenceQueues, ReferenceTokens):
         if wait.tells_sent:
             return _OK, queueresults.encode_lease_with_result(self.now_ms, [
                 (lease.message.id, lease.delivery, lease.message.deliveries, lease.message.sent_ms,
-                 lease.message.body) for lease in leases])
+                 lease.message.body, b"") for lease in leases])
         return _OK, queueresults.encode_lease_result([
             (lease.message.id, lease.delivery, lease.message.deliveries, lease.message.body)
             for lease in leases])
@@ -550,7 +550,8 @@ class State(ReferenceKeys, ReferenceQueues, ReferenceTokens):
             return _limit(b"limit: 1 to shown_count_max")
 
         return _OK, lambda: self.listed(
-            [(m.id, m.priority, m.deliveries, m.expires_ms, m.origin, m.history, m.body, m.sent_ms)
+            [(m.id, m.priority, m.deliveries, m.expires_ms, m.origin, m.history, m.body, m.sent_ms,
+              b"")
              for m in self.in_order(name)[:limit]], queueresults.encode_inspect_with_result)
 
     def holds(self, condition: TransactCondition) -> bool:
