@@ -11,13 +11,11 @@ from typing import Any
 from raftnet.machine.groups import Groups
 from raftnet.machine.message import Message, later
 from raftnet.machine.queue import Queue
-from raftnet.machine.settings import DEAD_LETTER_ENDING
+from raftnet.machine.settings import DEAD_LETTER_ENDING, DEFAULTS
 from raftnet.wire import jobs
-from raftnet.wire.queuecommands import SETTING_DEFAULTS, Setting
 
 # The reasons of failed jobs whose history has none.
 DEAD, EXPIRED, PURGED, MOVED = b"dead", b"expired", b"purged", b"moved"
-_GROUP_LIMIT = SETTING_DEFAULTS[Setting.GROUP_LIMIT]
 _LET_IN_MAX = 2         # for each message that leaves, so that a raised limit is reached gradually
 
 
@@ -122,4 +120,4 @@ class Admission:
 
 def _is_full(queue: Queue, inside: int) -> bool:
     """Return whether a group with so many messages inside has reached the queue's group limit."""
-    return 0 < (_GROUP_LIMIT if queue.settings is None else queue.settings.group_limit) <= inside
+    return 0 < (queue.settings or DEFAULTS).group_limit <= inside

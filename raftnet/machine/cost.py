@@ -166,7 +166,7 @@ class _Counter:
         there = 0 if queue is None else queue.ready() if cost.per is _READY else queue.held()
         is_ordinary = queue is None or queue.ordinary
         each = cost.weight if is_ordinary else cost.special_weight
-        if not is_ordinary and queue.has_tags:
+        if queue is not None and queue.has_tags:
             each, there = each + _TAGGED, queue.held()      # each that leaves lets the next in
         self.work += each * min(_u32(data, behind)[0], self._added + there)
         if is_ordinary and data[start] == _DEQUEUE:

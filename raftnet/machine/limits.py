@@ -150,7 +150,7 @@ class Limits:
         self._paused.clear()
         left = executor.config.served_per_command_max
         while left > 0:
-            first = self.due.earliest()
+            first: Any = self.due.earliest()
             if first is None or first[0] > executor.now_ms:
                 break
             left -= self.serve(first[2], executor.queues.by_name[first[2]], left)

@@ -64,8 +64,8 @@ class Settings(NamedTuple):
         return dict(enumerate(self, 1))
 
 
-_DEFAULTS = Settings(*[SETTING_DEFAULTS[int(setting)] for setting in Setting])
-_DEFAULTS_OF_THE_DEAD = _DEFAULTS.changed({_LIMIT: 0})
+DEFAULTS = Settings(*[SETTING_DEFAULTS[int(setting)] for setting in Setting])
+_DEFAULTS_OF_THE_DEAD = DEFAULTS.changed({_LIMIT: 0})
 
 
 @lru_cache(maxsize=1_000)           # asked for every message that comes back
@@ -78,4 +78,4 @@ def default_dead_letter(name: bytes) -> bytes:
 
 def defaults_of(name: bytes) -> Settings:
     """What holds for a queue of that name that was told nothing."""
-    return _DEFAULTS if default_dead_letter(name) else _DEFAULTS_OF_THE_DEAD
+    return DEFAULTS if default_dead_letter(name) else _DEFAULTS_OF_THE_DEAD

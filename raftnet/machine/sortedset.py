@@ -12,6 +12,7 @@ two that cannot be compared are ever in one set: no two messages have the same p
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from typing import Any
 
 CHUNK_ITEMS_MAX = 512                           # about sqrt of as many as a machine may hold
 _JOINED_ITEMS_MAX = CHUNK_ITEMS_MAX // 2        # two neighbours with no more become one
@@ -32,15 +33,15 @@ class SortedSet:
     def __len__(self) -> int:
         return self.size
 
-    def __iter__(self) -> Iterator[bytes]:
+    def __iter__(self) -> Iterator[Any]:
         for chunk in self._chunks:
             yield from chunk
 
-    def first(self) -> bytes | None:
+    def first(self) -> Any:
         """The one before all others; None: there is none."""
         return self._firsts[0] if self._firsts else None
 
-    def add(self, item: bytes) -> None:
+    def add(self, item: Any) -> None:
         """Let the item be among them."""
         assert item, "b'' stands for what is before all items"
         if self._chunks and item > self._chunks[-1][-1]:
@@ -103,7 +104,7 @@ class SortedSet:
         self._firsts.insert(which + 1, behind[0])
         return (chunk, which, at) if at <= half else (behind, which + 1, at - half)
 
-    def discard(self, item: bytes) -> None:
+    def discard(self, item: Any) -> None:
         """Let the item not be among them."""
         if self._firsts and item == self._firsts[0]:    # what is due, or next
             which = at = 0
@@ -175,7 +176,7 @@ class SortedSet:
             self.size -= some
             count -= some
 
-    def after(self, item: bytes) -> Iterator[bytes]:
+    def after(self, item: Any) -> Iterator[Any]:
         """The items strictly behind `item` (b"": all), in order, as they are asked for."""
         which = max(bisect_right(self._firsts, item) - 1, 0)
         yield from self._from(which, bisect_right, item)

@@ -10,7 +10,15 @@ from contextlib import suppress
 
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
-from raftnet.wire import commands, kvcommands, queuecommands, transactions
+from raftnet.wire import (
+    commands,
+    jobs,
+    kvcommands,
+    queuecommands,
+    schedules,
+    transactions,
+)
+from raftnet.wire.fields import take_name
 from raftnet.wire.operations import LISTS, ROWS, Memory
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
 
@@ -44,14 +52,31 @@ def _sum(pieces: Sequence[bytes], machine: Machine) -> tuple[int, int]:
     return brought, taken
 
 
-def _enqueued(command: bytes, _: Machine) -> tuple[int, int]:
-    return len(command), 0
+def _enqueued(command: bytes, machine: Machine) -> tuple[int, int]:
+    """Count each copy for a topic in full, although the copies share their bytes."""
+    queue = machine.executor.queues.by_name.get(take_name(command)[0])
+    return len(command) * (queue and len(queue.subscribers) or 1), 0
 
 
 def _acknowledged(command: bytes, machine: Machine) -> tuple[int, int]:
     leases = machine.executor.leases.by_delivery
     found = [leases.get(delivery) for _, delivery in queuecommands.decode_ack(command)]
     return 0, sum(len(lease.message.body) + _ITEM_BYTES for lease in found if lease is not None)
+
+
+def _stored(command: bytes, machine: Machine) -> tuple[int, int]:
+    (_, delivery), result, _ = jobs.decode_ack_with(command)
+    lease = machine.executor.leases.by_delivery.get(delivery)
+    if lease is None:
+        return 0, 0
+    return len(result) if lease.message.keep_ms else 0, len(lease.message.body) + _ITEM_BYTES
+
+
+def _planned(command: bytes, machine: Machine) -> tuple[int, int]:
+    wanted = schedules.decode_schedule(command)
+    before = machine.executor.schedules.by_key.get((wanted.queue, wanted.name))
+    return (len(wanted.message) + _ITEM_BYTES if wanted.rule else 0,
+            0 if before is None else len(before.message) + _ITEM_BYTES)
 
 
 def _held(key: bytes, machine: Machine) -> int:
@@ -75,5 +100,6 @@ def _listed(command: bytes, machine: Machine) -> tuple[int, int]:
 
 # An effect that is missing here fails the import.
 _BY_EFFECT = {Memory.NONE: None, Memory.ADDS: _enqueued, Memory.ACKS: _acknowledged,
-              Memory.PUTS: _put, Memory.DELETES: _deleted, Memory.STORES: None}
+              Memory.PUTS: _put, Memory.DELETES: _deleted, Memory.STORES: _stored,
+              Memory.PLANS: _planned}
 _WEIGHTS = {row.number: _listed if row.is_list else _BY_EFFECT[row.memory] for row in ROWS}

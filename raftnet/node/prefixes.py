@@ -12,7 +12,13 @@ from raftnet.machine.leases import Lease
 from raftnet.machine.machine import Machine
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.commands import Status
-from raftnet.wire.fields import TEXT_BYTES_MAX, encode_text, take_name, take_text
+from raftnet.wire.fields import (
+    TEXT_BYTES_MAX,
+    encode_text,
+    take_counted,
+    take_name,
+    take_text,
+)
 from raftnet.wire.operations import Field, Operation
 from raftnet.wire.transactions import LeasedCondition, TransactCondition
 
@@ -21,6 +27,7 @@ FindLease = Callable[[int], Lease | None]       # by the number of its delivery
 # Looking a member up in an enum class is slow.
 _NAME, _NAME_OR_EMPTY, _PREFIX = Field.NAME, Field.NAME_OR_EMPTY, Field.PREFIX
 _RECEIPTS, _SETTINGS, _TEXT, _U64 = Field.RECEIPTS, Field.SETTINGS, Field.TEXT, Field.U64
+_RESULT = Field.RESULT
 _NO_DELIVERY = 0            # never given, so a receipt with it is STALE
 _LENGTH_BYTES = 4           # before a command
 
@@ -49,6 +56,8 @@ def confine(command: bytes, fields: tuple[Field, ...], prefix: bytes,
             offset += 8
         elif field is _TEXT:
             _, offset = take_text(command, offset)
+        elif field is _RESULT:
+            _, offset = take_counted(command, offset + 1)
         elif field is _NAME_OR_EMPTY:
             name, offset = take_text(command, offset)
             if name and not name.startswith(prefix):

@@ -48,6 +48,7 @@ class Memory(Enum):
     ACKS = auto()       # frees the messages of its receipts
     STORES = auto()     # like ACKS, and stores the result of a job
     PUTS = auto()       # like ADDS, and frees the old value of its key
+    PLANS = auto()      # stores a schedule, and frees the one that it replaces
     DELETES = auto()    # frees the value of its key
 
 
@@ -165,7 +166,7 @@ class Operation(IntEnum):
     ACK_WITH = Row(39, 4, "ack", Cost(Per.COMMAND), Memory.STORES,
                    _on(Field.RESULT, Field.RECEIPTS))
     SUBSCRIBE = Row(40, 4, "subscribe", Cost(Per.COMMAND), Memory.NONE, _on(Field.NAME, Field.NAME))
-    SCHEDULE = Row(41, 4, "schedule", Cost(Per.COMMAND), Memory.ADDS, _NAMED)
+    SCHEDULE = Row(41, 4, "schedule", Cost(Per.COMMAND), Memory.PLANS, _NAMED)
     SUBSCRIPTIONS = Row(42, 4, "subscriptions", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX),
                         reads=True)
     SCHEDULES = Row(43, 4, "schedules", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX),

@@ -1,8 +1,13 @@
 """A machine driven by hand: one entry a call, time in the test's hand, and its whole state."""
 
+import math
 import unittest
+from collections import Counter
+from fractions import Fraction
+from itertools import chain
 
 from raftnet.config import MachineConfig, WireConfig
+from raftnet.machine.groups import was_delivered
 from raftnet.machine.machine import Applied, Machine
 from raftnet.machine.message import Message
 from raftnet.machine.queue import Level, Queue
@@ -32,7 +37,7 @@ def state_of(machine: Machine) -> tuple:
 def fields_of(message: Message) -> tuple:
     """All of a message."""
     return (message.place, message.id, message.body, message.priority, message.deliveries,
-            message.expires_ms, message.origin, message.history, message.sent_ms)
+            message.expires_ms, message.origin, message.history, message.sent_ms, message.tags)
 
 
 def ready_of(queue: Queue) -> list[tuple]:
@@ -41,7 +46,7 @@ def ready_of(queue: Queue) -> list[tuple]:
     found = []
     for priority in sorted(levels, reverse=True):
         level = levels[priority]
-        here = [(place, place, body, priority, 0, 0, b"", (), queue.sent_ms(place, priority))
+        here = [(place, place, body, priority, 0, 0, b"", (), queue.sent_ms(place, priority), b"")
                 for place, body in zip(level.ids, level.messages)]
         here += [fields_of(message) for message in special_of(level)]
         assert len({fields[0] for fields in here}) == len(here), "two messages at one place"
@@ -60,6 +65,11 @@ def special_of(level: Level) -> list[Message]:
     return [message for _, message in special]
 
 
+def behind_of(queue: Queue) -> list[Message]:
+    """Return the messages that wait for their turn, by group and place."""
+    return [message for _, _, message in queue.groups.behind] if queue.groups else []
+
+
 def contents_of(machine: Machine) -> tuple:
     """Queues, keys and their counters as plain values; what is late or out in canonical order."""
     executor = machine.executor
@@ -73,12 +83,17 @@ def contents_of(machine: Machine) -> tuple:
               fields_of(lease.message)) for lease in queue.leases(executor.leases)],
             None if queue.settings is None else tuple(queue.settings),
             sorted((key, *value) for key, value in dedup.items()),
-            [key[0] for key in queue.waiters or ()], queue.size_bytes, queue.away_bytes))
+            [key[0] for key in queue.waiters or ()], queue.size_bytes, queue.away_bytes,
+            [fields_of(message) for message in behind_of(queue)],
+            dict(queue.groups.inside) if queue.groups else {}, queue.free_ns, queue.subscribers))
     kv = executor.kv
     return (queues, sorted((key, item.value, item.version, item.expires_ms)
                            for key, item in kv.by_key.items()), kv.version,
             executor.next_message_id, executor.leases.next_delivery, executor.configured,
-            executor.dedup_count, sorted(executor.tokens.by_name.items()), executor.tokens.serial)
+            executor.dedup_count, sorted(executor.tokens.by_name.items()), executor.tokens.serial,
+            list(executor.topics.by_topic), list(executor.topics.by_queue),
+            sorted(executor.schedules.by_key.items()), list(executor.schedules.keys),
+            list(executor.schedules.by_next))
 
 
 class MachineCase(unittest.TestCase):
@@ -106,12 +121,16 @@ class MachineCase(unittest.TestCase):
             ready = ready_of(queue)
             self.assertEqual(len(ready), queue.ready())
             self.assertEqual(queue.size_bytes, sum(len(message[2]) for message in ready))
-            self.assertFalse(ready and queue.waiters is not None, name)
+            if ready and queue.waiters is not None:
+                self.check_waiters_are_held_back(name, queue)
             self.assertFalse(queue.vacant(), name)
             self.assertEqual(queue.ordinary, not (
-                queue.special or queue.levels or queue.waiters or queue.settings is not None
+                queue.special or queue.levels or queue.waiters or queue.subscribers
+                or queue.settings is not None
                 and any((queue.settings.ttl_ms, queue.settings.messages_max,
-                         queue.settings.bytes_max))), name)
+                         queue.settings.bytes_max, queue.settings.leased_max,
+                         queue.settings.rate_per_day))), name)
+            self.check_groups(queue)
             self.check_deadlines(queue)
             for lease in queue.leases(executor.leases):
                 self.assertEqual(lease.queue, name)
@@ -133,12 +152,34 @@ class MachineCase(unittest.TestCase):
                                                     for reply in session.replies)
         self.assertEqual(kept, machine.sessions.kept_bytes)
 
+    def check_waiters_are_held_back(self, name: bytes, queue: Queue):
+        """A limit keeps the waiters from the ready messages, or the queue is due to serve them."""
+        settings = queue.settings
+        if settings is None or not 0 < settings.leased_max <= len(queue.leased or ()):
+            due_ms = max(0, math.ceil(Fraction(queue.free_ns, 10**6)) - 100)
+            self.assertLessEqual(self.machine.executor.limits.due.noted[name][0], due_ms)
+
+    def check_groups(self, queue: Queue):
+        """The counts match the messages, and no group has messages behind and none inside."""
+        leased = [lease.message for lease in queue.leases(self.machine.executor.leases)]
+        delayed = [message for _, _, message in queue.delayed or ()]
+        behind = behind_of(queue)
+        inside = [message for level in (queue, *(queue.levels or {}).values())
+                  for message in special_of(level)]
+        inside += leased + list(filter(was_delivered, delayed))
+        counts = Counter(each.group for each in inside if each.group and not each.origin)
+        self.assertEqual(dict(queue.groups.inside) if queue.groups else {}, counts)
+        self.assertLessEqual({message.group for message in behind}, set(counts))
+        self.assertEqual(queue.away_bytes, sum(len(m.body) for m in leased + delayed + behind))
+        self.assertTrue(queue.has_tags or not any(
+            message.tags and not message.origin for message in inside + delayed))
+
     def check_deadlines(self, queue: Queue):
         """None too many and none too few: all that are there, in order, as they are counted."""
         self.assertEqual(list(queue.expiries or ()), sorted(
             (message.expires_ms, message.place, message)
-            for level in (queue, *(queue.levels or {}).values())
-            for message in special_of(level) if message.expires_ms))
+            for message in chain(behind_of(queue), *map(
+                special_of, (queue, *(queue.levels or {}).values()))) if message.expires_ms))
         for due_ms, place, message in queue.delayed or ():
             self.assertTrue(due_ms and place == message.place)
         for names in (queue.expiries, queue.leased, queue.delayed, queue.special):
