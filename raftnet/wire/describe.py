@@ -1,5 +1,5 @@
 """The one-line text form of commands, results and batches, for `mqclient log` and the tools. The
-parts of a text come from describevalues.py and describeresults.py.
+parts of a text come from describevalues.py, describeresults.py and describejobs.py.
 
 Rules: each text is one printable line, and nothing here raises: what cannot be read is shown as
 what it is. Long messages and long lists are cut, with a note of how much was left out.
@@ -12,12 +12,13 @@ from functools import partial
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire import commands, kvcommands, queuecommands, requests, tokens, transactions
+from raftnet.wire import (commands, describejobs, jobs, kvcommands, queuecommands, requests, tokens,
+                          transactions)
 from raftnet.wire import describeresults as results
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import (MESSAGES_SHOWN, describe_bytes, describe_list,
                                          describe_name, describe_rights, describe_settings,
-                                         describe_time)
+                                         describe_tags, describe_time)
 from raftnet.wire.fields import decode_name
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.operations import LISTS, Operation
@@ -106,7 +107,16 @@ def _queues(command: bytes) -> str:
 
 def _enqueue_with(command: bytes, readable: bool = False) -> str:
     queue, priority, delay_ms, ttl_ms, dedup, messages = queuecommands.decode_enqueue_with(command)
-    text = describe_name(queue)
+    return _sent(jobs.Send(queue, messages, priority, delay_ms, ttl_ms, dedup), readable)
+
+
+def _send(command: bytes, readable: bool = False) -> str:
+    return _sent(jobs.decode_send(command), readable)
+
+
+def _sent(send: jobs.Send, readable: bool) -> str:
+    queue, messages, priority, delay_ms, ttl_ms, dedup, group, keep_ms = send
+    text = describe_name(queue) + describe_tags(group, keep_ms, readable)
     text += f" priority {priority}" if priority else ""
     text += f" delay {describe_time(delay_ms, readable)}" if delay_ms else ""
     text += f" ttl {describe_time(ttl_ms, readable)}" if ttl_ms else ""
@@ -323,12 +333,22 @@ _TEXTS = {
     Operation.TOKEN_DELETE: _Texts(_name, results.in_hex),
     Operation.TOKENS: _Texts(_queues, results.token_list),
     Operation.FORBIDDEN: _Texts(lambda _: "", results.in_hex),
+    Operation.SEND: _Texts(_send, results.enqueued_with),
+    Operation.ACK_WITH: _Texts(describejobs.ack_with, results.outcomes,
+                               {Status.STALE: results.outcomes}),
+    Operation.SUBSCRIBE: _Texts(describejobs.subscribe, results.in_hex),
+    Operation.SCHEDULE: _Texts(describejobs.schedule, results.in_hex),
+    Operation.SUBSCRIPTIONS: _Texts(describejobs.list_subscriptions,
+                                    describejobs.subscription_page),
+    Operation.SCHEDULES: _Texts(describejobs.list_schedules, describejobs.schedule_page),
+    Operation.TICK: _Texts(describejobs.tick, results.in_hex),
 }
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (
     _dequeue, _enqueue_with, _lease, _nack, _release, _extend, _configure, _purge_with,
     _redrive_with, _kv_put, _token_put, _list, results.delivered_with, results.description,
-    results.description_with, results.lease_list, results.inspected, results.inspected_with)}
+    results.description_with, results.lease_list, results.inspected, results.inspected_with,
+    _send, describejobs.schedule, describejobs.tick)}
 
 
 # --- batches

@@ -3,9 +3,10 @@
 from raftnet.wire import commands, kvcommands, queueresults, tokens, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import (MESSAGE_BYTES_SHOWN, describe_bytes, describe_list,
-                                         describe_name, describe_number, describe_rights,
-                                         describe_settings, readable_duration)
-from raftnet.wire.queueresults import Description, Event, Inspected, Leased, Outcome, Reason
+                                         describe_name, describe_number, describe_option,
+                                         describe_rights, describe_settings, describe_tags,
+                                         readable_duration)
+from raftnet.wire.queueresults import Bound, Description, Event, Inspected, Leased, Outcome, Reason
 
 
 def describe_status(status: int) -> str:
@@ -58,15 +59,16 @@ def delivered(payload: bytes) -> str:
 def delivered_with(payload: bytes, readable: bool = False) -> str:
     now_ms, found = queueresults.decode_lease_with_result(payload)
     if readable:            # cluster times mean nothing to people
-        return _deliveries([Leased(*leased) for leased in found])
+        return _deliveries(found, readable)
     return f"at {now_ms} ms {_deliveries(found)}"
 
 
-def _deliveries(found: list[Leased]) -> str:
+def _deliveries(found: list[Leased], readable: bool = False) -> str:
     return describe_list(
         (f"{leased.id}:{leased.delivery}"
          + (f" (delivery {leased.deliveries})" if leased.deliveries > 1 else "")
-         + (f" (sent {leased.sent_ms} ms)" if leased.sent_ms else "")
+         + (f" (sent {leased.sent_ms} ms)" if leased.sent_ms and not readable else "")
+         + describe_tags(leased.group, leased.keep_ms, readable)
          + f" {describe_bytes(leased.message)}" for leased in found), len(found))
 
 
@@ -102,7 +104,10 @@ def _described(found: Description, readable: bool) -> str:
     return (f"{'' if found.configured else 'not '}configured ready {found.ready} bytes "
             f"{found.ready_bytes} delayed {found.delayed} leased {found.leased} waiting "
             f"{found.waiting} held bytes {found.held_bytes} dedup ids {found.dedup_ids} "
-            f"{describe_settings(found.settings, readable)}")
+            f"{describe_settings(found.settings, readable)}"
+            + describe_option("behind", found.behind) + describe_option("groups", found.groups)
+            + describe_option("subscribers", found.subscribers)
+            + (f" bound by {describe_number(Bound, found.bound)}" if found.bound else ""))
 
 
 def lease_list(payload: bytes, readable: bool = False) -> str:
@@ -144,6 +149,7 @@ def _messages_at(now_ms: int, found: list[Inspected], readable: bool) -> str:
 
 def _inspected_message(message: Inspected) -> str:
     text = f"{message.id}:{describe_bytes(message.message)} (priority {message.priority}"
+    text += describe_tags(message.group, message.keep_ms)
     text += f" deliveries {message.deliveries}" if message.deliveries else ""
     text += f" expires {message.expires_ms} ms" if message.expires_ms else ""
     text += f" sent {message.sent_ms} ms" if message.sent_ms else ""

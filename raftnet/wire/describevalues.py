@@ -34,6 +34,27 @@ def readable_size(size: int, exact: bool = False) -> str:
     return str(size)
 
 
+def readable_rate(per_day: int) -> str:
+    """Return a rate exactly, as options accept it: 10/s, 100/m, 5/h, 2/d, or 0 for none."""
+    for unit, per_unit in (("s", 86_400), ("m", 1_440), ("h", 24)):
+        if per_day % per_unit == 0:
+            return f"{per_day // per_unit}/{unit}" if per_day else "0"
+    return f"{per_day}/d"
+
+
+def describe_option(name: str, value: bytes | int) -> str:
+    """Return " NAME VALUE", or "" if the value is empty or 0."""
+    if not value:
+        return ""
+    return f" {name} {describe_name(value) if isinstance(value, bytes) else value}"
+
+
+def describe_tags(group: bytes, keep_ms: int, readable: bool = False) -> str:
+    """Return a message's group and keep time, each after a space, if it has them."""
+    return describe_option("group", group) + (
+        f" keep {describe_time(keep_ms, readable)}" if keep_ms else "")
+
+
 def describe_time(ms: int, readable: bool) -> str:
     """Return a duration, for people or in milliseconds."""
     return readable_duration(ms) if readable else f"{ms} ms"
@@ -93,9 +114,12 @@ def _readable_setting(name: str, value: int | str) -> str:
         value = readable_duration(value)
     elif name == "bytes_max":
         value = readable_size(value, exact=True)
+    elif name == "rate_per_day":
+        value = readable_rate(value)
     elif name in ("overflow", "expired"):
         value = value.replace("_", "-")
-    name = {"messages_max": "max_messages", "bytes_max": "max_bytes"}.get(name, name)
+    name = {"messages_max": "max_messages", "bytes_max": "max_bytes", "leased_max": "max_leased",
+            "rate_per_day": "rate"}.get(name, name)
     return f"{name.removesuffix('_ms').replace('_', '-')} {value}"
 
 

@@ -6,12 +6,13 @@ import unittest
 
 from raftnet.input.quantities import read_size, read_time
 from raftnet.report.textrows import description_rows, setting_rows
-from raftnet.wire import (commands, kvcommands, queuecommands, queueresults, requests,
-                          tokens, transactions)
+from raftnet.wire import (commands, jobs, kvcommands, pages, queuecommands, queueresults, requests,
+                          schedules, tokens, topics, transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import (describe_batch, describe_command,
                                    describe_result)
-from raftnet.wire.describevalues import describe_settings, readable_duration, readable_size
+from raftnet.wire.describevalues import (describe_settings, readable_duration, readable_rate,
+                                         readable_size)
 from raftnet.wire.operations import Operation
 from tests.thorough import runs
 
@@ -20,6 +21,8 @@ ENQUEUE = commands.encode_enqueue(b"q", [b"a", b'say "x"', "grüße".encode()])
 
 
 RECEIPTS = [(5, 7), (6, 8)]
+SCHEDULE = schedules.Schedule(b"q", b"n", b"0 3 * * *", b"UTC", b"g", 2, 9, b"m", 4, 60, 120, -1)
+TAGS = queueresults.encode_tags(b"g", 9)
 EQUALS = kvcommands.Condition(kvcommands.ConditionKind.EQUALS, b"old")
 QUEUE_CASES = [
     (queuecommands.encode_enqueue_with(b"q", [b"a", b"b"], 3, 500, 60_000, [b"x", b""]),
@@ -52,6 +55,21 @@ QUEUE_CASES = [
     (queuecommands.encode_purge_with(b"q", 9, True), "purge_with q limit 9 leased ones too"),
     (queuecommands.encode_redrive_with(b"q", b"r", 9, queuecommands.encode_position(7, 5), [4, 6]),
      "redrive_with q to r limit 9 behind priority 7 place 5 ids 4 6"),
+    (jobs.encode_send(jobs.Send(b"q", [b"a"], 3, group=b"g\n", keep_ms=9)),
+     'send q group "g\\n" keep 9 ms priority 3 "a"'),
+    (jobs.encode_ack_with((5, 7), b"42"), 'ack_with 5:7 result "42"'),
+    (jobs.encode_ack_with((5, 7), b"no", True), 'ack_with 5:7 failed "no"'),
+    (topics.encode_subscribe(b"q", b"t"), "subscribe q to t"),
+    (topics.encode_subscribe(b"q", b"t", False), "subscribe q to t remove"),
+    (topics.encode_subscriptions(), "subscriptions limit 1000"),
+    (topics.encode_subscriptions(b"p", True, (b"pq", b"pt"), 9),
+     "subscriptions by queue prefix p after pq pt limit 9"),
+    (schedules.encode_schedule(SCHEDULE),
+     'schedule q n "0 3 * * *" zone UTC group g priority 2 ttl 9 ms "m"'),
+    (schedules.encode_schedule(schedules.Schedule(b"q", b"n")), "schedule q n remove"),
+    (schedules.encode_schedules(b"p", limit=9), "schedules prefix p limit 9"),
+    (schedules.encode_tick(schedules.Tick(b"q", b"n", 4, 60, 120, -3600)),
+     "tick q n version 4 next 60 following 120 offset -3600"),
 ]
 KEY_CASES = [
     (kvcommands.encode_kv_get(b"a key"), 'kv_get "a key"'),
@@ -172,7 +190,22 @@ class DescribeTest(unittest.TestCase):
              "OK configured ready 1 bytes 2 delayed 3 leased 4 waiting 5 held bytes 6 dedup ids 7 "
              "dead_letter default delivery_limit 20 ttl_ms 0 messages_max 0 bytes_max 0 overflow "
              "refuse dedup_window_ms 300000 backoff_ms 1000 backoff_max_ms 600000 expired "
-             "dead_letter"),
+             "dead_letter group_limit 1 leased_max 0 rate_per_day 0"),
+            (Status.OK, queueresults.encode_describe_with_result(queueresults.DescriptionWith.of(
+                DESCRIPTION._replace(settings={1: b""}), 8, 9, 10, queueresults.Bound.RATE)),
+             Operation.DESCRIBE_WITH,
+             "OK configured ready 1 bytes 2 delayed 3 leased 4 waiting 5 held bytes 6 dedup ids 7 "
+             "dead_letter default behind 8 groups 9 subscribers 10 bound by rate"),
+            (Status.OK, queueresults.encode_lease_with_result(9, [(5, 7, 1, 8, b"a", TAGS)]),
+             Operation.LEASE_WITH, 'OK at 9 ms 5:7 (sent 8 ms) group g keep 9 ms "a"'),
+            (Status.OK, queueresults.encode_inspect_with_result(
+                9, [(5, 0, 0, 0, b"", (), b"a", 8, TAGS)]),
+             Operation.INSPECT_WITH, 'OK at 9 ms 5:"a" (priority 0 group g keep 9 ms sent 8 ms)'),
+            (Status.OK, pages.encode_page(True, [pages.encode_pair((b"t", b"q"))]),
+             Operation.SUBSCRIPTIONS, "OK (t q) and more"),
+            (Status.OK, pages.encode_page(False, [schedules.encode_row(SCHEDULE)]),
+             Operation.SCHEDULES, 'OK (q n "0 3 * * *" zone UTC group g priority 2 ttl 9 ms '
+             "version 4 last 60 next 120 offset -1)"),
             (Status.OK, queueresults.encode_leases_result(9, [(5, 7, 30, 8, 2, b"host:1")]),
              Operation.LEASES,
              "OK at 9 ms 5:7 (taken 8 ms until 30 ms delivery 2 by host:1)"),
@@ -211,6 +244,10 @@ class ReadableTest(unittest.TestCase):
                          (172_800_000, "2d"), (90_061_001, "1d1h1m1s1ms")):
             self.assertEqual((readable_duration(ms), round(1000 * read_time(text))), (text, ms))
 
+    def test_rates(self):
+        self.assertEqual([readable_rate(per_day) for per_day in (0, 864_000, 43_200, 120, 25)],
+                         ["0", "10/s", "30/m", "5/h", "25/d"])
+
     def test_sizes(self):
         for size, text in ((0, "0"), (1023, "1023"), (1024, "1K"), (64 << 20, "64M"),
                            (3 << 29, "1.5G"), (2048 << 40, "2048T")):
@@ -224,6 +261,8 @@ class ReadableTest(unittest.TestCase):
                 (queuecommands.encode_configure(b"jobs", {3: 3_600_000, 4: 5, 5: 64 << 20, 6: 1}),
                  "configure jobs ttl 1h max-messages 5 max-bytes 64M overflow dead-letter"),
                 (queuecommands.encode_configure(b"q", {1: b"a_b"}), "configure q dead-letter a_b"),
+                (queuecommands.encode_configure(b"q", {11: 2, 12: 4, 13: 144_000}),
+                 "configure q group-limit 2 max-leased 4 rate 100/m"),
                 (commands.encode_execute([queuecommands.encode_extend([(5, 7)], 60_000)]),
                  "execute [extend 5:7 to 1m]"),
                 (tokens.encode_token_put("shop", 2, b"", 86_400_000, 1),
