@@ -6,6 +6,7 @@ of which the node hears at once; of anything else it hears once the call has ret
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import UTC, tzinfo
 from typing import NamedTuple, Protocol
 
 from raftnet.errors import ErrorCode
@@ -57,6 +58,26 @@ class Disk(Protocol):
 
     def hurry(self) -> None:
         """The snapshot that is being made is late."""
+
+
+class Calendar(Protocol):
+    """The wall clock and the time zones. Only schedules use them."""
+
+    def now_s(self) -> float:
+        """Return the Unix time. It may jump in either direction."""
+
+    def zone(self, name: str) -> tzinfo | None:
+        """Return the zone with that name, which may be any text, or None if it is unknown here."""
+
+
+class StoppedCalendar:
+    """A calendar that stays at the start of 1970, so no schedule is ever due."""
+
+    def now_s(self) -> float:
+        return 0.0
+
+    def zone(self, name: str) -> tzinfo | None:
+        return UTC if name == "UTC" else None
 
 
 class ServerNumbers(NamedTuple):

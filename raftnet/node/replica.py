@@ -2,8 +2,8 @@
 
 The server and the simulator drive this class in the same way: frames and greetings in, the clock as
 `elapse`, what the disk has done as `durable`; then `turn`, which does what follows from all that,
-through the ports `links`, `disk` and `background` (ports.py). Only five seams are ever replaced:
-these three, time (elapse) and chance (randint).
+through the ports `links`, `disk` and `background` (ports.py). Only six seams are ever replaced:
+these three, time (elapse), the wall clock with its zones (calendar) and chance (randint).
 
 What the parts share is in state.py. Each part is called here, in the order of a turn.
 """
@@ -21,7 +21,8 @@ from raftnet.node.membership.handshake import Handshake
 from raftnet.node.membership.lifecycle import JOIN_RETRY_MS, Lifecycle
 from raftnet.node.membership.memberrequests import MembershipRequests
 from raftnet.node.memory import Measure, Memory
-from raftnet.node.ports import AskServer, Background, Disk, Foreground, Links
+from raftnet.node.ports import (
+    AskServer, Background, Calendar, Disk, Foreground, Links, StoppedCalendar)
 from raftnet.node.progresslog import log_silence
 from raftnet.node.raftevents import log_received, log_sent, log_times
 from raftnet.node.serving.figures import Figures
@@ -52,14 +53,16 @@ class Replica:
     """One node. `randint(low, high)` gives a whole number, both ends included. `clock` gives
     seconds of any origin, for how long a turn applies; where it stands still, nothing is left for
     the next one. `measure` tells what memory is in use (memory.py), `ask_server` what the server
-    has. Without a `background` nothing is done there."""
+    has. Without a `background` nothing is done there, and without a `calendar` no schedule is
+    ever due."""
 
     def __init__(self, config: Config, store: Store, start: Start,
                  randint: Callable[[int, int], int], actions: ActionLog, links: Links, disk: Disk,
                  clock: Callable[[], float] = lambda: 0.0, measure: Measure | None = None,
-                 background: Background | None = None, ask_server: AskServer | None = None):
+                 background: Background | None = None, ask_server: AskServer | None = None,
+                 calendar: Calendar | None = None):
         self.state = state = NodeState(config, store, start, randint, actions, links, disk,
-                                       background or Foreground())
+                                       background or Foreground(), calendar or StoppedCalendar())
         self.gateway = Gateway(config.gateway, config.wire, state.machine, state.answers)
         self.watches = Watches(config.gateway, state.machine, self.gateway, links.backlog)
         self.access = Access(state, self.gateway, self.watches)

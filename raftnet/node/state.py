@@ -16,7 +16,7 @@ from raftnet.node.membership.bootstrap import Founders
 from raftnet.node.membership.joining import Asking
 from raftnet.node.membership.knownpeers import Held, KnownPeers
 from raftnet.node.membership.phases import Phase
-from raftnet.node.ports import Background, Disk, Links
+from raftnet.node.ports import Background, Calendar, Disk, Links
 from raftnet.node.replicatedtime import ReplicatedTime
 from raftnet.node.serving.gateway import Answer, refusal
 from raftnet.node.snapshots.rebuild import load_machine
@@ -55,11 +55,12 @@ class NodeState:
 
     def __init__(self, config: Config, store: Store, start: Start,
                  randint: Callable[[int, int], int], actions: ActionLog, links: Links, disk: Disk,
-                 background: Background):
+                 background: Background, calendar: Calendar):
         self.config = config
         self.links = links
         self.disk = disk
         self.background = background
+        self.calendar = calendar
         self.store = store
         self.start = start
         self.randint = randint

@@ -31,6 +31,7 @@ from raftnet.server.peers import Peer, Peers
 from raftnet.server.ports import ServerDisk, ServerLinks
 from raftnet.server.snapshotprocess import SnapshotProcess
 from raftnet.server.sockets import listen, reachable_here
+from raftnet.server.systemcalendar import SystemCalendar
 from raftnet.storage.filecheck import FileCheck
 from raftnet.storage.store import Store
 from raftnet.storage.worker import DiskWorker, Progress
@@ -78,7 +79,8 @@ class Server:
                                ServerLinks(self, self._peers), self._disk, time.monotonic,
                                memory.in_use if memory is not None else None, self._background,
                                lambda: self._listener.numbers(self._worker.free_bytes,
-                                                              self._worker.syncs))
+                                                              self._worker.syncs),
+                               SystemCalendar())
         self._loop.before_callbacks = self._elapse
         actions.state = self.replica.state.in_words
         actions.live = lambda: heartbeat_text(self.replica.state)

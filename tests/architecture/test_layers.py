@@ -42,7 +42,7 @@ _SHARED = {f"raftnet.node.{name}" for name in (
 _NODE = ({f"raftnet.node.{name}" for name in (
     "state", "serving", "membership", "snapshots", "applier", "leadership", "messagecheck",
     "raftevents", "progresslog", "memory", "memorygrowth", "memoryreserve", "access", "prefixes",
-    "rights")}
+    "rights", "ticker")} | {"raftnet.input.timetable", "raftnet.input.ticktimes"}
          | _SHARED | _MACHINE | _STORAGE)
 _INPUT = {"raftnet.input", "raftnet.wire.address"} | _GROUND
 _SECURITY = {"raftnet.security"} | _INPUT
@@ -122,6 +122,7 @@ PURE["raftnet.client.core"] = {"socket", "select", "selectors", "threading", "as
 PURE["raftnet.node.actionlog"] = set()      # writes, in a thread of its own
 PURE["raftnet.node"] = {"socket", "select", "selectors", "time", "random", "threading", "asyncio",
                         "datetime", "secrets", "uuid"}
+PURE["raftnet.node.ports"] = PURE["raftnet.node"] - {"datetime"}    # for the type of a zone
 
 
 def _files() -> list[str]:
