@@ -6,9 +6,9 @@ of a body there may be more, which nobody looks at.
 """
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from raftnet.wire.fields import encode_text, take, take_text
 from raftnet.wire.requests import pack_string, unpack_flag, unpack_head, unpack_string
@@ -76,9 +76,11 @@ class PeerStatistics(NamedTuple):
     loss_permille: int | None = None        # of heartbeats
 
 
-class QueueStatistics(NamedTuple):
-    """What a queue holds, and how often something happened in it since the node began (peers.md,
-    Queue statistics). None: the node does not tell."""
+PEER_COLUMNS = PeerStatistics._fields[1:]
+
+
+class _QueueFields(NamedTuple):
+    """The items of QueueStatistics. Programs unpack it, so new columns become attributes."""
 
     name: str                               # bytes that are no UTF-8: as surrogateescape has them
     ready: int | None = None
@@ -105,9 +107,27 @@ class QueueStatistics(NamedTuple):
     dropped_purge: int | None = None
 
 
-OLDEST_READY_MS = "oldest_ready_ms"
-QUEUE_COLUMNS = QueueStatistics._fields[1:]
-EVENT_COLUMNS = QUEUE_COLUMNS[QUEUE_COLUMNS.index("enqueued"):]
+class QueueStatistics(_QueueFields):
+    """A queue's message counts, and its event counters since the node started (peers.md, Queue
+    statistics). A value is None if the node does not report it."""
+
+    behind: int | None = None               # messages that wait for their turn in a group
+
+    @classmethod
+    def of(cls, name: str, columns: Mapping[str, int | None]) -> "QueueStatistics":
+        """Return the statistics with these values. Unknown columns are ignored."""
+        made = cls(name, *map(columns.get, cls._fields[1:]))
+        made.behind = columns.get(BEHIND)
+        return made
+
+    def columns(self) -> dict[str, int | None]:
+        """Return the values of all QUEUE_COLUMNS, including those that are not in the tuple."""
+        return dict(zip(QUEUE_COLUMNS, (*self[1:], self.behind), strict=True))
+
+
+OLDEST_READY_MS, BEHIND = "oldest_ready_ms", "behind"
+QUEUE_COLUMNS = (*QueueStatistics._fields[1:], BEHIND)
+EVENT_COLUMNS = QUEUE_COLUMNS[QUEUE_COLUMNS.index("enqueued"):QUEUE_COLUMNS.index(BEHIND)]
 
 
 @dataclass(slots=True)
@@ -144,14 +164,13 @@ class Statistics:
     @property
     def peers(self) -> list[PeerStatistics]:
         """The other members."""
-        return [PeerStatistics(name.decode(errors="replace"), **_known(PeerStatistics, row))
+        return [PeerStatistics(name.decode(errors="replace"), *map(row.get, PEER_COLUMNS))
                 for name, row in self.rows(PEERS).items()]
 
     @property
     def queues(self) -> list[QueueStatistics]:
         """Those that were asked for, in the order that was."""
-        return [QueueStatistics(name.decode("utf-8", "surrogateescape"),
-                                **_known(QueueStatistics, row))
+        return [QueueStatistics.of(name.decode("utf-8", "surrogateescape"), row)
                 for name, row in self.rows(QUEUES).items()]
 
     @property
@@ -159,10 +178,6 @@ class Statistics:
         """`queues`: how many there are of those that were asked for, whatever the limit; and the
         sums of their numbers."""
         return self.rows(ALL_QUEUES).get(b"", {})
-
-
-def _known(kind: type[Any], row: dict[str, int | None]) -> dict[str, Any]:
-    return {column: number for column, number in row.items() if column in kind._fields[1:]}
 
 
 # --- bytes

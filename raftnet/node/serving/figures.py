@@ -21,14 +21,12 @@ from raftnet.wire.statistics import (
     LIMITS,
     NOT_KNOWN,
     NUMBERS,
+    PEER_COLUMNS,
     PEERS,
     Limit,
-    PeerStatistics,
     Statistics,
     Table,
 )
-
-_PEER_COLUMNS = PeerStatistics._fields[1:]      # behind the address
 
 
 class Figures:
@@ -42,6 +40,7 @@ class Figures:
         self._reads = reads
         self._memory = memory
         self._ask_server = ask_server
+        self._next_tick_s = 0       # the earliest planned tick, when last seen; 0: none
 
     def look(self) -> None:
         """About twice a second: warn of limits in the node's status."""
@@ -64,9 +63,9 @@ class Figures:
                                         for name, number in self._numbers(status).items()]),
             Table(LIMITS, ("used", "maximum"), [(limit.name.encode(), limit[1:])
                                                 for limit in self.limits()]),
-            Table(PEERS, _PEER_COLUMNS, [(member.address.encode(), self._peer(member, status))
-                                         for member in status.members
-                                         if member.node_id != status.node_id]),
+            Table(PEERS, PEER_COLUMNS, [(member.address.encode(), self._peer(member, status))
+                                        for member in status.members
+                                        if member.node_id != status.node_id]),
             Table(DURATIONS, durations.COLUMNS, timed), *queues])
 
     def _numbers(self, status: NodeStatus) -> dict[str, int]:
@@ -87,7 +86,7 @@ class Figures:
             "queues": len(executor.queues.by_name), "last_message_id": executor.next_message_id - 1,
             "last_delivery": executor.leases.next_delivery - 1, "key_changes": executor.kv.version,
             "log_bytes": status.log_bytes, "disk_full": int(status.disk_full),
-            "memory_full": int(self._memory.use.full)}
+            "memory_full": int(self._memory.use.full), "schedule_late_ms": self._schedule_late_ms()}
         if self._ask_server is not None:
             server = self._ask_server()
             numbers |= {"client_connections": server.clients, "peer_connections": server.peers}
@@ -97,6 +96,16 @@ class Figures:
         refusals = state.refusals + gateway.refusals
         return numbers | {f"refused_{ErrorCode(code).name.lower()}": count
                           for code, count in sorted(refusals.items())}
+
+    def _schedule_late_ms(self) -> int:
+        """Return how long the earliest planned tick is overdue, by this node's wall clock."""
+        machine = self._state.machine
+        if not machine.is_lent:
+            first = machine.executor.schedules.by_next.first_after((1,))    # 0 is not planned yet
+            self._next_tick_s = 0 if first is None else first[0]
+        if not self._next_tick_s:
+            return 0
+        return max(0, int(1000 * (self._state.calendar.now_s() - self._next_tick_s)))
 
     def _peer(self, member: MemberStatus, status: NodeStatus) -> list[int]:
         """Its row: what only a leader knows is not known elsewhere."""

@@ -4,18 +4,20 @@ wants.
 Rules: each queue is looked at once, some at a time, so that no turn takes long, and nobody else
 waits for the machine. Queues may come and go meanwhile. In the end the chosen ones are counted
 anew: what is told of them is of one moment. Queues that vanished lately are told too: one that is
-emptied again and again would seldom be seen else, and its events never.
+emptied again and again would seldom be seen else, and its events never. So are queues that
+have only a schedule or a subscription, although the machine stores no Queue for them.
 """
 
 from collections.abc import Sequence
+from itertools import chain
 from typing import Any
 
 from raftnet.machine.eventcounts import NO_EVENTS, numbers
 from raftnet.machine.machine import Machine
 from raftnet.machine.queue import Queue
-from raftnet.machine.queues import Queues
 from raftnet.wire.statistics import (
     ALL_QUEUES,
+    BEHIND,
     EVENT_COLUMNS,
     NOT_KNOWN,
     OLDEST_READY_MS,
@@ -27,17 +29,20 @@ from raftnet.wire.statistics import (
 
 QUEUES_A_STEP = 250         # some 0.4 ms
 _COUNTED = 6                # of QUEUE_COLUMNS the first: those that make sense as sums
-_ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS)
+_ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS, BEHIND)
+_EMPTY = Queue()            # never changed
 
 
 def counts_of(queue: Queue) -> tuple[int, ...]:
-    """The first of QUEUE_COLUMNS, and what eventcounts.numbers asks for."""
+    """Return the first of QUEUE_COLUMNS, the arguments of eventcounts.numbers, and `behind`."""
     leased = 0 if queue.leased is None else queue.leased.size
     delayed = 0 if queue.delayed is None else queue.delayed.size
+    behind = 0 if queue.groups is None else queue.groups.behind.size
     ready, waiters = queue.ready(), queue.waiters
     return (ready, queue.size_bytes, leased, delayed, 0 if waiters is None else len(waiters),
-            queue.size_bytes + queue.away_bytes, ready + leased + delayed - queue.held_before,
-            leased - queue.leased_before, queue.done)
+            queue.size_bytes + queue.away_bytes,
+            ready + leased + delayed + behind - queue.held_before,
+            leased - queue.leased_before, queue.done, behind)
 
 
 def dead_letters_of(name: bytes, queue: Queue, machine: Machine) -> int:
@@ -63,6 +68,18 @@ def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
     return max(0, now_ms - oldest) if oldest else NOT_KNOWN
 
 
+def _vacant(name: bytes, machine: Machine) -> Queue | None:
+    """Return an empty queue for a name that has event counts, a subscription or a schedule."""
+    executor = machine.executor
+    if name in executor.queues.gone:
+        return executor.queues.gone[name]
+    for pairs in (executor.topics.by_queue, executor.schedules.keys):
+        first = pairs.first_after((name,))
+        if first is not None and first[0] == name:
+            return _EMPTY
+    return None
+
+
 def _rank(number: int) -> int:
     """What is not known comes last."""
     return 0 if number == NOT_KNOWN else number
@@ -84,14 +101,13 @@ class QueuePage:
         self._worst: tuple[int, bytes] | None = None
         self._after: tuple[int, bytes] | None = None
         self._count = 0                             # of those that were asked for
-        self._sums: Sequence[int] = counts_of(Queue())
+        self._sums: Sequence[int] = counts_of(_EMPTY)
         self._events: Sequence[int] = NO_EVENTS     # sums as well
 
     def go_on(self, machine: Machine) -> bool:
         """Look at some more queues; False: all have been."""
-        queues = machine.executor.queues
         if self._names is None:
-            self._names = self._begin(queues)
+            self._names = self._begin(machine)
         names = self._names[self._place:self._place + QUEUES_A_STEP]
         self._place += QUEUES_A_STEP
         prefix, part = self._page.prefix, self._page.part
@@ -102,9 +118,9 @@ class QueuePage:
         self._look_at(names, machine)
         return self._place < len(self._names)
 
-    def _begin(self, queues: Queues) -> list[bytes]:
-        """The names of all queues that may be wanted."""
-        page = self._page
+    def _begin(self, machine: Machine) -> list[bytes]:
+        """Return the names of all queues that may be wanted."""
+        page, executor, queues = self._page, machine.executor, machine.executor.queues
         if page.after:
             number = page.after_number if page.order else 0
             last = queues.by_name.get(page.after)
@@ -116,13 +132,14 @@ class QueuePage:
             return list(queues.by_name)
         if not (page.prefix or page.part):
             self._add([counts_of(queues.forgotten)], [queues.forgotten.events])
-        return [*queues.gone, *queues.by_name]
+        fed = {name for name, _ in chain(executor.topics.by_queue, executor.schedules.keys)}
+        return [*queues.gone, *queues.by_name, *fed.difference(queues.by_name, queues.gone)]
 
     def _look_at(self, names: list[bytes], machine: Machine) -> None:
         queues, column, has_ready = machine.executor.queues, self._column, self._page.has_ready
         counted, events = [], []
         for name in names:
-            queue = queues.by_name.get(name) or queues.gone.get(name)
+            queue = queues.by_name.get(name) or _vacant(name, machine)
             if queue is None:
                 continue
             counts = counts_of(queue)
@@ -159,7 +176,7 @@ class QueuePage:
         counts = counts_of(queue)
         return (*counts[:_COUNTED], dead_letters_of(name, queue, machine),
                 oldest_ready_ms(queue, self._now_ms),
-                *_happened(counts, queue.events or NO_EVENTS, machine))
+                *_happened(counts, queue.events or NO_EVENTS, machine), counts[-1])
 
     def tables(self, machine: Machine) -> list[Table]:
         """Once all were looked at."""
@@ -167,7 +184,7 @@ class QueuePage:
         queues = machine.executor.queues
         rows = []
         for _, name in self._best:
-            queue = queues.by_name.get(name) or queues.gone.get(name)
+            queue = queues.by_name.get(name) or _vacant(name, machine)
             if queue is not None:
                 rows.append((name, self._row(name, queue, machine)))
         column = self._column
@@ -176,12 +193,12 @@ class QueuePage:
         return [Table(QUEUES, QUEUE_COLUMNS, rows),
                 Table(ALL_QUEUES, _ALL_COLUMNS, [(b"", (
                     self._count, *self._sums[:_COUNTED],
-                    *_happened(self._sums, self._events, machine)))])]
+                    *_happened(self._sums, self._events, machine), self._sums[-1]))])]
 
 
 def _happened(counts: Sequence[int], events: Sequence[int], machine: Machine) -> tuple[int, ...]:
     """In the order of EVENT_COLUMNS."""
     if not machine.executor.queues.is_counting:
         return (0,) * len(EVENT_COLUMNS)
-    held, leased, done = counts[_COUNTED:]
+    held, leased, done = counts[_COUNTED:-1]
     return numbers(held, leased, done, events)

@@ -176,7 +176,7 @@ class Observer:
             page.asked = asyncio.create_task(self._ask_queues(page, *question))
         moment, counted = await asyncio.shield(page.asked)
         queues = [text_object("queue", name.encode("utf-8", "surrogateescape"))
-                  | dict(list(queue._asdict().items())[1:]) | {"rates": counted.rates(queue)}
+                  | queue.columns() | {"rates": counted.rates(queue)}
                   for name, queue in counted.queues.items()]
         return {"time": round(moment.time, 3), "queues": queues,
                 "all_queues": counted.sums | {"rates": counted.all_rates}}

@@ -56,7 +56,7 @@ def _behind(after: str, order: str) -> QueueStatistics:
     if not number.isdecimal() or not path:
         raise MalformedError("after: expected the `more` value of the previous page")
     name = unquote_to_bytes(path).decode("utf-8", "surrogateescape")
-    return QueueStatistics(name, **({} if order == "name" else {order: int(number)}))
+    return QueueStatistics.of(name, {order: int(number)})
 
 
 def _name(queue: Object) -> bytes:
