@@ -9,6 +9,7 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot import messagesection, sentsection
+from raftnet.machine.snapshot.bodies import BodyWriter
 from raftnet.machine.snapshot.sectionitems import column
 from raftnet.machine.snapshot.sections import sections_of
 from raftnet.machine.snapshot.sections import SectionNumber as S
@@ -113,9 +114,9 @@ class StrictTest(unittest.TestCase):
         loader.feed(struct.pack(">BI", 255, len(totals)) + b"".join(
             struct.pack(">BQ", *total) for total in totals.items()))
         loaded = loader.finish()
-        written = {}
+        written, bodies = {}, BodyWriter(self.version)
         for section in sections_of(machine):
-            written[section.number] = list(section.items(loaded))
+            written[section.number] = list(section.encode(loaded, bodies))
         self.assertEqual({n: found for n, found in written.items() if found},
                          {n: found for n, found in items.items() if found})
         loaded.next_deadline_ms()

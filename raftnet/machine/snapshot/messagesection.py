@@ -1,9 +1,10 @@
 """The section of a snapshot with all messages that are not ready and plain.
 
-Rules: as in sections.py. In order of the queues' names; of each the leased ones by delivery, the
-delayed ones as they are due, the ready ones by priority and place. These are compared with the
-plain ones of their priority, which were loaded before, in one pass along both. Since version 3 of
-the replicated state each says at its end when it was sent.
+Rules: as in sections.py. Queues are in order of their names. Each has its leased messages by
+delivery, the delayed ones by due time, the ready ones by priority and place, and those that wait
+for their turn by group and place. Ready messages are compared with the plain ones of their
+priority, which were loaded before, in one pass along both. An item ends with the enqueue time
+(since version 3 of the replicated state) and the tags (since version 4).
 """
 
 import struct
@@ -12,13 +13,16 @@ from collections.abc import Iterator
 from itertools import islice
 
 from raftnet.errors import MalformedError
+from raftnet.machine.groups import Groups, was_delivered
 from raftnet.machine.leases import Lease
 from raftnet.machine.machine import Machine
 from raftnet.machine.message import Message, later
 from raftnet.machine.queue import Level, Queue
-from raftnet.machine.snapshot.sectionitems import (name_item, take, take_counted, take_name,
-                                                   take_text)
+from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
+from raftnet.machine.snapshot.queuesections import JOBS_SINCE, check_may_hold_back
+from raftnet.machine.snapshot.sectionitems import name_item, take, take_name, take_text
 from raftnet.machine.sortedset import SortedSet
+from raftnet.wire.fields import take_flag
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event, Reason, encode_history, take_history
 
@@ -26,58 +30,58 @@ from raftnet.wire.queueresults import Event, Reason, encode_history, take_histor
 # consumer, origin, history and the bytes.
 _MESSAGE = struct.Struct(">BQQBIQQQQ")
 _U32 = struct.Struct(">I")
-_SENT = struct.Struct(">Q")
+_SENT = _KEEP = struct.Struct(">Q")
 SENT_SINCE = 3          # the version of the replicated state
 _RELEASE_SINCE, _REJECT_SINCE = Operation.RELEASE.row.since, Operation.REJECT.row.since
-_LEASED, _DELAYED, _READY = 1, 2, 3         # where a message is, in this order
+_LEASED, _DELAYED, _READY, _BEHIND = 1, 2, 3, 4     # where a message is, in this order
 _REASONS = frozenset(map(int, Reason))
-_TEXTS_MAX = 1_000      # different ones of histories that are remembered while loading
+_TEXTS_MAX = 1_000      # different texts of histories, and tags, that are remembered while loading
 _RUN_PLACES = 4_096     # of plain messages that are passed at a time
 
 
-def message_items(machine: Machine) -> Iterator[bytes]:
-    """All messages that are not ready and plain."""
-    tells_sent = machine.state_version >= SENT_SINCE
-    for item, message in _messages(machine):
-        yield item + _SENT.pack(message.sent_ms) if tells_sent else item
+def message_items(machine: Machine, bodies: BodyWriter) -> Iterator[bytes]:
+    """Yield all messages that are not both ready and plain."""
+    executor, version = machine.executor, machine.state_version
 
+    def item(head: bytes, where: int, message: Message, until_ms: int = 0, delivery: int = 0,
+             taken_ms: int = 0, consumer: bytes = b"") -> bytes:
+        length, body = bodies.encode(message.body)
+        return b"".join((
+            head, _MESSAGE.pack(where, message.place, message.id, message.priority,
+                                message.deliveries, message.expires_ms, until_ms, delivery,
+                                taken_ms),
+            name_item(consumer), name_item(message.origin), encode_history(message.history),
+            _U32.pack(length), body, _SENT.pack(message.sent_ms) if version >= SENT_SINCE else b"",
+            b"" if version < JOBS_SINCE else b"\1" + message.tags if message.tags else b"\0"))
 
-def _messages(machine: Machine) -> Iterator[tuple[bytes, Message]]:
-    """Each of them, as version 2 has it in bytes and as it is."""
-    executor = machine.executor
     by_name = executor.queues.by_name
     for name in sorted(by_name):
         queue = by_name[name]
         head = name_item(name)
         for lease in queue.leases(executor.leases):
-            yield _message(head, _LEASED, lease.message, lease.deadline_ms, lease.delivery,
-                           lease.taken_ms, lease.consumer), lease.message
+            yield item(head, _LEASED, lease.message, lease.deadline_ms, lease.delivery,
+                       lease.taken_ms, lease.consumer)
         for due_ms, _, message in queue.delayed or ():
-            yield _message(head, _DELAYED, message, due_ms), message
+            yield item(head, _DELAYED, message, due_ms)
         for _, level in ((0, queue), *sorted((queue.levels or {}).items())):
             for _, message in level.special or ():
-                yield _message(head, _READY, message), message
-
-
-def _message(head: bytes, where: int, message: Message, until_ms: int = 0, delivery: int = 0,
-             taken_ms: int = 0, consumer: bytes = b"") -> bytes:
-    return b"".join((
-        head, _MESSAGE.pack(where, message.place, message.id, message.priority, message.deliveries,
-                            message.expires_ms, until_ms, delivery, taken_ms),
-        name_item(consumer), name_item(message.origin), encode_history(message.history),
-        _U32.pack(len(message.body)), message.body))
+                yield item(head, _READY, message)
+        for _, _, message in queue.groups.behind if queue.groups else ():
+            yield item(head, _BEHIND, message)
 
 
 class MessageLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine):
+    def __init__(self, machine: Machine, bodies: BodyReader):
         self._machine = machine
+        self._bodies = bodies
         self._executor = executor = machine.executor
         self._config = executor.config
         self._deadline_ms_max = later(machine.time_ms, executor.config.lease_ms_max)
         self._due_ms_max = later(machine.time_ms, executor.config.delay_ms_max)
         self._tells_sent = machine.state_version >= SENT_SINCE
+        self._has_tags = machine.state_version >= JOBS_SINCE
         self._reasons = (_REASONS if machine.state_version >= _REJECT_SINCE
                          else _REASONS - {Reason.REJECTED})
         self._sent_ms = 0               # of the last message: mostly the same object serves
@@ -85,7 +89,7 @@ class MessageLoader:
         self._queue: Queue | None = None
         self._order = (0, 0, 0)         # of the last item in its queue
         self._consumer = b""            # of the last lease: mostly the same object serves
-        self._texts: dict[bytes, bytes] = {}    # of histories, for who has the same
+        self._texts: dict[bytes, bytes] = {}    # so that equal texts and tags share one object
         self._places = SortedSet()            # of the queue's messages that were loaded here
         self._highest: dict[int, int] = {}      # the highest leased place by priority
         # Places of the plain messages of the priority that ready ones are loaded into: some that
@@ -107,7 +111,7 @@ class MessageLoader:
             history, offset = take_history(piece, offset)
             self._check_history(history)
             history = self._shared(history)
-        body, offset = take_counted(piece, offset)
+        body, offset = self._bodies.take(piece, offset + _U32.size, *take(_U32, piece, offset))
         if self._tells_sent:
             (sent_ms,) = take(_SENT, piece, offset)
             offset += _SENT.size
@@ -115,27 +119,39 @@ class MessageLoader:
                 self._sent_ms = sent_ms
             if sent_ms > self._machine.time_ms:
                 raise MalformedError("invalid snapshot: a message's enqueue time is in the future")
+        tags = b""
+        if self._has_tags:
+            is_tagged, offset = take_flag(piece, offset)
+            if is_tagged:
+                tags, offset = self._take_tags(piece, offset)
         if name != self._name:
             self._begin(name)
         if not (1 <= message_id <= place < self._executor.next_message_id
                 and priority < self._config.priorities):
             raise MalformedError("invalid snapshot: a message has an invalid position or priority")
-        order = ((_LEASED, delivery, 0) if where == _LEASED else
-                 (_DELAYED, until_ms, place) if where == _DELAYED else (_READY, priority, place))
-        if (order <= self._order or not _LEASED <= where <= _READY or where != _LEASED
-                and (delivery or taken_ms or consumer or where == _READY and until_ms)):
-            raise MalformedError("invalid snapshot: messages are out of order, or a message has "
-                                 "invalid fields")
         # A message with a new place was delayed or redriven, at the latest when this was saved.
         ready_ms = self._machine.time_ms if place != message_id and not origin else 0
         message = Message(place, message_id, body, priority, deliveries, expires_ms, origin,
-                          history, self._sent_ms, ready_ms)
+                          history, self._sent_ms, ready_ms, tags)
+        order = ((_LEASED, delivery, 0) if where == _LEASED else
+                 (_DELAYED, until_ms, place) if where == _DELAYED else
+                 (_READY, priority, place) if where == _READY else (_BEHIND, message.group, place))
+        if (order <= self._order or not _LEASED <= where <= _BEHIND or where != _LEASED
+                and (delivery or taken_ms or consumer or where != _DELAYED and until_ms)):
+            raise MalformedError("invalid snapshot: messages are out of order, or a message has "
+                                 "invalid fields")
         if where == _LEASED:
             self._lend(message, until_ms, delivery, taken_ms, consumer)
         elif where == _DELAYED:
             self._delay(message, until_ms)
-        else:
+        elif where == _READY:
             self._make_ready(message)
+        else:
+            self._put_behind(message)
+        if tags and not origin:
+            self._queue.has_tags = True
+            if where != _BEHIND and (where != _DELAYED or was_delivered(message)):
+                self._count_inside(message.group)
         self._order = order
         return offset
 
@@ -163,7 +179,34 @@ class MessageLoader:
                                      text=texts.setdefault(event.text, event.text))
                       for event in history])
 
+    def _take_tags(self, piece: bytes, offset: int) -> tuple[bytes, int]:
+        """Return a group and a keep time as `Message.tags`, and the offset after them."""
+        group, end = take_text(piece, offset)
+        (keep_ms,) = take(_KEEP, piece, end)
+        if not (group or keep_ms) or keep_ms > self._config.ttl_ms_max:
+            raise MalformedError("invalid snapshot: a message has invalid tags")
+        if len(self._texts) > _TEXTS_MAX:
+            self._texts.clear()
+        end += _KEEP.size
+        tags = piece[offset:end]
+        return self._texts.setdefault(tags, tags), end
+
     # --- one message
+
+    def _count_inside(self, group: bytes) -> None:
+        if group:
+            if self._queue.groups is None:
+                self._queue.groups = Groups()
+            self._queue.groups.count(group, 1)
+
+    def _put_behind(self, message: Message) -> None:
+        groups = self._queue.groups
+        if (groups is None or message.group not in groups.inside or message.origin
+                or message.deliveries):
+            raise MalformedError("invalid snapshot: a message waits for its turn in a free group, "
+                                 "or was already delivered")
+        self._keep(message.place)
+        self._queue.put_behind(message)
 
     def _keep(self, place: int) -> None:
         """It is the only one of its queue that has that place."""
@@ -202,8 +245,7 @@ class MessageLoader:
         if self._order[0] != _READY:
             self._check_leased()
         if queue.waiters is not None:
-            raise MalformedError("invalid snapshot: a dequeue is waiting on a queue that has "
-                                 "messages")
+            check_may_hold_back(self._machine)
         # After a RELEASE, a message that was delivered may have a count of 0.
         maybe_delivered = message.deliveries or self._machine.state_version >= _RELEASE_SINCE
         if not (maybe_delivered or message.expires_ms or message.origin or message.history

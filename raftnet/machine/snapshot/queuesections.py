@@ -13,14 +13,19 @@ from raftnet.machine.machine import Machine
 from raftnet.machine.message import later
 from raftnet.machine.queue import Level, Queue
 from raftnet.machine.settings import Settings
+from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item, take, take_column,
-                                          take_name, take_text)
+                                                   take_name, take_text)
 from raftnet.wire.queuecommands import Expired, Overflow
 
 # Delivery limit to longest back-off; dead-letter queue; since version 3 what expired messages do.
 _SETTINGS = struct.Struct(">8Q")
 _EXPIRED = struct.Struct(">Q")
 _EXPIRED_SINCE = 3
+# Since version 4: group limit, maximum of leases, rate, and Queue.free_ns, which can exceed a u64.
+_LIMITS = struct.Struct(">3Q16s")
+JOBS_SINCE = 4
+_FREE_AHEAD_MS_MAX = 2 * 86_400_000     # more than one delivery at the lowest rate takes
 # Session, sequence, lease; consumer; since version 3 whether the result tells when each was sent.
 _WAIT_LEASE = struct.Struct(">16sQQ")
 _TELLS_SENT_SINCE = 3
@@ -32,6 +37,12 @@ def plain_of(level: Level) -> tuple[Iterator[int], Iterator[bytes]] | None:
     return (iter(level.ids), iter(level.messages)) if level.messages else None
 
 
+def check_may_hold_back(machine: Machine) -> None:
+    """Raise MalformedError unless a queue may have both ready messages and waiters (limits.py)."""
+    if machine.state_version < JOBS_SINCE:
+        raise MalformedError("invalid snapshot: a dequeue is waiting on a queue that has messages")
+
+
 # --- settings: in order of the queues' names
 
 
@@ -39,12 +50,15 @@ def settings_items(machine: Machine) -> Iterator[bytes]:
     """The settings of each queue that was told any."""
     by_name = machine.executor.queues.by_name
     has_expired = machine.state_version >= _EXPIRED_SINCE
+    has_limits = machine.state_version >= JOBS_SINCE
     for name in sorted(by_name):
         settings = by_name[name].settings
         if settings is not None:
             yield b"".join((name_item(name), _SETTINGS.pack(*settings[1:9]),
                             name_item(settings.dead_letter),
-                            _EXPIRED.pack(settings.expired) if has_expired else b""))
+                            _EXPIRED.pack(settings.expired) if has_expired else b"",
+                            _LIMITS.pack(*settings[10:], by_name[name].free_ns.to_bytes(16))
+                            if has_limits else b""))
 
 
 class SettingsLoader:
@@ -53,6 +67,8 @@ class SettingsLoader:
     def __init__(self, machine: Machine):
         self._executor = machine.executor
         self._has_expired = machine.state_version >= _EXPIRED_SINCE
+        self._has_limits = machine.state_version >= JOBS_SINCE
+        self._free_ns_max = (machine.time_ms + _FREE_AHEAD_MS_MAX) * 1_000_000
         self._name = b""            # of the last queue
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
@@ -66,18 +82,23 @@ class SettingsLoader:
         if self._has_expired:
             (expired,) = take(_EXPIRED, piece, offset)
             offset += _EXPIRED.size
-        settings = Settings(dead_letter, *numbers, expired)
+        limits, free = [], b""
+        if self._has_limits:
+            *limits, free = take(_LIMITS, piece, offset)
+            offset += _LIMITS.size
+        settings, free_ns = Settings(dead_letter, *numbers, expired, *limits), int.from_bytes(free)
         if name <= self._name or executor.configured >= config.settings_max:
             raise MalformedError("invalid snapshot: queue settings are out of order, or too many "
                                  "queues are configured")
         if (max(settings.ttl_ms, settings.dedup_window_ms) > config.ttl_ms_max
                 or max(settings.backoff_ms, settings.backoff_max_ms) > config.delay_ms_max
                 or settings.overflow > max(Overflow) or expired > max(Expired)
-                or dead_letter == name):
+                or dead_letter == name
+                or free_ns > (self._free_ns_max if settings.rate_per_day else 0)):
             raise MalformedError("invalid snapshot: invalid queue settings")
         self._name = name
         queue = executor.queues.make(name)
-        queue.settings = settings
+        queue.settings, queue.free_ns = settings, free_ns
         queue.update_ordinary()
         executor.configured += 1
         return offset
@@ -89,7 +110,7 @@ class SettingsLoader:
 # --- levels: in order of the queues' names and of the priorities
 
 
-def level_items(machine: Machine) -> Iterator[bytes]:
+def level_items(machine: Machine, bodies: BodyWriter) -> Iterator[bytes]:
     """The plain messages of each priority above 0."""
     by_name = machine.executor.queues.by_name
     for name in sorted(by_name):
@@ -97,14 +118,16 @@ def level_items(machine: Machine) -> Iterator[bytes]:
         for priority in sorted(levels):
             plain = plain_of(levels[priority])
             if plain is not None:
-                yield from columns(name_item(name) + bytes((priority,)), *plain)
+                yield from columns(name_item(name) + bytes((priority,)), *plain, bodies)
 
 
 class LevelLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine):
+    def __init__(self, machine: Machine, bodies: BodyReader):
+        self._machine = machine
         self._executor = machine.executor
+        self._bodies = bodies
         self._last = (b"", 0)       # queue and priority of the last item
         self._queue: Queue | None = None
         self._level: Level | None = None
@@ -115,7 +138,7 @@ class LevelLoader:
         executor = self._executor
         name, offset = take_name(piece, offset)
         priority = piece[offset] if offset < len(piece) else 0
-        ids, messages, offset = take_column(piece, offset + 1)
+        ids, messages, offset = take_column(piece, offset + 1, self._bodies)
         if not 1 <= priority < executor.config.priorities:
             raise MalformedError("invalid snapshot: messages have an invalid priority")
         if (name, priority) > self._last:
@@ -135,8 +158,7 @@ class LevelLoader:
         self._last = (name, priority)
         self._queue = queue = self._executor.queues.make(name)
         if queue.waiters is not None:
-            raise MalformedError("invalid snapshot: a dequeue is waiting on a queue that has "
-                                 "messages")
+            check_may_hold_back(self._machine)
         if queue.levels is None:
             queue.levels = {}
         self._level = queue.levels[priority] = Level()

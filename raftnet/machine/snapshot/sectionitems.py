@@ -12,6 +12,7 @@ from operator import lt
 
 from raftnet.config import KIB
 from raftnet.errors import MalformedError
+from raftnet.machine.snapshot.bodies import SHARED_BYTES_MIN, BodyReader, BodyWriter
 
 PIECE_BYTES = 64 * KIB          # about; one large message or reply may make a piece larger
 PIECE_HEAD_BYTES = 5            # section and number of items (state.py)
@@ -20,31 +21,39 @@ _U32 = struct.Struct(">I")
 _COLUMN_ROW_BYTES = 12                      # number and length of each value
 
 
-def columns(head: bytes, numbers: Iterable[int], values: Iterable[bytes]) -> Iterator[bytes]:
-    """Items that begin with `head` and hold all of the numbers and values, as many as fit into a
-    piece each; at least one item. Two of them never fit into one piece."""
+def columns(head: bytes, numbers: Iterable[int], values: Iterable[bytes],
+            bodies: BodyWriter | None = None) -> Iterator[bytes]:
+    """Yield at least one item. Each begins with `head` and holds as many numbers and values as fit
+    into a piece, so two never fit into one. Pass `bodies` if the values are messages."""
     room = PIECE_BYTES - PIECE_HEAD_BYTES - len(head) - _U32.size
     numbers = iter(numbers)
     run: list[bytes] = []
+    lengths: list[int] = []
     size = 0
     for value in values:
+        length = len(value)
+        if length >= SHARED_BYTES_MIN and bodies is not None:
+            length, value = bodies.encode(value)
         size += _COLUMN_ROW_BYTES + len(value)
         if size > room and run:
-            yield column(head, list(islice(numbers, len(run))), run)
-            run, size = [], _COLUMN_ROW_BYTES + len(value)
+            yield column(head, list(islice(numbers, len(run))), run, lengths)
+            run, lengths, size = [], [], _COLUMN_ROW_BYTES + len(value)
         run.append(value)
-    yield column(head, list(numbers), run)
+        lengths.append(length)
+    yield column(head, list(numbers), run, lengths)
 
 
-def column(head: bytes, numbers: list[int], values: list[bytes]) -> bytes:
-    """One item of these numbers and values."""
+def column(head: bytes, numbers: list[int], values: list[bytes],
+           lengths: list[int] | None = None) -> bytes:
+    """Return one item of these numbers and values, and of their length fields if these differ."""
     count = len(values)
-    table = struct.pack(f">I{count}Q{count}I", count, *numbers, *map(len, values))
+    table = struct.pack(f">I{count}Q{count}I", count, *numbers, *(lengths or map(len, values)))
     return b"".join((head, table, *values))
 
 
-def take_column(piece: bytes, offset: int) -> tuple[tuple[int, ...], list[bytes], int]:
-    """(numbers, values, offset behind them)."""
+def take_column(piece: bytes, offset: int,
+                bodies: BodyReader | None = None) -> tuple[tuple[int, ...], list[bytes], int]:
+    """Return the numbers, the values and the offset after them. Pass `bodies` for messages."""
     start = offset + _U32.size
     count = _U32.unpack_from(piece, offset)[0] if start <= len(piece) else 0
     table = start
@@ -55,9 +64,13 @@ def take_column(piece: bytes, offset: int) -> tuple[tuple[int, ...], list[bytes]
     values = []
     append = values.append
     for length in fields[count:]:
-        stop = start + length
-        append(piece[start:stop])
-        start = stop
+        if length < SHARED_BYTES_MIN or bodies is None:
+            stop = start + length
+            append(piece[start:stop])
+            start = stop
+        else:
+            body, start = bodies.take(piece, start, length)
+            append(body)
     if start > len(piece):      # then at least one of the slices was too short
         raise MalformedError("invalid snapshot: a message or a reply is truncated")
     return fields[:count], values, start

@@ -18,8 +18,9 @@ from typing import NamedTuple, Protocol
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
 from raftnet.machine.queue import Queue
-from raftnet.machine.snapshot import (keysections, messagesection, queuesections, sentsection,
-                                      sessionsections, tokensection)
+from raftnet.machine.snapshot import (jobsections, keysections, messagesection, queuesections,
+                                      sentsection, sessionsections, tokensection)
+from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.queuesections import plain_of
 from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item, take_column,
                                                    take_name)
@@ -42,23 +43,26 @@ class SectionNumber(IntEnum):
     CLOSED_SESSIONS = 12
     SENT = 13
     TOKENS = 14
+    SUBSCRIPTIONS = 15
+    SCHEDULES = 16
     END = 255           # how many items there were (state.py)
 
 
 # --- queues: in order of their names, those that hold plain messages of priority 0
 
 
-def _queue_items(machine: Machine) -> Iterator[bytes]:
+def _queue_items(machine: Machine, bodies: BodyWriter) -> Iterator[bytes]:
     by_name = machine.executor.queues.by_name
     for name in sorted(by_name):
         plain = plain_of(by_name[name])
         if plain is not None:
-            yield from columns(name_item(name), *plain)
+            yield from columns(name_item(name), *plain, bodies)
 
 
 class _QueueLoader:
 
-    def __init__(self, machine: Machine):
+    def __init__(self, machine: Machine, bodies: BodyReader):
+        self._bodies = bodies
         self._queues = machine.executor.queues
         self._next_message_id = machine.executor.next_message_id
         self._name = b""            # of the last item
@@ -67,7 +71,7 @@ class _QueueLoader:
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Some messages, those of the queue before it where a piece begins; the offset behind."""
         name, offset = take_name(piece, offset)
-        ids, messages, offset = take_column(piece, offset)
+        ids, messages, offset = take_column(piece, offset, self._bodies)
         if name > self._name:
             self._name = name
             self._queue = self._queues.make(name)
@@ -99,20 +103,31 @@ class Section(NamedTuple):
 
     number: int         # a SectionNumber
     since: int          # the version of the replicated state that it came with
-    items: Callable[[Machine], Iterator[bytes]]
-    loader: Callable[[Machine], Loader]
+    items: Callable[..., Iterator[bytes]]       # takes the machine, and so does `loader`
+    loader: Callable[..., Loader]
+    has_bodies: bool = False    # then they also take the snapshot's BodyWriter or BodyReader
+
+    def encode(self, machine: Machine, bodies: BodyWriter) -> Iterator[bytes]:
+        """Return the section's items."""
+        return self.items(machine, bodies) if self.has_bodies else self.items(machine)
+
+    def make_loader(self, machine: Machine, bodies: BodyReader) -> Loader:
+        """Return a loader for the section's items."""
+        return self.loader(machine, bodies) if self.has_bodies else self.loader(machine)
 
 
 # In the order in which they are written: ascending numbers.
 SECTIONS = (
-    Section(SectionNumber.QUEUES, 1, _queue_items, _QueueLoader),
+    Section(SectionNumber.QUEUES, 1, _queue_items, _QueueLoader, has_bodies=True),
     Section(SectionNumber.WAITS, 1, sessionsections.wait_items, sessionsections.WaitLoader),
     Section(SectionNumber.SESSIONS, 1, sessionsections.session_items,
             sessionsections.SessionLoader),
     Section(SectionNumber.COUNTERS, 2, keysections.counter_items, keysections.CounterLoader),
     Section(SectionNumber.SETTINGS, 2, queuesections.settings_items, queuesections.SettingsLoader),
-    Section(SectionNumber.LEVELS, 2, queuesections.level_items, queuesections.LevelLoader),
-    Section(SectionNumber.MESSAGES, 2, messagesection.message_items, messagesection.MessageLoader),
+    Section(SectionNumber.LEVELS, 2, queuesections.level_items, queuesections.LevelLoader,
+            has_bodies=True),
+    Section(SectionNumber.MESSAGES, 2, messagesection.message_items, messagesection.MessageLoader,
+            has_bodies=True),
     Section(SectionNumber.WAIT_LEASES, 2, queuesections.wait_lease_items,
             queuesections.WaitLeaseLoader),
     Section(SectionNumber.DEDUP, 2, queuesections.dedup_items, queuesections.DedupLoader),
@@ -121,6 +136,9 @@ SECTIONS = (
             sessionsections.ClosedLoader),
     Section(SectionNumber.SENT, 3, sentsection.sent_items, sentsection.SentLoader),
     Section(SectionNumber.TOKENS, 4, tokensection.token_items, tokensection.TokenLoader),
+    Section(SectionNumber.SUBSCRIPTIONS, 4, jobsections.subscription_items,
+            jobsections.SubscriptionLoader),
+    Section(SectionNumber.SCHEDULES, 4, jobsections.schedule_items, jobsections.ScheduleLoader),
 )
 
 

@@ -12,6 +12,7 @@ from raftnet.machine import keptleases
 from raftnet.machine.closedsessions import ROW
 from raftnet.machine.machine import SPARING_SINCE, Machine
 from raftnet.machine.sessions import Session
+from raftnet.machine.snapshot.queuesections import check_may_hold_back
 from raftnet.machine.snapshot.sectionitems import (
     ascending,
     columns,
@@ -41,6 +42,7 @@ class WaitLoader:
     """Loads them."""
 
     def __init__(self, machine: Machine) -> None:
+        self._machine = machine
         self._queues = machine.executor.queues
         self._waits = machine.executor.waits
         self._number = 0            # of the last wait
@@ -55,8 +57,7 @@ class WaitLoader:
             raise MalformedError("invalid snapshot: a waiting request appears twice")
         queue = self._queues.make(name)
         if queue.messages:
-            raise MalformedError("invalid snapshot: a dequeue is waiting on a queue that has "
-                                 "messages")
+            check_may_hold_back(self._machine)
         self._number = number
         wait = Wait(session, first, deadline_ms, number, name, count)
         self._waits.restore(wait)
@@ -64,7 +65,10 @@ class WaitLoader:
         return offset
 
     def end(self) -> None:
-        """Nothing is left over; whose they are is seen with the sessions."""
+        """Note when queues with ready messages serve their waiters. SessionLoader checks that each
+        wait has a session."""
+        for name in {wait.queue for wait in self._waits.pending.values()}:
+            self._machine.executor.limits.note(name, self._queues.by_name[name])
 
 
 # --- sessions: as Sessions.in_order; the reply of a request that waits is empty

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
+from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES, PIECE_HEAD_BYTES
 from raftnet.machine.snapshot.sections import Loader, SectionNumber, sections_of
 from raftnet.wire.operations import STATE_VERSION
@@ -33,9 +34,10 @@ def encode_state(machine: Machine) -> Iterator[bytes]:
     assert not machine.executor.ended, "an entry is applied in whole"
     yield _PIECE.pack(_HEAD_SECTION, 1) + _head(machine)
     totals = {}
+    bodies = BodyWriter(machine.state_version)
     for section in sections_of(machine):
         totals[section.number] = 0
-        for items in _packed(section.items(machine)):
+        for items in _packed(section.encode(machine, bodies)):
             totals[section.number] += len(items)
             yield b"".join((_PIECE.pack(section.number, len(items)), *items))
     yield _end(totals)
@@ -98,8 +100,9 @@ class StateLoader:
             raise MalformedError(
                 f"the snapshot has state version {machine.state_version}, but this "
                 f"raftnet only supports up to version {STATE_VERSION}: upgrade raftnet")
+        bodies = BodyReader(machine.state_version)
         for section in sections_of(machine):
-            self._loaders[section.number] = section.loader(machine)
+            self._loaders[section.number] = section.make_loader(machine, bodies)
             self._totals[section.number] = 0
 
     def _load(self, number: int, count: int, piece: bytes) -> None:
