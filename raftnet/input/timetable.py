@@ -4,6 +4,7 @@ A rule is stored as text: "every 60s", or the five fields of crontab(5). ticktim
 when a rule is due. All errors are a MalformedError of one line.
 """
 
+import functools
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -18,6 +19,8 @@ _RULE_CHARACTERS_MAX = 255
 _SHOWN_MAX = 60             # characters of a value in an error
 _SHORTHANDS = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0",
                "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *"}
+_MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+_WEEKDAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
 _MONTH_DAYS = (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
 # The capital excludes files that are no zones or differ between machines, such as "localtime".
 _ZONE_NAME = r"(?a)[A-Z][\w+-]{0,31}(/[\w+-]{1,32}){0,2}"
@@ -32,8 +35,7 @@ class _Field(NamedTuple):
 
 _FIELDS = (
     _Field("minute", 0, 59), _Field("hour", 0, 23), _Field("day of the month", 1, 31),
-    _Field("month", 1, 12, tuple("jan feb mar apr may jun jul aug sep oct nov dec".split())),
-    _Field("day of the week", 0, 7, tuple("sun mon tue wed thu fri sat".split())))
+    _Field("month", 1, 12, _MONTHS), _Field("day of the week", 0, 7, _WEEKDAYS))
 
 
 class Cron(NamedTuple):
@@ -67,6 +69,7 @@ def checked_rule(every_s: float | None, cron: str | None, zone: str | None) -> t
     return rule, _checked_zone(zone)
 
 
+@functools.lru_cache(maxsize=256)
 def parse_rule(rule: str) -> int | Cron:
     """Parse a stored rule. An interval is returned as its number of seconds."""
     interval = re.fullmatch(r"every ([0-9]{1,10})s", rule)
@@ -81,9 +84,9 @@ def load_zone(name: str) -> "tzinfo | None":
     if not re.fullmatch(_ZONE_NAME, name):
         return None
     try:
-        import zoneinfo     # slow to import, and most programs never need it
+        import zoneinfo  # slow to import, and most programs never need it
         return zoneinfo.ZoneInfo(name)
-    except Exception:       # the type depends on what is there: nothing, a folder, a damaged file
+    except Exception:  # noqa: BLE001 - a missing file, a folder and each kind of damage differ
         return None
 
 
