@@ -2,6 +2,7 @@
 
 - Requests become batches, stamped with replicated time.
 - The leader notices deadlines of the replicated state; they take effect by an entry.
+- It proposes the ticks of schedules (ticker.py).
 - It cancels waits that nobody came back for.
 - It begins a newer version of the replicated state once every member knows that version.
 - Before a stop, and when its disk is full, it hands over.
@@ -9,12 +10,16 @@
 Replication, commitment and check-quorum are in raft/leader.py.
 """
 
+from collections.abc import Callable
+
 from raftnet.errors import ChangeRefusedError
 from raftnet.node.membership.memberrequests import MembershipRequests
+from raftnet.node.memory import Memory
 from raftnet.node.raftevents import log_role
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
 from raftnet.node.state import NodeState
+from raftnet.node.ticker import Ticker
 from raftnet.raft.types import Role
 from raftnet.wire.commands import encode_batch
 
@@ -26,11 +31,14 @@ class Leadership:
     """One node's. `NodeState.serving_term` is the term in which the gateway is open."""
 
     def __init__(self, state: NodeState, gateway: Gateway, watches: Watches,
-                 requests: MembershipRequests):
+                 requests: MembershipRequests, memory: Memory, clock: Callable[[], float]):
         self._state = state
         self._gateway = gateway
         self._watches = watches
         self._requests = requests
+        self._memory = memory
+        self._clock = clock
+        self._ticker: Ticker | None = None
         self._seen: tuple = ()      # role, term and leader as last told
         self._led_term = 0          # the newest term with a known leader
         self._orphans_deadline_ms: int | None = None
@@ -78,6 +86,7 @@ class Leadership:
         state.serving_term = 0
         state.led_until_ms = state.now_ms
         self._orphans_deadline_ms = None
+        self._ticker, state.schedule_tables = None, []
         state.peers_changed = True
         self._gateway.close(state.leader_address)
         self._watches.leadership_lost(state.leader_address)
@@ -91,6 +100,8 @@ class Leadership:
             return None         # nobody may ask it for anything now
         found = [at for at in (self._machine_deadline_ms(), self._orphans_deadline_ms,
                                self._gateway.costly_ms(self._state.now_ms)) if at is not None]
+        if self._ticker is not None:
+            found.append(self._ticker.due_ms)
         return min(found) if found else None
 
     def _machine_deadline_ms(self) -> int | None:
@@ -116,6 +127,8 @@ class Leadership:
             self.hand_over("the disk is full")
         if state.machine.is_lent:
             return
+        if state.serving_term and (self._ticker or state.machine.executor.schedules.by_key):
+            self._tick_schedules()
         deadline = self._machine_deadline_ms()
         if deadline is not None and deadline <= state.now_ms:
             self._gateway.time_passes()
@@ -126,6 +139,15 @@ class Leadership:
                 if cancelled:
                     state.actions.say("wait", "cancelled %d waiting dequeues whose clients did not "
                                       "reconnect", cancelled)
+
+    def _tick_schedules(self) -> None:
+        """Run the ticker while there are schedules, which implies state version 4."""
+        state = self._state
+        if state.machine.executor.schedules.by_key and state.why_not_serving() is None:
+            self._ticker = self._ticker or Ticker(state, self._gateway, self._memory, self._clock)
+            self._ticker.tick()
+        else:
+            self._ticker, state.schedule_tables = None, []
 
     # --- once a turn
 

@@ -75,7 +75,8 @@ class Replica:
         self.member_requests = MembershipRequests(state)
         self.applier = Applier(state, self.gateway, self.watches, self.snapshots,
                                self.member_requests, self.access, clock)
-        self.leadership = Leadership(state, self.gateway, self.watches, self.member_requests)
+        self.leadership = Leadership(state, self.gateway, self.watches, self.member_requests,
+                                     self.memory, clock)
         self.lifecycle = Lifecycle(state, self.applier, self.snapshots, self.reads, self.leadership)
         self.handshake = Handshake(state, self.lifecycle)
         # Heartbeat interval and election timeout, as last told.

@@ -26,6 +26,7 @@ from raftnet.raft.types import Role
 from raftnet.storage.store import Store
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.requests import NO_CLUSTER
+from raftnet.wire.statistics import Table
 
 _STRANGER_MS = 10_000           # so long a node that is no member, but was heard, can be answered
 
@@ -74,6 +75,7 @@ class NodeState:
         self.disk_full = False
         self.memory_note = ""           # a warning for people, where little is left; see memory.py
         self.limits_note = ""           # the same of other limits; see serving/figures.py
+        self.schedule_tables: list[Table] = []  # stuck schedules, if any; see schedulecheck.py
         self.stop_reason = ""           # why this process must end at once, with this line
         self.state_version_max = STATE_VERSION  # the highest replicated version known here
 

@@ -4,8 +4,8 @@
 important first. Rules: what may be only on its way (something not yet committed, a node that is
 behind) is wrong after one look, and with a second look only if nothing has moved. A finding that is
 not `wrong` is worth knowing while nothing stands still. Here are the rules about what stops a
-cluster as a whole; those about single nodes: findings.py; about secrets: securing.py. What a look
-shows: clusterview.py.
+cluster as a whole; those about single nodes: findings.py; about secrets: securing.py; about
+schedules: schedulefindings.py. What a look shows: clusterview.py.
 """
 
 import math
@@ -18,6 +18,7 @@ from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedE
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report import findings, securing
 from raftnet.report.clusterview import Finding, Look, ClusterView
+from raftnet.report.schedulefindings import stuck_schedules
 from raftnet.report.statusview import ask_all, ask_each
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
@@ -319,4 +320,4 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
 
 
 _RULES = (_several_clusters, _digests, _same_identity, securing.refusals, _founding, _no_quorum,
-          _no_leader, _strangers, *findings.RULES, securing.rounds)
+          _no_leader, _strangers, *findings.RULES, stuck_schedules, securing.rounds)

@@ -42,7 +42,8 @@ _SHARED = {f"raftnet.node.{name}" for name in (
 _NODE = ({f"raftnet.node.{name}" for name in (
     "state", "serving", "membership", "snapshots", "applier", "leadership", "messagecheck",
     "raftevents", "progresslog", "memory", "memorygrowth", "memoryreserve", "access", "prefixes",
-    "rights", "ticker")} | {"raftnet.input.timetable", "raftnet.input.ticktimes"}
+    "rights", "ticker", "schedulecheck")}
+         | {"raftnet.input.timetable", "raftnet.input.ticktimes"}
          | _SHARED | _MACHINE | _STORAGE)
 _INPUT = {"raftnet.input", "raftnet.wire.address"} | _GROUND
 _SECURITY = {"raftnet.security"} | _INPUT
@@ -120,9 +121,9 @@ PURE = {
 PURE["raftnet.client.calls"] = PURE["raftnet.client.core.liveness"] = PURE["raftnet.wire"]
 PURE["raftnet.client.core"] = {"socket", "select", "selectors", "threading", "asyncio"}
 PURE["raftnet.node.actionlog"] = set()      # writes, in a thread of its own
+PURE["raftnet.node.ports"] = PURE["raftnet.wire"] - {"datetime"}    # for the type of a zone
 PURE["raftnet.node"] = {"socket", "select", "selectors", "time", "random", "threading", "asyncio",
                         "datetime", "secrets", "uuid"}
-PURE["raftnet.node.ports"] = PURE["raftnet.node"] - {"datetime"}    # for the type of a zone
 
 
 def _files() -> list[str]:

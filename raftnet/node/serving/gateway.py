@@ -46,7 +46,8 @@ class Waiter:
     """Who waits for one request's reply. A retry puts its own connection in the place."""
 
     __slots__ = ("client", "request_id", "session", "first_sequence", "next_sequence", "before",
-                 "after")
+                 "after", "is_applied")
+    is_applied: bool        # set only for the leader's own commands
 
     def __init__(self, client: object, request_id: int, session: bytes, first_sequence: int,
                  next_sequence: int = 0, before: "Waiter | None" = None):
@@ -340,17 +341,23 @@ class Gateway:
                     del self._waits_of[waiter.client]
         return waiter
 
-    def _internal(self, *own: bytes, is_urgent: bool = False) -> None:
+    def _internal(self, *own: bytes, is_urgent: bool = False) -> Waiter:
         body = encode_request(INTERNAL_SESSION, 1, 0, list(own))
         size = len(body)
         costs = size + _INTERNAL_WORK * len(own)
         waiter = Waiter(None, 0, INTERNAL_SESSION, 1)
+        waiter.is_applied = False
         self.waiting_bytes += size
         if self.later and not is_urgent:        # one of very many: clients go first
             self._put_off(body, waiter, costs)
-            return
+            return waiter
         self._bodies.append((body, waiter, costs))
         self._waiting_cost += costs
+        return waiter
+
+    def send_ticks(self, ticks: list[bytes]) -> Waiter:
+        """Admit TICK commands as one request, ahead of costly ones, and return its waiter."""
+        return self._internal(*ticks, is_urgent=True)
 
     def _cancel(self, session: bytes, sequence: int) -> None:
         self._internal(commands.encode_cancel(session, sequence))
@@ -476,6 +483,7 @@ class Gateway:
             else:
                 self._landed(waiter)
             if waiter.client is None:
+                waiter.is_applied = True
                 continue
             if body is not None:
                 answers.append((waiter.client, waiter.request_id, _REPLY, body))

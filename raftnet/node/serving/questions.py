@@ -85,8 +85,9 @@ class Questions:
         self._answer(client, request_id, page.tables(machine))
 
     def _answer(self, client: object, request_id: int, queues: list[Table]) -> None:
+        statistics = self._figures.statistics([*queues, *self._state.schedule_tables])
         self._state.answer(client, request_id, Kind.STATISTICS_REPLY,
-                           encode_statistics_reply(self._figures.statistics(queues)))
+                           encode_statistics_reply(statistics))
 
     def forget(self, client: object) -> None:
         """Its connection is closed: nobody hears the answers."""

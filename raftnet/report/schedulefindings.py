@@ -1,0 +1,35 @@
+"""The findings of `why` about schedules.
+
+Only the leader knows its clock, its zones and why a tick was refused, so it names the stuck
+schedules in its statistics. Older nodes do not, and a token with a prefix cannot read statistics.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+
+from raftnet.report.clusterview import ClusterView, Finding
+from raftnet.report.statusview import duration
+from raftnet.wire.stuckschedules import DELAYS, TABLE, TEXTS, Problem
+
+
+def stuck_schedules(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Report the schedules that are late, that the leader cannot plan, or that are planned too far
+    ahead."""
+    if now.leader is None or now.server not in now.look.statistics:
+        return
+    rows = now.look.statistics[now.server].rows(TABLE)
+    named = Counter(row.get("problem") for row in rows.values())
+    for problem in Problem:
+        for title, row in rows.items():
+            if row.get("problem") != problem:
+                continue
+            cause, advice = TEXTS[problem]
+            span = duration(1000 * (row.get("seconds") or 0))
+            state = f"is {span} late" if problem in DELAYS else "is stuck"
+            if problem is Problem.TOO_FAR_AHEAD:
+                cause += f" ({span} from the leader's time)"
+            if (count := row.get("count") or 0) > named[problem]:
+                cause += f"; {count:,} schedules have this problem"
+            kind = "late" if problem in DELAYS else problem.name.lower()
+            yield Finding(f"schedule_{kind}", f"the schedule {title.decode(errors='replace')} "
+                          f"{state}: {cause}", advice, address=now.leader.address)
