@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
-from raftnet.wire import commands, queuecommands, transactions
+from raftnet.wire import commands, jobs, queuecommands, transactions
 from raftnet.wire.operations import LISTS, Memory, Operation, select
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
 
@@ -17,7 +17,9 @@ _SMALL_BYTES = 1024         # the largest command that may use the reserve
 # Estimates of the memory that an item needs in addition to its own bytes. Those count twice,
 # because the log holds them too.
 _KEY_BYTES, _MESSAGE_BYTES, _QUEUE_BYTES = 400, 100, 2_000
-_WRITES = select(lambda row: row.memory in (Memory.ADDS, Memory.PUTS))
+_TAGGED_BYTES = 800         # a message in a group, or a job with its key
+_ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
+_WRITES = _ENQUEUES | select(lambda row: row.memory in (Memory.PUTS, Memory.STORES, Memory.PLANS))
 
 
 class Reserve:
@@ -40,7 +42,7 @@ class Reserve:
             for write in _writes(body):
                 if len(write) > _SMALL_BYTES:
                     return False
-                if write[0] == Operation.KV_PUT:
+                if write[0] not in _ENQUEUES:
                     cost += 2 * len(write) + _KEY_BYTES
                 else:
                     added, held = _weigh_enqueue(write, machine)
@@ -54,7 +56,7 @@ class Reserve:
 
 
 def _writes(body: bytes) -> Iterator[bytes]:
-    """Yield the puts and enqueues of a request, including those in its transactions."""
+    """Yield the commands of a request that store something, also inside transactions."""
     for command in commands.split_commands(body, REQUEST_HEAD_BYTES):
         is_list = command and command[0] in LISTS
         for piece in transactions.decode_list(command)[1] if is_list else (command,):
@@ -63,11 +65,19 @@ def _writes(body: bytes) -> Iterator[bytes]:
 
 
 def _weigh_enqueue(command: bytes, machine: Machine) -> tuple[int, int]:
-    """Return the bytes that an enqueue adds, and the bytes that its queue already holds."""
-    decoded = (commands.decode_enqueue(command) if command[0] == Operation.ENQUEUE
-               else queuecommands.decode_enqueue_with(command))
-    added = 2 * len(command) + _MESSAGE_BYTES * len(decoded[-1])
-    queue = machine.executor.queues.by_name.get(decoded[0])
-    if queue is None:
-        return added + _QUEUE_BYTES, 0
-    return added, queue.size_bytes + queue.away_bytes + _MESSAGE_BYTES * queue.held()
+    """Return the bytes that an enqueue adds, and the bytes that its largest queue already holds."""
+    if command[0] == Operation.SEND:
+        send = jobs.decode_send(command)
+        name, each = send.queue, _TAGGED_BYTES * len(send.messages)
+    else:
+        decoded = (commands.decode_enqueue(command) if command[0] == Operation.ENQUEUE
+                   else queuecommands.decode_enqueue_with(command))
+        name, each = decoded[0], _MESSAGE_BYTES * len(decoded[-1])
+    by_name = machine.executor.queues.by_name
+    names = by_name[name].subscribers if name in by_name else ()
+    added, held = 2 * len(command), 0
+    for queue in map(by_name.get, names or (name,)):
+        added += each + (_QUEUE_BYTES if queue is None else 0)
+        if queue is not None:
+            held = max(held, queue.size_bytes + queue.away_bytes + _MESSAGE_BYTES * queue.held())
+    return added, held

@@ -3,7 +3,7 @@ on."""
 
 from raftnet.config import Config, MemoryConfig
 from raftnet.errors import ErrorCode
-from raftnet.wire import commands, kvcommands, queuecommands, requests
+from raftnet.wire import commands, jobs, kvcommands, queuecommands, requests, schedules
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 from raftnet.wire.memory import MemoryUse, decode_memory_reply
@@ -120,6 +120,21 @@ class RefusalTest(MemoryCase):
         ((status, _),) = self.execute(commands.encode_execute(
             [ack, commands.encode_enqueue(b"b", [MESSAGE])]))
         self.assertEqual(status, Status.OK)
+
+    def test_results_and_schedules_may_replace_as_much_as_they_free(self):
+        daily = schedules.Schedule(b"b", b"daily", b"0 0 * * *", b"UTC", message=MESSAGE)
+        self.use(10)
+        self.execute(schedules.encode_schedule(daily),
+                     jobs.encode_send(jobs.Send(b"j", [MESSAGE], keep_ms=9_000)),
+                     queuecommands.encode_lease(b"j", 60_000))
+        self.use(100)
+        self.assert_full(jobs.encode_ack_with((4, 2), 2 * MESSAGE))
+        self.assert_full(schedules.encode_schedule(daily._replace(name=b"other")))
+        for piece in (jobs.encode_ack_with((4, 2), MESSAGE),
+                      jobs.encode_ack_with(self.receipt, 2 * MESSAGE),      # no job: it is dropped
+                      schedules.encode_schedule(daily._replace(rule=b"0 1 * * *")),
+                      schedules.encode_schedule(schedules.Schedule(b"b", b"daily"))):
+            self.assertEqual(self.execute(piece)[0][0], Status.OK)
 
     def test_a_repeated_request_gets_its_answer(self):
         self.use(10)

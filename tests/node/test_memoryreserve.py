@@ -1,7 +1,7 @@
 """The reserve that lets workers make small writes while memory is full."""
 
 from raftnet.errors import ErrorCode
-from raftnet.wire import commands, queuecommands, transactions
+from raftnet.wire import commands, jobs, queuecommands, topics, transactions
 from raftnet.wire.commands import Status, encode_enqueue
 from raftnet.wire.frames import Kind
 from raftnet.wire.kvcommands import encode_kv_delete, encode_kv_put
@@ -55,6 +55,16 @@ class ReserveTest(MemoryCase):
         self.assert_done(commands.encode_execute([RESULT, RESULT]))
         self.assert_done(transactions.encode_transact([], [key, RESULT]))
         self.assert_done(*[encode_kv_put(b"%d" % number, bytes(100)) for number in range(20)])
+
+    def test_a_topic_or_a_group_is_no_way_into_the_backlog(self):
+        self.execute(topics.encode_subscribe(b"jobs", b"events"),
+                     topics.encode_subscribe(b"audit", b"events"),
+                     topics.encode_subscribe(b"audit", b"small"))
+        self.use(90)
+        for name, check in ((b"events", self.assert_full), (b"jobs", self.assert_full),
+                            (b"small", self.assert_done), (b"audit", self.assert_done)):
+            check(encode_enqueue(name, [b"x"]))
+            check(jobs.encode_send(jobs.Send(name, [b"x"], group=b"g")))
 
     def test_large_writes_are_refused(self):
         self.use(90)
