@@ -45,6 +45,7 @@ workloads:
   cas         set a key with compare-and-swap
   execute     run a transaction that acknowledges a message, enqueues a
               message and sets a key; messages are leased 100 at a time
+  job         acknowledge a job with a result; jobs are leased 100 at a time
 
 examples:
   python3 tools/bench.py --local 3
@@ -114,8 +115,12 @@ def _parser() -> argparse.ArgumentParser:
                         help="warm-up time before the measurement, in seconds (default: "
                         "%(default)s)")
     parser.add_argument("--fill", type=int, default=1_000_000, metavar="MESSAGES",
-                        help="number of messages to enqueue before the deq, lease-ack and execute "
-                        "workloads (default: %(default)s)")
+                        help="number of messages to enqueue before the deq, lease-ack, execute and "
+                        "job workloads (default: %(default)s)")
+    parser.add_argument("--groups", type=int, metavar="N", help="with --work lease-ack: spread the "
+                        "messages over this many groups")
+    parser.add_argument("--subscribers", type=int, metavar="N", help="with --work enq: enqueue to "
+                        "a topic with this many subscribers, and count the copies")
     parser.add_argument("--delay", metavar="TIMES", help="measure on an emulated network, first "
                         "without delay and then with each of these one-way delays, such as "
                         "1ms,20ms,100ms; prints one line per delay; requires --local and root")
@@ -144,15 +149,19 @@ def _parser() -> argparse.ArgumentParser:
 
 def _check(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
     """Exit 2 with a line for what makes no sense."""
-    for name in ("local", "clients", "outstanding", "batch", "fill", "runs"):
+    for name in ("local", "clients", "outstanding", "batch", "fill", "runs", "groups",
+                 "subscribers"):
         if getattr(arguments, name) is not None and getattr(arguments, name) < 1:
             parser.error(f"--{name} must be 1 or more")
     if not 0 <= arguments.payload <= 1 << 20 or arguments.seconds <= 0 or arguments.warmup < 0:
         parser.error("--payload must be 0 to 1048576 bytes, --seconds must be above 0, and "
                      "--warmup must not be negative")
     if arguments.batch > 1 and arguments.work in WITHOUT_BATCH:
-        parser.error("--batch applies only to messages and cannot be used with --work "
-                     f"{arguments.work}")
+        parser.error(f"--batch cannot be used with --work {arguments.work}")
+    if arguments.groups and (arguments.work != "lease-ack" or arguments.groups > arguments.fill):
+        parser.error("--groups needs --work lease-ack, and must not be above --fill")
+    if arguments.subscribers and (arguments.work != "enq" or arguments.delay):
+        parser.error("--subscribers needs --work enq, and cannot be used with --delay")
     if arguments.token and not (arguments.local and arguments.secret and not arguments.delay):
         parser.error("--token needs --local N and --secret FILE, and cannot be used with --delay")
     if arguments.versus_plain and (not arguments.local or arguments.delay or arguments.token

@@ -18,6 +18,7 @@ import sys
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import RaftnetError
+from tools.measure.countgroups import check_groups
 from tools.measure.countruns import (
     CHANGES,
     CLIENT_OPERATIONS,
@@ -45,7 +46,7 @@ _TITLE_WIDTH, _COLUMN_WIDTH = 30, 13
 _REWRITE = "remove it, and create it again with --write-bounds"
 _USAGE = """\
 count.py [--json] [--compare CHECKOUT [--pairs N]]
-       count.py (--check FILE | --write-bounds FILE | --functions N)"""
+       count.py (--check FILE | --write-bounds FILE | --functions N | --groups)"""
 _DESCRIPTION = """\
 Count what each operation costs on three local nodes and a client: event loop
 turns, Python calls, bytecodes, system calls, bytes and CPU time. This tool
@@ -217,6 +218,9 @@ def _parser() -> argparse.ArgumentParser:
                       "with each bound 4 %% above the current count")
     what.add_argument("--functions", type=int, metavar="N", help="for each operation, print the N "
                       "functions in which the nodes execute the most bytecodes")
+    what.add_argument("--groups", action="store_true", help="count the state machine's calls and "
+                      "bytecodes for grouped messages with small and large backlogs, and exit with "
+                      "status 1 if they differ by more than 10 %%")
     parser.add_argument("--pairs", type=int, metavar="N", help="with --compare: number of times to "
                         "measure the CPU time of each version, alternating between them (default: "
                         f"{PAIRS})")
@@ -233,8 +237,9 @@ def _check_arguments(parser: argparse.ArgumentParser, arguments: argparse.Namesp
         parser.error("--pairs must be 1 or more, and requires --compare")
     if arguments.functions is not None and arguments.functions < 1:
         parser.error("--functions must be 1 or more")
-    if arguments.json and (arguments.check or arguments.write_bounds or arguments.functions):
-        parser.error("--json cannot be used with --check, --write-bounds or --functions")
+    if arguments.json and (arguments.check or arguments.write_bounds or arguments.functions
+                           or arguments.groups):
+        parser.error("--json cannot be used with --check, --write-bounds, --functions or --groups")
     if arguments.compare is not None:
         for name in ("node.py", os.path.join("raftnet", "client")):
             if not os.path.exists(os.path.join(arguments.compare, name)):
@@ -249,6 +254,8 @@ def _run(arguments: argparse.Namespace) -> int:
         return check(arguments.check)
     if arguments.write_bounds is not None:
         return write_bounds(arguments.write_bounds)
+    if arguments.groups:
+        return check_groups()
     if arguments.functions is not None:
         print(functions(ROOT, arguments.functions))
         return 0

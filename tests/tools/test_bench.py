@@ -32,7 +32,8 @@ def arguments(**changed) -> argparse.Namespace:
     """Of a short run."""
     return argparse.Namespace(**{
         "work": "enq", "clients": 1, "outstanding": 500, "batch": 1, "payload": 100,
-        "seconds": 0.1, "warmup": 0.0, "fill": 1, "send_buffer": 0} | changed)
+        "seconds": 0.1, "warmup": 0.0, "fill": 1, "send_buffer": 0, "groups": None,
+        "subscribers": None} | changed)
 
 
 def measure_some(cluster: LocalCluster, of: argparse.Namespace) -> dict:
@@ -70,6 +71,8 @@ class ArgumentsTest(unittest.TestCase):
                 (["--delay", "1ms", "--local", "3", "--mtu", "100"], "--mtu must be 1280 to 65535"),
                 (["--delay", "1ms", "--local", "3", "--runs", "0"], "--runs must be 1 or more"),
                 (["--local", "3", "--clients", "0"], "--clients must be 1 or more"),
+                (["--local", "3", "--groups", "5"], "--groups needs --work lease-ack"),
+                (["--local", "3", "--work", "deq", "--subscribers", "5"], "needs --work enq"),
                 (["--local", "1", "--token"], "--token needs --local N and --secret"),
                 (["-s", "127.0.0.1:1", "--versus-plain"], "--versus-plain needs --local"),
                 (["--local", "1", "--versus-plain", "--clients", "2"], "leave out --clients"),
@@ -189,6 +192,18 @@ class WorksTest(unittest.TestCase):
                 counted = list(client.kv_list("bench-"))
                 self.assertGreater(client.queue("bench-moved").size().messages, 0)
         self.assertGreater(len(counted), 10_000)    # also those of cas
+
+    def test_groups_topics_and_jobs(self):
+        for changed, shows in (
+                ({"work": "lease-ack", "groups": 50},
+                 lambda client: client.queue("bench").describe().groups == 50),
+                ({"subscribers": 3}, lambda client: client.queue("bench-2").size().messages),
+                ({"work": "job"}, lambda client: client.queue("bench").job(1).state() == "done")):
+            with self.subTest(changed), LocalCluster(1).start() as cluster:
+                result = measure_some(cluster, arguments(outstanding=20, fill=100_000, **changed))
+                self.assertEqual((result["errors"], result["empty"]), (0, 0))
+                with Client(cluster.addresses) as client:
+                    self.assertTrue(shows(client))
 
     def test_batches_of_leases_and_of_transactions(self):
         with LocalCluster(1).start() as cluster:

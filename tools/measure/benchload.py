@@ -206,9 +206,8 @@ class Load:
         self.selector = selectors.DefaultSelector()
         self.read_buffer = memoryview(bytearray(_READ_BYTES))
         self.outstanding = arguments.outstanding
-        self.work = benchworks.WORKS[arguments.work](arguments.batch, arguments.payload)
+        self.work = benchworks.work_of(arguments)
         self.filling = False
-        self._fill_messages = benchworks.fill_messages(arguments.payload)
         self.draining = False
         self.operations = 0
         self.empty = 0
@@ -224,7 +223,7 @@ class Load:
     def commands(self, client: LoadClient, count: int) -> list[bytes]:
         """The next commands of a client, at most `count`."""
         if self.filling:
-            return [self.work.fill] * count
+            return [self.work.fill() for _ in range(count)]
         return self.work.commands(client, count)
 
     def acknowledged(self, client: LoadClient, reply: requests.Reply, now: float,
@@ -236,7 +235,7 @@ class Load:
                     self.empty += 1
                 elif status != commands.Status.OK:
                     self.errors += 1
-        self.operations += (reply.count * self._fill_messages if self.filling
+        self.operations += (reply.count * self.work.fill_messages if self.filling
                             else self.work.completed(client, reply))
         self._answered(reply.count, now, latency)
 

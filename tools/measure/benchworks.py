@@ -6,6 +6,8 @@ transaction, or a key read or written. What needs an answer before the next comm
 kept with the client; all of a client's commands are pipelined all the same.
 """
 
+import argparse
+import itertools
 import os
 import struct
 from collections import deque
@@ -13,7 +15,7 @@ from collections import deque
 from raftnet.client import Client
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.session import enqueue_encoder
-from raftnet.wire import commands, kvcommands, queuecommands, requests, transactions
+from raftnet.wire import commands, jobs, kvcommands, queuecommands, requests, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 from raftnet.wire.kvcommands import Condition, ConditionKind
@@ -22,8 +24,8 @@ from raftnet.wire.transactions import LeasedCondition
 QUEUE, TARGET = b"bench", b"bench-moved"
 KEYS = 10_000               # of put and get
 _FILL_BATCH = 500           # messages a request
-_LEASE_MS = 3_600_000
-_LEASED_AT_ONCE = 100       # of execute: taking them is not what is measured
+_LEASE_MS = _KEEP_MS = 3_600_000
+_LEASED_AT_ONCE = 100       # of execute and job: taking them is not what is measured
 _KEYS_A_LIST = 500
 _NUMBER_BYTES = 12          # of a value that counts
 _RECEIPT = struct.Struct(">QQ")
@@ -39,7 +41,11 @@ class Work:
     def __init__(self, batch: int, payload: int):
         self.batch = batch
         self.message = bytes(ord("a") + i % 26 for i in range(payload))
-        self.fill = commands.encode_enqueue(QUEUE, [self.message] * fill_messages(payload))
+        self.fill_messages = max(1, min(_FILL_BATCH, (1 << 20) // (payload + 1)))   # per command
+
+    def fill(self) -> bytes:
+        """Return the next command that fills the queue."""
+        return commands.encode_enqueue(QUEUE, [self.message] * self.fill_messages)
 
     def prepare(self, endpoint: Endpoint) -> None:
         """What has to be there before, beside messages."""
@@ -63,6 +69,24 @@ class Enqueue(Work):
 
     def commands(self, client, count: int) -> list[bytes]:
         return [self._enqueue] * count
+
+
+class Publish(Enqueue):
+    """Enqueues to a topic. Each copy counts as an operation."""
+
+    def __init__(self, batch: int, payload: int, subscribers: int):
+        super().__init__(batch, payload)
+        self._subscribers = subscribers
+        self._topic = b"bench-topic-%d" % subscribers
+        self._enqueue = commands.encode_enqueue(self._topic, [self.message] * batch)
+
+    def prepare(self, endpoint: Endpoint) -> None:
+        with Client(endpoint) as client:
+            for number in range(self._subscribers):
+                client.queue(f"bench-{number}").subscribe(self._topic.decode())
+
+    def completed(self, client, reply: requests.Reply) -> int:
+        return reply.count * self.batch * self._subscribers
 
 
 class Dequeue(Work):
@@ -134,6 +158,32 @@ class LeaseAck(Work):
         return queuecommands.encode_ack(receipts)
 
 
+class GroupedLeaseAck(LeaseAck):
+    """Leases and acknowledgements of about `messages` messages that are spread over groups."""
+
+    def __init__(self, batch: int, payload: int, groups: int, messages: int):
+        super().__init__(batch, payload)
+        self._groups = itertools.cycle(range(groups))
+        self.fill_messages = min(self.fill_messages, messages // groups)
+
+    def fill(self) -> bytes:
+        return jobs.encode_send(jobs.Send(QUEUE, [self.message] * self.fill_messages,
+                                          group=b"%d" % next(self._groups)))
+
+
+class Job(LeaseAck):
+    """Leased jobs, each acknowledged with a result as large as its message."""
+
+    at_once = _LEASED_AT_ONCE
+
+    def fill(self) -> bytes:
+        return jobs.encode_send(jobs.Send(QUEUE, [self.message] * self.fill_messages,
+                                          keep_ms=_KEEP_MS))
+
+    def _finish(self, client, receipts: list[tuple[int, int]]) -> bytes:
+        return jobs.encode_ack_with(receipts[0], self.message)
+
+
 class Execute(LeaseAck):
     """Leased messages, each batch moved to another queue with a key: one transaction."""
 
@@ -202,11 +252,6 @@ class CompareAndSet(Work):
                 for condition, value in zip(conditions, values[1:])]
 
 
-def fill_messages(payload: int) -> int:
-    """How many messages a request has that fills the queue."""
-    return max(1, min(_FILL_BATCH, (1 << 20) // (payload + 1)))
-
-
 def _keys() -> list[bytes]:
     return [b"bench-%d" % number for number in range(KEYS)]
 
@@ -223,8 +268,18 @@ def _cycled(pieces: list[bytes], client, count: int) -> list[bytes]:
 
 WORKS: dict[str, type[Work]] = {
     "enq": Enqueue, "deq": Dequeue, "enq-deq": EnqueueDequeue, "lease-ack": LeaseAck,
-    "put": Put, "get": Get, "cas": CompareAndSet, "execute": Execute}
-WITHOUT_BATCH = ("put", "get", "cas")
+    "put": Put, "get": Get, "cas": CompareAndSet, "execute": Execute, "job": Job}
+WITHOUT_BATCH = ("put", "get", "cas", "job")
+
+
+def work_of(arguments: argparse.Namespace) -> Work:
+    """Return the work that the options of bench.py select."""
+    batch, payload = arguments.batch, arguments.payload
+    if arguments.groups:
+        return GroupedLeaseAck(batch, payload, arguments.groups, arguments.fill)
+    if arguments.subscribers:
+        return Publish(batch, payload, arguments.subscribers)
+    return WORKS[arguments.work](batch, payload)
 
 
 def reset_client(client) -> None:

@@ -176,7 +176,7 @@ def _load(cluster: MeasuredCluster, series: Series) -> Iterator[Load]:
     """The clients of a series, connected to the leader; they have sent nothing yet."""
     load = Load(cluster.endpoint, argparse.Namespace(
         work=series.work, clients=series.clients, outstanding=series.outstanding, batch=1,
-        payload=_PAYLOAD_BYTES))
+        payload=_PAYLOAD_BYTES, groups=None, subscribers=None))
     load.draining = True
     try:
         load.connect()
