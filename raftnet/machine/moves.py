@@ -6,8 +6,6 @@ REDRIVE looks at the messages from the head on, ten for each that it may move. R
 over those that were only enqueued, at no cost, and says where the next one is to go on.
 """
 
-from collections.abc import Iterator
-from itertools import islice
 from typing import Any
 
 from raftnet.machine import admission, middle
@@ -88,41 +86,48 @@ class Moves:
             return OK, queueresults.encode_purge_result(0, 0)
         limit, leased = min(what[0], executor.moves), what[1]
         executor.touched(name)
-        removed = 0
-        for message, is_inside in islice(self._remove_each(queue, leased), limit):
-            if isinstance(message, Message) and message.tags:
-                executor.admission.fail(name, queue, message, admission.PURGED,
-                                        is_inside=is_inside)
-            removed += 1
+        removed = self._remove(name, queue, limit, leased)
         if removed:
             count_events(executor, queue, PURGED, removed)
         executor.moves -= removed
         left = queue.held() - (0 if leased else len(queue.leased or ()))
         return OK, queueresults.encode_purge_result(removed, left)
 
-    def _remove_each(self, queue: Queue, leased: bool) -> Iterator[tuple[bytes | Message, bool]]:
-        """Remove one message in each step, and yield it with whether it was inside its group.
-        Messages that are behind go first, so that none is let in."""
+    def _remove(self, name: bytes, queue: Queue, limit: int, leased: bool) -> int:
+        """Remove up to `limit` messages, and return their number. Those that are behind go first,
+        so that none is let in."""
         executor = self._executor
-        journal = executor.journal
-        while queue.groups is not None and queue.groups.behind:
+        journal, has_tags = executor.journal, queue.has_tags
+        removed = 0
+        while removed < limit and queue.groups is not None and queue.groups.behind:
             message = queue.groups.behind.first()[2]
             executor.admission.remove_behind(queue, message)
-            yield message, False
-        while (item := queue.take_oldest()) is not None:
+            self._purged(name, queue, message, is_inside=False)
+            removed += 1
+        while removed < limit and (item := queue.take_oldest()) is not None:
             if journal is not None:
                 journal.append((queue.put_back, [item]))
-            yield item[1], True
-        while queue.delayed:
+            if has_tags:
+                self._purged(name, queue, queue.message_of(item))
+            removed += 1
+        while removed < limit and queue.delayed:
             due_ms, message = queue.end_delay()
             if journal is not None:
                 journal.append((queue.delay, due_ms, message))
-            yield message, was_delivered(message)
-        while leased and queue.leased:
+            if has_tags:
+                self._purged(name, queue, message, was_delivered(message))
+            removed += 1
+        while removed < limit and leased and queue.leased:
             lease = executor.leases.by_delivery[queue.leased.first()]
             self._deliveries.finish(lease)
             count_events(executor, queue, PURGED_LEASED)
-            yield lease.message, True
+            if has_tags:
+                self._purged(name, queue, lease.message)
+            removed += 1
+        return removed
+
+    def _purged(self, name: bytes, queue: Queue, message: Message, is_inside: bool = True) -> None:
+        self._executor.admission.fail(name, queue, message, admission.PURGED, is_inside=is_inside)
 
     def _redrive(self, name: bytes, what: tuple[bytes, int]) -> Result:
         executor = self._executor

@@ -236,11 +236,11 @@ def encode_lease_with_result(now_ms: int,
     """u64 replicated time now, u32 count; of each u32 length of the rest, u64 id, u64 delivery, u32
     deliveries, u64 when it was sent, u32 length, the message, its tags (`encode_tags`)."""
     parts = [_COUNTED.pack(now_ms, len(leased))]
-    rest = _LEASED_WITH.size - _U32.size
+    rest, pack = _LEASED_WITH.size - _U32.size, _LEASED_WITH.pack
     for message_id, delivery, deliveries, sent_ms, message, tags in leased:
         size = len(message)
-        parts += (_LEASED_WITH.pack(rest + size + len(tags), message_id, delivery, deliveries,
-                                    sent_ms, size), message, tags)
+        parts += (pack(rest + size + len(tags), message_id, delivery, deliveries, sent_ms, size),
+                  message, tags)
     return b"".join(parts)
 
 

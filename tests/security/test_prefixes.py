@@ -6,7 +6,16 @@ import struct
 
 from raftnet.config import Config
 from raftnet.errors import ErrorCode
-from raftnet.wire import commands, kvcommands, queuecommands, queueresults, requests
+from raftnet.wire import (
+    commands,
+    jobs,
+    kvcommands,
+    queuecommands,
+    queueresults,
+    requests,
+    schedules,
+    topics,
+)
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import describe_name
 from raftnet.wire.frames import Kind
@@ -82,6 +91,11 @@ class ReceiptsTest(PrefixCase):
         self.assertIs(self.machine.executor.leases.by_delivery.get(foreign[1]), lease)
         self.assertEqual(lease.deadline_ms, deadline_ms)
 
+    def test_a_result_for_a_foreign_receipt_is_stale(self):
+        for name, outcome in ((b"bank.q", Outcome.STALE), (b"shop.q", Outcome.DONE)):
+            outcomes = self.ok("shop", jobs.encode_ack_with(self.lease(name), b"result"))
+            self.assertEqual(queueresults.decode_outcomes_result(outcomes), [outcome])
+
     def test_the_condition_leased(self):
         for name, status in ((b"bank.q", Status.CONFLICT), (b"shop.q", Status.OK)):
             command = encode_transact([LeasedCondition(*self.lease(name))], [])
@@ -107,6 +121,19 @@ class NamesTest(PrefixCase):
         for operation, command in samples(b"bank.q", (1, 1), b"shop.q").items():
             if b"shop.q" in command:
                 self.assertEqual(self.status("shop", command), Status.FORBIDDEN, operation)
+
+    def test_subscriptions_and_schedules(self):
+        pairs = [(b"bank.t", b"shop.q"), (b"shop.t", b"bank.q"), (b"shop.t", b"shop.q")]
+        for (topic, queue), status in zip(pairs, (12, 12, 0), strict=True):
+            self.assertEqual(self.status("shop", topics.encode_subscribe(queue, topic)), status)
+            self.results(ROOT, topics.encode_subscribe(queue, topic), schedules.encode_schedule(
+                schedules.Schedule(queue, b"daily", b"0 0 * * *", b"UTC")))
+        self.assertEqual(topics.decode_subscriptions_result(
+            self.read("shop", topics.encode_subscriptions())), (False, pairs[2:]))
+        _, rows = schedules.decode_schedules_result(self.read("shop", schedules.encode_schedules()))
+        self.assertEqual([row.queue for row in rows], [b"shop.q"])
+        self.ok("shop", commands.encode_enqueue(b"shop.t", [b"m"]))
+        self.assertEqual(self.queues(ROOT), [b"bank.q", b"bank.t", b"shop.q", b"shop.t"])
 
     def test_conditions(self):
         for name, status in ((b"bank.q", Status.FORBIDDEN), (b"shop.q", Status.OK)):

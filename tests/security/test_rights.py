@@ -25,10 +25,10 @@ ALLOWED_KINDS = {
     "reader": _UNPREFIXED, "shop-reader": _FOR_ALL, "writer": _UNPREFIXED | {Kind.REQUEST},
     "shop-writer": _FOR_ALL | {Kind.REQUEST},
     "admin": _UNPREFIXED | {Kind.REQUEST, Kind.CHANGE, Kind.TAKE_SNAPSHOT, Kind.READ_SNAPSHOT}}
-FOR_ROOT = {Operation.TOKEN_PUT, Operation.CANCEL, Operation.TIME}
+FOR_ROOT = {Operation.TOKEN_PUT, Operation.CANCEL, Operation.TIME, Operation.TICK}
 FOR_ADMINS = {Operation.TOKEN_DELETE, Operation.TOKENS}
 NAMELESS = {Operation.ACK, Operation.NACK, Operation.RELEASE, Operation.REJECT, Operation.EXTEND,
-            Operation.CLOSE, Operation.QUEUES}
+            Operation.ACK_WITH, Operation.CLOSE, Operation.QUEUES}
 
 
 def is_allowed(client, operation, name):

@@ -3,10 +3,13 @@
 from raftnet.config import Config
 from raftnet.wire import (
     commands,
+    jobs,
     kvcommands,
     queuecommands,
     requests,
+    schedules,
     tokens,
+    topics,
     transactions,
 )
 from raftnet.wire.auth import Grant, Role
@@ -45,7 +48,13 @@ def samples(name, receipt, second=None):
         kvcommands.encode_kv_list(name),
         transactions.encode_transact([transactions.QueueCondition(name)], [put]),
         tokens.encode_token_put("made", Role.ADMIN, b"", 0, 1), tokens.encode_token_delete("none"),
-        tokens.encode_tokens(), tokens.encode_forbidden()]
+        tokens.encode_tokens(), tokens.encode_forbidden(),
+        jobs.encode_send(jobs.Send(name, [b"four"], group=b"group", keep_ms=HOUR_MS)),
+        jobs.encode_ack_with(receipt, b"result"),
+        topics.encode_subscribe(name, second or name, False), topics.encode_subscriptions(name),
+        schedules.encode_schedule(schedules.Schedule(name, b"daily", b"0 0 * * *", b"UTC")),
+        schedules.encode_schedules(name),
+        schedules.encode_tick(schedules.Tick(name, b"daily", 0, 0, 1, 0))]
     return {Operation(command[4]): command for command in found + list(map(newest_form, found))}
 
 
