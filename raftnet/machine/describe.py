@@ -1,9 +1,9 @@
 """The machine's state as text for people, a line each: tools/decode.py, log --at and snapshot.
 
 Rules: changes nothing; always printable lines, however large or strange what is in it is; what is
-left out is counted. Queues come by name, in each what is ready in the order of delivery, then what
-is leased, delayed and known again; then keys, tokens, waits as they asked, sessions. How a queue
-holds what is ready is no state, and not told.
+left out is counted. Queues come by name, in each what is ready in the order of delivery, then the
+messages that are leased, delayed or behind others of their group, and deduplication ids. Schedules,
+keys, tokens, waits and sessions follow. How a queue stores its ready messages is not shown.
 """
 
 from collections.abc import Iterable, Iterator
@@ -16,8 +16,10 @@ from raftnet.machine.message import Message
 from raftnet.machine.queue import Queue
 from raftnet.machine.sessions import Session
 from raftnet.machine.waits import Wait
+from raftnet.wire.describejobs import describe_schedule
 from raftnet.wire.describeresults import describe_event, describe_token
-from raftnet.wire.describevalues import describe_bytes, describe_name, describe_settings
+from raftnet.wire.describevalues import (describe_bytes, describe_name, describe_settings,
+                                         describe_tags)
 
 MESSAGES_SHOWN = 10
 _INDENT = "    "
@@ -32,7 +34,8 @@ def describe_state(machine: Machine, shown: int | None = MESSAGES_SHOWN) -> Iter
     waits, sessions = executor.waits.pending, machine.sessions
     queues = executor.queues.by_name
     filled = [name for name in sorted(queues) if queues[name].held()
-              or queues[name].settings is not None or queues[name].dedup]
+              or queues[name].settings is not None or queues[name].dedup
+              or queues[name].subscribers]
     yield f"applied up to {machine.applied_index}, digest {machine.digest:08x}"
     yield (f"replicated time {machine.time_ms} ms, state version {machine.state_version}, "
            f"next message id {executor.next_message_id}, "
@@ -41,6 +44,10 @@ def describe_state(machine: Machine, shown: int | None = MESSAGES_SHOWN) -> Iter
     yield f"{_count(len(filled), 'queue')} with {_count(messages, 'message')}"
     for name in filled:
         yield from _queue_lines(name, queues[name], executor.leases, shown)
+    if schedules := executor.schedules.by_key:
+        yield _count(len(schedules), "schedule")
+        yield from _some((f"{describe_schedule(row)} {describe_bytes(row.message)}"
+                          for _, row in sorted(schedules.items())), len(schedules), many)
     yield from _key_lines(executor.kv, many)
     if serial := executor.tokens.serial:
         count = len(executor.tokens.by_name)
@@ -81,10 +88,15 @@ def _queue_lines(name: bytes, queue: Queue, leases: Leases, shown: int | None) -
                    for _, message in level.special or ())
     yield f"queue {describe_name(name)}: {_count(count, 'message')}, {queue.size_bytes} bytes" + (
         "".join(f", {number} {what}" for number, what in (
-            (returned, "returned"), (leased, "leased"), (len(delayed), "delayed"))
+            (returned, "returned"), (leased, "leased"), (len(delayed), "delayed"),
+            (queue.behind(), "behind"))
             if number))
     if queue.settings is not None:
         yield f"{_INDENT}settings {describe_settings(queue.settings.by_number())}"
+    if queue.free_ns:
+        yield f"{_INDENT}rate used up to {queue.free_ns} ns"
+    if queue.subscribers:
+        yield f"{_INDENT}subscribers {' '.join(map(describe_name, queue.subscribers))}"
     everything = shown is None
     yield from _some((_message_text(queue.message_of(item), everything)
                       for item in queue.items()), count, shown)
@@ -94,6 +106,10 @@ def _queue_lines(name: bytes, queue: Queue, leases: Leases, shown: int | None) -
                       for lease in queue.leases(leases)), leased, shown, " leased")
     yield from _some((f"delayed {_message_text(message, everything)} until {due_ms} ms"
                       for due_ms, _, message in delayed), len(delayed), shown, " delayed")
+    if queue.groups:
+        yield from _some((f"behind {_message_text(message, everything)}"
+                          for _, _, message in queue.groups.behind),
+                         queue.behind(), shown, " behind")
     if queue.dedup:
         ids = sorted((expires_ms, message_id, dedup_id)
                      for dedup_id, (message_id, expires_ms) in queue.dedup.by_id.items())
@@ -107,6 +123,8 @@ def _message_text(message: Message, everything: bool, delivery: int | None = Non
     known = [f"place {message.place}"] if message.place != message.id else []
     if message.priority:
         known.append(f"priority {message.priority}")
+    if message.tags:
+        known.append(describe_tags(message.group, message.keep_ms).lstrip())
     if message.deliveries:
         known.append(f"delivered {message.deliveries} times" if message.deliveries > 1
                      else "delivered once")

@@ -3,7 +3,7 @@
 import unittest
 
 from raftnet.machine.describe import describe_state
-from raftnet.wire import commands, kvcommands, queuecommands
+from raftnet.wire import commands, jobs, kvcommands, queuecommands, schedules, topics
 from raftnet.wire.commands import Status
 from tests.machine.driver import A, B, MachineCase
 from tests.machine.test_state import copy_of
@@ -62,7 +62,7 @@ class DescribeTest(MachineCase):
             "queue q: 2 messages, 2 bytes, 1 returned, 2 leased, 2 delayed",
             "    settings dead_letter default delivery_limit 2 ttl_ms 0 messages_max 9 bytes_max 0 "
             "overflow refuse dedup_window_ms 300000 backoff_ms 1000 backoff_max_ms 600000 expired "
-            "dead_letter",
+            "dead_letter group_limit 1 leased_max 0 rate_per_day 0",
             '    3 "3" (delivered once, nacked at 0 ms in entry 4 by me "no")',
             '    4 "4"',
             '    leased 5:1 "5" (priority 6, delivered once, expires 500 ms) until 20 ms, taken '
@@ -82,6 +82,22 @@ class DescribeTest(MachineCase):
         everything = self.lines(None)
         self.assertEqual(everything[14], '    2 "2" (place 8, from q, nacked at 0 ms in entry 4 by '
                          'me "no", nacked at 0 ms in entry 6 by you)')
+
+    def test_groups_limits_topics_and_schedules(self):
+        self.do(queuecommands.encode_configure(b"q", {13: 86_400}),
+                jobs.encode_send(jobs.Send(b"q", [b"1", b"2", b"3"], group=b"g", keep_ms=9)),
+                commands.encode_dequeue(b"q"), topics.encode_subscribe(b"q", b"t"),
+                schedules.encode_schedule(schedules.Schedule(b"t", b"s", b"every 1s", b"UTC")))
+        lines = self.lines()
+        self.assertEqual(lines[3:4] + lines[5:12], [
+            "queue q: 1 message, 1 bytes, 1 behind",
+            "    rate used up to 1000000000 ns",
+            '    2 "2" (place 4, group g keep 9 ms)',
+            '    behind 3 "3" (group g keep 9 ms)',
+            "queue t: 0 messages, 0 bytes",
+            "    subscribers q",
+            "1 schedule",
+            '    t s "every 1s" zone UTC version 1 ""'])
 
     def test_a_few_of_each(self):
         self.fill()

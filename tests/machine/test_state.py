@@ -275,8 +275,7 @@ class StrictTest(MachineCase):
         for what in ((two, one), (one, one), (two, queue(b"b", (3, b"3"))), (queue(b"a"),),
                      (queue(b"", (1, b"1")),), (queue(b"a", (2, b""), (1, b"")),),
                      (queue(b"a", (1, b""), (1, b"")),), (queue(b"a", (0, b"")),),
-                     (queue(b"a", (self.machine.executor.next_message_id, b"")),),
-                     (queue(b"w", (1, b"somebody waits there")),)):
+                     (queue(b"a", (self.machine.executor.next_message_id, b"")),)):
             self.refuse(self.with_items(QUEUES, *what))
         # too many messages, too few bytes
         self.refuse(self.with_items(QUEUES, b"\x01a" + b"\xff" * 16))
@@ -289,6 +288,13 @@ class StrictTest(MachineCase):
             again = rest[:11] + number.to_bytes(8, "big") + rest[19:]
             self.refuse([*first, again, *self.pieces[4:]], "messages")
 
+    def test_waiters_beside_ready_messages_need_version_4(self):
+        item = sectionitems.column(b"\x01w", [1], [b"somebody waits there"])
+        self.assertEqual(load(self.with_items(QUEUES, item), self.machine).next_deadline_ms(), 0)
+        self.machine.state_version = 3
+        self.pieces = list(encode_state(self.machine))
+        self.refuse(self.with_items(QUEUES, item), "a dequeue is waiting")
+
     def test_waits(self):
         item = self.item(WAITS)
         self.assertEqual(self.with_items(WAITS, item), self.pieces)
@@ -297,7 +303,7 @@ class StrictTest(MachineCase):
             return struct.pack(">16sQQQI", session, first, deadline, number, count) + name
         self.assertEqual(wait(), item)
         for what in ((wait(), wait()), (wait(number=0),), (wait(number=2),), (wait(count=0),),
-                     (wait(first=2),), (wait(session=B),), (wait(name=b"\x01a"),),
+                     (wait(first=2),), (wait(session=B),),
                      (wait(name=b"\0"),), (wait(name=b"\x02w"),), (wait(name=b""),)):
             self.refuse(self.with_items(WAITS, *what))
         self.machine.executor.waits.next_number = 5

@@ -8,7 +8,7 @@ from raftnet.machine.machine import Applied
 from raftnet.node.snapshots.rebuild import Rebuilt
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import NO_MEMBERSHIP
-from raftnet.wire import commands, queuecommands, transactions
+from raftnet.wire import commands, jobs, queuecommands, schedules, topics, transactions
 from raftnet.wire.requests import NO_SESSION, encode_request
 from tests.machine.driver import A, B
 from tests.machine.histories import HistoryCase
@@ -230,6 +230,31 @@ class ChosenTest(LifeCase):
                   "acked entry 3.0 time 0 ms delivery 1")
         self.told(2, "came entry 3.0 time 0 ms queue r",
                   "waits after entry 4 time 0 ms queue r place 1 of 1")
+
+    def test_a_job_behind_another_of_its_group(self):
+        self.follow(2)
+        self.do(jobs.encode_send(jobs.Send(b"q", [b"m", b"n"], group=b"g", keep_ms=9)))
+        came = ["came entry 1.0 time 0 ms group g keep 9 ms",
+                "waits entry 1 time 0 ms behind others of group g"]
+        self.told(2, *came, "waits after entry 1 time 0 ms behind others of group g")
+        self.do(commands.encode_dequeue(b"q"))
+        self.do(queuecommands.encode_lease(b"q", 100))
+        self.do(jobs.encode_ack_with((2, 1), b"42"))
+        self.told(2, *came, "ready entry 2 time 0 ms its turn has come",
+                  "leased entry 3.0 time 0 ms delivery 1 until 100 ms",
+                  "acked entry 4.0 time 0 ms delivery 1")
+
+    def test_copies_of_a_topic_and_the_message_of_a_schedule(self):
+        self.follow(1, 2, 3)
+        self.do(*[topics.encode_subscribe(name, b"t") for name in (b"q", b"r")],
+                schedules.encode_schedule(schedules.Schedule(b"q", b"s", b"every 1s")))
+        self.do(queuecommands.encode_enqueue_with(b"t", [b"m"], 0, 30))
+        self.internal(*[schedules.encode_tick(schedules.Tick(b"q", b"s", 1, at, at + 1, 0))
+                        for at in (0, 1)])
+        self.assertEqual([self.life(number)[0] for number in (1, 2, 3)], [
+            "came entry 2.0 time 0 ms delayed until 30 ms",
+            "came entry 2 time 0 ms queue r delayed until 30 ms from a topic or a schedule",
+            "came entry 3 time 0 ms from a topic or a schedule"])
 
     def test_from_the_middle_on(self):
         """As where the files begin with a snapshot."""

@@ -13,7 +13,7 @@ from raftnet.raft.membership import QUORUM_RULE_NAMES
 from raftnet.report.entries import entry_lines
 from raftnet.security.credentials import read_token
 from raftnet.wire import (auth, commands, joining, kvcommands, memory, queuecommands, queueresults,
-                          requests, snapshots, statistics, tokens, watches)
+                          requests, schedules, snapshots, statistics, tokens, topics, watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import describe_command, describe_result
 from raftnet.wire.describeresults import describe_status
@@ -201,9 +201,17 @@ def _outcomes(payload: bytes) -> list[int]:
 def _description_with(payload: bytes) -> queueresults.Description:
     """More may follow, so that much else would fit."""
     found = queueresults.decode_describe_with_result(payload)
-    if len(found.settings) != len(queuecommands.SETTING_DEFAULTS):
+    if len(found.settings) < queuecommands.Setting.EXPIRED:     # the last one of state version 3
         raise MalformedError("settings are missing")
     return found
+
+
+def _subscriptions(payload: bytes) -> list[tuple[bytes, bytes]]:
+    """Decode a page that has real rows. It is tried early, because it can be as long as a SIZE."""
+    _, pairs = topics.decode_subscriptions_result(payload)
+    if not pairs or not all(map(all, pairs)):
+        raise MalformedError("names are missing")
+    return pairs
 
 
 def _kv_item(payload: bytes) -> kvcommands.KvItem:
@@ -217,6 +225,7 @@ def _kv_item(payload: bytes) -> kvcommands.KvItem:
 _LAYOUTS = [
     (Operation.ENQUEUE, commands.decode_enqueue_result),
     (Operation.DEQUEUE, commands.decode_messages),
+    (Operation.SUBSCRIPTIONS, _subscriptions),
     (Operation.SIZE, commands.decode_size_result),
     (Operation.EXECUTE, commands.decode_execute_result),
     (Operation.QUEUES, commands.decode_queue_list),
@@ -231,6 +240,7 @@ _LAYOUTS = [
     (Operation.INSPECT, queueresults.decode_inspect_result),
     (Operation.TOKENS, tokens.decode_tokens_result),
     (Operation.KV_LIST, kvcommands.decode_kv_list_result),
+    (Operation.SCHEDULES, schedules.decode_schedules_result),
     (Operation.KV_GET, _kv_item),
     (Operation.REDRIVE_WITH, queueresults.decode_redrive_with_result),
 ]

@@ -20,10 +20,10 @@ from raftnet.machine.machine import Applied
 from raftnet.machine.message import later
 from raftnet.node.snapshots.rebuild import Rebuilt, rebuild
 from raftnet.raft.entry import Entry
-from raftnet.wire.describevalues import describe_bytes, describe_name
+from raftnet.wire.describevalues import describe_bytes, describe_name, describe_tags
 from raftnet.wire.queueresults import Event, Reason
-from tools.decoding.messagespot import (IS_DELAYED, IS_LEASED, IS_READY, Spot, delivery, find,
-                                        is_at, position)
+from tools.decoding.messagespot import (IS_BEHIND, IS_DELAYED, IS_LEASED, IS_READY, Spot, behind,
+                                        delivery, find, is_at, position)
 from tools.decoding.messagetouches import (ACKED, CAME, EXTENDED, LEASED, NACKED, PURGED, REDRIVEN,
                                            REJECTED, RELEASED, TAKEN, Touch, touches)
 from tools.decoding.readonlydisk import Progress, open_data
@@ -92,6 +92,7 @@ class MessageLife:
             return
         queue = rebuilt.machine.executor.queues.by_name[spot.queue]
         rest = (position(queue, spot) if spot.where == IS_READY else
+                behind(spot) if spot.where == IS_BEHIND else
                 f"delayed until {spot.until_ms} ms" if spot.where == IS_DELAYED else
                 f"leased, {delivery(spot)} until {spot.until_ms} ms")
         yield _line(WAITS, f"after entry {rebuilt.index}", rebuilt, spot.queue, rest)
@@ -107,7 +108,9 @@ class MessageLife:
         else:
             self.message, self._last_delivery = spot.body, spot.delivery
             text += f": queue {describe_name(spot.queue)}"
-            if spot.where != IS_READY:
+            if spot.where == IS_BEHIND:
+                text += f", {behind(spot)}"
+            elif spot.where != IS_READY:
                 text += f", {spot.where} until {spot.until_ms} ms"
         self.events.append(text)
 
@@ -115,20 +118,23 @@ class MessageLife:
         self._came = True
         found = touches(entry, applied, self._id)
         came = next((at for at, touch in enumerate(found) if touch.event == CAME), None)
-        if came is None:
+        after = find(rebuilt.machine, self._id)
+        touch = (_without_request(rebuilt, after, found) if came is None else
+                 _in_its_queue(rebuilt, after, found[came]))
+        if touch is None:
             self.other = entry.index
             return
-        touch = found[came]
         self.message = touch.message
         due_ms = later(rebuilt.machine.time_ms, touch.span_ms) if touch.span_ms else 0
         self._spot = Spot(IS_DELAYED if due_ms else IS_READY, touch.queue, self._id,
                           touch.priority, touch.message, None, due_ms)
         more = [text for text in (
+            describe_tags(touch.group, touch.keep_ms).lstrip(),
             touch.priority and f"priority {touch.priority}", touch.ttl_ms
             and f"ttl {touch.ttl_ms} ms", due_ms and f"delayed until {due_ms} ms") if text]
         self.events.append(_line(CAME, f"entry {touch.place}", rebuilt, touch.queue,
                                  " ".join([*more, touch.who])))
-        self._follow(rebuilt, found[came + 1:])
+        self._follow(rebuilt, found if came is None else found[came + 1:])
 
     # --- an entry in which something happened
 
@@ -139,6 +145,27 @@ class MessageLife:
         story = _Story(self.events, rebuilt, self._spot, after, told, found)
         self._last_delivery = story.tell(self._last_delivery)
         self._spot = after
+
+
+def _in_its_queue(rebuilt: Rebuilt, after: Spot | None, came: Touch) -> Touch:
+    """Return the touch with the queue that got the message. The result of an enqueue to a topic has
+    the ids of the first subscriber's copies."""
+    if after is not None and not (after.more and after.more.history):       # it has not moved
+        return came._replace(queue=after.queue)
+    named = rebuilt.machine.executor.queues.by_name.get(came.queue)
+    return came._replace(queue=named.subscribers[0]) if named and named.subscribers else came
+
+
+def _without_request(rebuilt: Rebuilt, after: Spot | None, found: list[Touch]) -> Touch | None:
+    """Return the arrival of a message whose id is in no result, or None if there is no trace."""
+    came = Touch(CAME, place=str(rebuilt.index), who="from a topic or a schedule")
+    taken = next((touch for touch in found if touch.event in (LEASED, TAKEN)), None)
+    if after is None:
+        return taken and came._replace(queue=taken.queue, message=taken.message)
+    is_delayed = after.where == IS_DELAYED and taken is None
+    return came._replace(queue=taken and taken.queue or after.queue, message=after.body,
+                         priority=after.priority, group=after.more.group if after.more else b"",
+                         span_ms=after.until_ms - rebuilt.machine.time_ms if is_delayed else 0)
 
 
 class _Story:
@@ -204,8 +231,8 @@ class _Story:
             self._by_history(self._told.pop(0))
         if self._at.where == IS_LEASED:
             self._expire()
-        elif self._at.where == IS_DELAYED:
-            self._end_delay()
+        elif self._at.where in (IS_DELAYED, IS_BEHIND):
+            self._end_wait()
         if touch.queue and touch.queue != self._at.queue:
             # its history went with it: it may have been sent back, or else was a dead letter
             mover = self._mover(REDRIVEN)
@@ -249,8 +276,8 @@ class _Story:
     # --- by time, and by what moves many messages
 
     def _by_history(self, event: Event) -> None:
-        if self._at.where == IS_DELAYED and event.reason != Reason.TTL_EXPIRED:
-            self._end_delay()
+        if self._at.where in (IS_DELAYED, IS_BEHIND) and event.reason != Reason.TTL_EXPIRED:
+            self._end_wait()
         if event.reason in (Reason.LEASE_EXPIRED, Reason.NACKED):
             self._expire(event.ended_ms)
             if self._began_anew(event.deliveries):
@@ -266,9 +293,10 @@ class _Story:
         self._say(EXPIRED, at.queue, f"{delivery(at)}: its lease ended at {ended_ms} ms")
         self._at = at._replace(where=IS_READY, delivery=0, consumer=b"")
 
-    def _end_delay(self) -> None:
+    def _end_wait(self) -> None:
+        why = "its delay is over" if self._at.where == IS_DELAYED else "its turn has come"
         self._at = self._at._replace(where=IS_READY)
-        self._say(READY, self._at.queue, "its delay is over")
+        self._say(READY, self._at.queue, why)
 
     def _began_anew(self, deliveries: int) -> bool:
         """Its deliveries are counted from 0 again, so it changed its queue."""
@@ -310,8 +338,10 @@ class _Story:
                 self._say(LEASED, after.queue, f"{delivery(after)} until {after.until_ms} ms")
         elif at.where == IS_LEASED:
             self._expire()
-        elif at.where == IS_DELAYED and after.where == IS_READY:
-            self._end_delay()
+        elif at.where in (IS_DELAYED, IS_BEHIND) and after.where == IS_READY:
+            self._end_wait()
+        elif at.where != IS_BEHIND and after.where == IS_BEHIND:
+            self._say(WAITS, after.queue, behind(after))
 
     def _vanish(self, at: Spot) -> None:
         """How it went, where nobody was given it."""

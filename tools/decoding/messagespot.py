@@ -11,13 +11,13 @@ from raftnet.machine.message import Message
 from raftnet.machine.queue import Queue
 from raftnet.wire.describevalues import describe_name
 
-IS_READY, IS_DELAYED, IS_LEASED = "ready", "delayed", "leased"
+IS_READY, IS_DELAYED, IS_LEASED, IS_BEHIND = "ready", "delayed", "leased", "behind"
 
 
 class Spot(NamedTuple):
     """Where the message is."""
 
-    where: str                  # IS_READY, IS_DELAYED or IS_LEASED
+    where: str                  # IS_READY, IS_DELAYED, IS_LEASED or IS_BEHIND
     queue: bytes
     place: int
     priority: int
@@ -44,6 +44,9 @@ def find(machine: Machine, message_id: int) -> Spot | None:
         for due_ms, _, message in queue.delayed or ():
             if message.id == message_id:
                 return _spot(IS_DELAYED, name, message, due_ms)
+        for _, _, message in queue.groups.behind if queue.groups else ():
+            if message.id == message_id:
+                return _spot(IS_BEHIND, name, message)
         for priority, level in {0: queue, **(queue.levels or {})}.items():
             for _, message in level.special or ():
                 if message.id == message_id:
@@ -70,6 +73,8 @@ def is_at(machine: Machine, spot: Spot) -> bool:
     queue = executor.queues.by_name.get(spot.queue)
     if queue is None:
         return False
+    if spot.where == IS_BEHIND:
+        return queue.groups is not None and queue.groups.is_behind(spot.more)
     if spot.where == IS_DELAYED:
         due = spot.until_ms, spot.place
         return queue.delayed is not None and next(queue.delayed.after(due), ())[:2] == due
@@ -86,6 +91,11 @@ def position(queue: Queue, spot: Spot) -> str:
         if place == spot.place:
             break
     return f"place {number} of {queue.ready()}"
+
+
+def behind(spot: Spot) -> str:
+    """Return the text for a message that waits for its turn."""
+    return f"behind others of group {describe_name(spot.more.group)}"
 
 
 def delivery(spot: Spot) -> str:

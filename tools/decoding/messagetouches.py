@@ -13,7 +13,7 @@ from typing import NamedTuple
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Applied
 from raftnet.raft.entry import Entry
-from raftnet.wire import commands, queuecommands, queueresults, requests, transactions
+from raftnet.wire import commands, jobs, queuecommands, queueresults, requests, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Outcome
@@ -41,6 +41,8 @@ class Touch(NamedTuple):
     dead: bool = False          # NACKED or REJECTED into the dead-letter queue
     priority: int = 0           # of CAME
     ttl_ms: int = 0             # of CAME
+    group: bytes = b""          # of CAME
+    keep_ms: int = 0            # of CAME
     leased: bool = False        # PURGED, those under a lease too
 
 
@@ -132,10 +134,19 @@ def _of_enqueue(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch
 
 def _of_enqueue_with(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
     queue, priority, delay_ms, ttl_ms, _, messages = queuecommands.decode_enqueue_with(piece)
+    return _of_sent(jobs.Send(queue, messages, priority, delay_ms, ttl_ms), payload, message_id)
+
+
+def _of_send(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
+    return _of_sent(jobs.decode_send(piece), payload, message_id)
+
+
+def _of_sent(send: jobs.Send, payload: bytes, message_id: int) -> Iterator[Touch]:
     for (number, duplicate), message in zip(
-            queueresults.decode_enqueue_with_result(payload), messages):
+            queueresults.decode_enqueue_with_result(payload), send.messages):
         if number == message_id and not duplicate:
-            yield Touch(CAME, queue, message, span_ms=delay_ms, priority=priority, ttl_ms=ttl_ms)
+            yield Touch(CAME, send.queue, message, span_ms=send.delay_ms, priority=send.priority,
+                        ttl_ms=send.ttl_ms, group=send.group, keep_ms=send.keep_ms)
 
 
 def _of_dequeue_result(payload: bytes, message_id: int, queue: bytes) -> Iterator[Touch]:
@@ -175,6 +186,10 @@ def _of_receipts(touch: Touch, receipts: list[tuple[int, int]], payload: bytes,
 
 def _of_ack(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
     yield from _of_receipts(Touch(ACKED), queuecommands.decode_ack(piece), payload, message_id)
+
+
+def _of_ack_with(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
+    yield from _of_receipts(Touch(ACKED), [jobs.decode_ack_with(piece)[0]], payload, message_id)
 
 
 def _of_nack(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
@@ -240,4 +255,4 @@ _TOUCHES = {
     Operation.NACK: _of_nack, Operation.EXTEND: _of_extend, Operation.PURGE: _of_purge,
     Operation.PURGE_WITH: _of_purge_with, Operation.REDRIVE_WITH: _of_redrive_with,
     Operation.REDRIVE: _of_redrive, Operation.EXECUTE: _of_execute,
-    Operation.TRANSACT: _of_transact}
+    Operation.TRANSACT: _of_transact, Operation.SEND: _of_send, Operation.ACK_WITH: _of_ack_with}
