@@ -9,6 +9,7 @@
 - restore: backup and restore
 - fullmemory: nodes with little memory are filled, restarted full, and drained
 - reserve: workers that take locks and store results drain a backlog that has filled the memory
+- sharing: the copies of a topic share their bodies, also after a restart from a snapshot
 - capacity: how much fits into nodes with little memory, by the size of its values
 - queues: very many queues, a very deep one, very many leases that end at once: memory, stalls
 - busy: clients that ask for as much as they may at once: the turns of the loop, the puts of others
@@ -31,8 +32,8 @@ import unittest
 from raftnet.errors import RaftnetError
 from raftnet.input.quantities import read_size
 from tests.lasting import crowds, failing, smalldisk
-from tests.lasting.busy import BusyRun
 from tests.lasting.bounded import BoundedFailure, BoundedRun
+from tests.lasting.busy import BusyRun
 from tests.lasting.capacity import CapacityFailure, measure as measure_capacity
 from tests.lasting.damage import CASES, DamageFailure, DamageRun, LONE_CASES, refuse_alone
 from tests.lasting.failing import FailingFailure, FailingRun
@@ -48,6 +49,7 @@ from tests.lasting.queues import QueuesFailure, QueuesRun
 from tests.lasting.reserve import ReserveRun
 from tests.lasting.restart import RestartFailure, RestartRun
 from tests.lasting.restore import RestoreFailure, RestoreRun
+from tests.lasting.sharing import check_shared_bodies
 from tests.lasting.soak import SoakFailure, SoakRun
 from tests.lasting.webclient import WebFailure
 from tests.lasting.webkills import WebKillsRun
@@ -172,6 +174,13 @@ def _reserve(arguments) -> None:
         _tell("SKIPPED: what a process takes is read from /proc")
 
 
+def _sharing(arguments) -> None:
+    if AVAILABLE:
+        check_shared_bodies(_tell)
+    else:
+        _tell("SKIPPED: what a process takes is read from /proc")
+
+
 def _capacity(arguments) -> None:
     if AVAILABLE:
         measure_capacity(arguments.memory, _tell)
@@ -231,7 +240,7 @@ PARTS = {"bounded": _bounded, "soak": _soak, "install": _install, "restart": _re
          "damage": _damage, "fulldisk": _full_disk, "restore": _restore, "queues": _queues,
          "fullmemory": _full_memory, "capacity": _capacity, "busy": _busy, "limits": _limits,
          "crowds": _crowds, "lines": _lines, "web": _web, "webwaits": _web_waits,
-         "pages": _pages, "reserve": _reserve}
+         "pages": _pages, "reserve": _reserve, "sharing": _sharing}
 
 
 def _say(text: str) -> None:
