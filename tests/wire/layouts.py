@@ -19,6 +19,7 @@ from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.raftmessages import decode_message, encode_message
 from tests.wire.document import DOCUMENT, fill
+from tests.wire.joblayouts import JOB_LAYOUTS
 from tests.wire.layoutkinds import (Layout, of_command, of_message, of_object, of_tuple, prefixed)
 from tests.wire.newerlayouts import KEY_LAYOUTS, QUEUE_LAYOUTS, TWO
 from tests.wire.statelayouts import ITEM_LAYOUTS, machine_above_all
@@ -370,6 +371,7 @@ LAYOUTS = {
     **STATISTICS_LAYOUTS,
     **KEY_LAYOUTS,
     **TOKEN_LAYOUTS,
+    **JOB_LAYOUTS,
     ("CANCEL",): of_command(commands.decode_cancel, commands.encode_cancel, "session sequence"),
     ("ENQUEUE result",): of_tuple(lambda data: (commands.decode_enqueue_result(data),),
                                   commands.encode_enqueue_result, "first_message_id"),

@@ -20,10 +20,11 @@ MESSAGE, MESSAGE_VALUES = fill(DOCUMENT.layouts()["Listed message"], {
     "message": b"mm"})
 INSPECTED = tuple(value for name, value in MESSAGE_VALUES.items() if name not in (
     "events", "length"))
+TAGS, _ = fill(DOCUMENT.layouts()["Tags"], {})
 DELIVERED, DELIVERED_VALUES = fill(DOCUMENT.layouts()["Delivered message"], {
-    "row_bytes": 34, "length": 2, "message": b"mm"})
+    "row_bytes": 34 + len(TAGS), "length": 2, "message": b"mm", "tags": TAGS})
 DESCRIBED, _ = fill(DOCUMENT.layouts()["Described message"], {
-    "row_bytes": len(MESSAGE) + 8, "known": MESSAGE, "sent_ms": 7})
+    "row_bytes": len(MESSAGE) + 8 + len(TAGS), "known": MESSAGE, "sent_ms": 7, "tags": TAGS})
 KEY, KEY_VALUES = fill(DOCUMENT.layouts()["Listed key"], {"length": 2, "value": b"vv"})
 CONDITION = kvcommands.Condition(kvcommands.ConditionKind.EQUALS, b"old")
 SUBJECTS = [transactions.KeyCondition(b"k", CONDITION), transactions.QueueCondition(b"q", 1, 2),
@@ -44,14 +45,15 @@ def _description(data: bytes) -> tuple:
 
 
 def _delivered(data: bytes) -> list[tuple]:
-    """(id, delivery, deliveries, sent_ms, message) of each."""
-    return [(*found[:3], found.sent_ms, found[3])
+    """(id, delivery, deliveries, sent_ms, message, tags) of each."""
+    return [(*found[:3], found.sent_ms, found[3],
+             queueresults.encode_tags(found.group, found.keep_ms))
             for found in queueresults.decode_lease_with_result(data)[1]]
 
 
 def _described(data: bytes) -> list[tuple]:
-    """(as INSPECT has it, sent_ms) of each."""
-    return [(tuple(found), found.sent_ms)
+    """(as INSPECT has it, sent_ms, tags) of each."""
+    return [(tuple(found), found.sent_ms, queueresults.encode_tags(found.group, found.keep_ms))
             for found in queueresults.decode_inspect_with_result(data)[1]]
 
 
@@ -168,27 +170,32 @@ QUEUE_LAYOUTS = {
     ("Delivered message",): of_tuple(
         lambda data: _delivered(bytes(11) + b"\1" + data)[0],
         lambda *message: queueresults.encode_lease_with_result(0, [message])[12:],
-        "id delivery deliveries sent_ms message", ("row_bytes", "length"), row_bytes=34, length=2,
-        message=b"mm"),
+        "id delivery deliveries sent_ms message tags", ("row_bytes", "length"),
+        row_bytes=34 + len(TAGS), length=2, message=b"mm", tags=TAGS),
+    ("Tags",): of_tuple(lambda data: queueresults._take_tags(data, 0), queueresults.encode_tags,
+                        "group keep_ms"),
     ("INSPECT_WITH result",): of_tuple(
         lambda data: (queueresults.decode_inspect_with_result(data)[0], _described(data)),
         lambda now_ms, messages: queueresults.encode_inspect_with_result(
-            now_ms, [(*known, sent_ms) for known, sent_ms in messages]), "now_ms messages",
-        ("count",), count=1, messages=(DESCRIBED, [(INSPECTED, 7)])),
+            now_ms, [(*known, *more) for known, *more in messages]), "now_ms messages",
+        ("count",), count=1, messages=(DESCRIBED, [(INSPECTED, 7, TAGS)])),
     ("Described message",): of_tuple(
         lambda data: _described(bytes(11) + b"\1" + data)[0],
-        lambda known, sent_ms: queueresults.encode_inspect_with_result(0, [(*known, sent_ms)])[12:],
-        "known sent_ms", ("row_bytes",), row_bytes=len(MESSAGE) + 8, known=(MESSAGE, INSPECTED)),
+        lambda known, *more: queueresults.encode_inspect_with_result(0, [(*known, *more)])[12:],
+        "known sent_ms tags", ("row_bytes",), row_bytes=len(MESSAGE) + 8 + len(TAGS),
+        known=(MESSAGE, INSPECTED), tags=TAGS),
     ("DESCRIBE_WITH result",): Layout(
         lambda data: (lambda found: {
             "configured": found.configured, "counts": data[1:57], "count": len(found.settings) - 1,
             "settings": {n: value for n, value in found.settings.items() if n != 1},
-            "dead_letter": found.settings[1]})(queueresults.decode_describe_with_result(data)),
+            "dead_letter": found.settings[1], "behind": found.behind, "groups": found.groups,
+            "subscribers": found.subscribers, "bound": found.bound,
+        })(queueresults.decode_describe_with_result(data)),
         lambda data: queueresults.encode_describe_with_result(
             queueresults.decode_describe_with_result(data)),
-        {"configured": True, "counts": bytes(56), "count": 9, "settings": (
-            b"".join(bytes((number,)) + bytes(7) + b"\1" for number in range(2, 11)),
-            dict.fromkeys(range(2, 11), 1))}),
+        {"configured": True, "counts": bytes(56), "count": 12, "settings": (
+            b"".join(bytes((number,)) + bytes(7) + b"\1" for number in range(2, 14)),
+            dict.fromkeys(range(2, 14), 1))}),
     ("PURGE_WITH",): of_command(queuecommands.decode_purge_with, queuecommands.encode_purge_with,
                                 "queue limit leased", leased=True),
     ("REDRIVE_WITH",): of_command(

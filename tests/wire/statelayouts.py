@@ -7,6 +7,7 @@ from raftnet.machine import keptleases
 from raftnet.machine.closedsessions import ROW
 from raftnet.machine.machine import Machine
 from raftnet.machine.senttimes import runs
+from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.sections import SECTIONS, SectionNumber
 from raftnet.machine.waits import Wait
 from raftnet.wire.operations import STATE_VERSION
@@ -36,7 +37,8 @@ def _with_item(section: int, data: bytes) -> Machine:
         wait = Wait(data[:16], int.from_bytes(data[16:24], "big"), 5, 1, b"q", 1)
         machine.executor.waits.restore(wait)
         machine.executor.queues.make(b"q").add_waiter(wait)
-    (loader,) = [found.loader(machine) for found in SECTIONS if found.number == section]
+    (loader,) = [found.make_loader(machine, BodyReader(STATE_VERSION)) for found in SECTIONS
+                 if found.number == section]
     assert loader.item(data, 0, True) == len(data)
     loader.end()
     return machine
@@ -46,7 +48,7 @@ def of_item(section: int, names: str, values_of, unseen=(), **given) -> Layout:
     """Of an item in a section of the state."""
     def again(data: bytes) -> bytes:
         (found,) = [found for found in SECTIONS if found.number == section]
-        return b"".join(found.items(_with_item(section, data)))
+        return b"".join(found.encode(_with_item(section, data), BodyWriter(STATE_VERSION)))
     return Layout(lambda data: dict(zip(names.split(), values_of(_with_item(section, data)),
                                         strict=True)), again, given, unseen)
 
@@ -78,8 +80,10 @@ def _counter_values(machine: Machine) -> tuple:
 
 def _settings_values(machine: Machine) -> tuple:
     ((name, queue),) = machine.executor.queues.by_name.items()
-    dead_letter, *numbers, expired = queue.settings
-    return name, b"".join(number.to_bytes(8, "big") for number in numbers), dead_letter, expired
+    dead_letter, *numbers = queue.settings
+    encoded = [number.to_bytes(8, "big") for number in numbers]
+    return (name, b"".join(encoded[:8]), dead_letter, numbers[8], b"".join(encoded[9:]),
+            queue.free_ns)
 
 
 def _level_values(machine: Machine) -> tuple:
@@ -93,7 +97,7 @@ def _leased_values(machine: Machine) -> tuple:
     message = lease.message
     return (lease.queue, 1, message.place, message.id, message.priority, message.deliveries,
             message.expires_ms, lease.deadline_ms, lease.delivery, lease.taken_ms, lease.consumer,
-            message.origin, message.history, message.body, message.sent_ms)
+            message.origin, message.history, message.body, message.sent_ms, 1, message.tags)
 
 
 def _wait_lease_values(machine: Machine) -> tuple:
@@ -136,15 +140,16 @@ ITEM_LAYOUTS = {
                                  _closed_values),
     ("Counters",): of_item(SectionNumber.COUNTERS, "next_delivery version", _counter_values),
     ("Settings of a queue",): of_item(
-        SectionNumber.SETTINGS, "queue settings dead_letter expired", _settings_values, expired=1,
+        SectionNumber.SETTINGS, "queue settings dead_letter expired limits free_ns",
+        _settings_values, expired=1, limits=bytes(range(24)), free_ns=((2**70).to_bytes(16), 2**70),
         settings=b"".join(number.to_bytes(8, "big") for number in (5, 6, 7, 8, 1, 9, 10, 11))),
     ("Messages of a priority",): of_item(
         SectionNumber.LEVELS, "queue priority ids messages", _level_values, ("count", "lengths"),
         priority=3, count=2, ids=[5, 6], lengths=[1, 2], messages=(b"abb", [b"a", b"bb"])),
     ("Message in the state",): of_item(
         SectionNumber.MESSAGES, "queue where place id priority deliveries expires_ms until_ms "
-        "delivery taken_ms consumer origin history message sent_ms", _leased_values,
-        ("events", "length"),
+        "delivery taken_ms consumer origin history message sent_ms tagged tags", _leased_values,
+        ("events", "length"), tagged=1, tags=fill(DOCUMENT.layouts()["Tags"], {})[0],
         where=1, place=9_000, id=8_000, priority=3, until_ms=7_000, taken_ms=6_000, events=1,
         history=(_EVENT, (tuple(_EVENT_VALUES.values()),)), length=2, message=b"mm"),
     ("Waiting lease",): of_item(SectionNumber.WAIT_LEASES, "session sequence lease_ms consumer "

@@ -142,6 +142,9 @@ class Parts:
             while self._data:
                 self._field("u32", "length")
                 self._inner("REQUEST", self._lengths.pop())
+        elif name == "tags":
+            if self._data:
+                self._layout("Tags")
         elif name == "dead_letter" and self._data:
             self._field("text", name)
         elif self._lengths:                     # messages, one after the other

@@ -20,6 +20,7 @@ from raftnet.errors import ERROR_MEANING, ErrorCode
 from raftnet.machine.machine import Machine
 from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES
 from raftnet.machine.sessions import KEPT_REPLY_OVERHEAD_BYTES
+from raftnet.machine.snapshot.bodies import SHARED_BYTES_MIN
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES
 from raftnet.machine.snapshot.sections import SectionNumber
 from raftnet.machine.snapshot.state import LAYOUT_VERSION, PIECE_ITEMS_MAX
@@ -30,9 +31,9 @@ from raftnet.raft.entry import PAYLOAD_BYTES_MAX, EntryKind, decode_entry, encod
 from raftnet.raft.entry import HEADER_BYTES as ENTRY_HEADER_BYTES
 from raftnet.raft.membership import QuorumRule, decode_membership, quorum
 from raftnet.storage import metafile, records, snapshot
-from raftnet.wire import (address, auth, commands, durations, frames, joining, kvcommands, limits,
-                          queuecommands, queueresults, requests, snapshots, statistics, tokens,
-                          transactions, watches)
+from raftnet.wire import (address, auth, commands, durations, frames, jobs, joining, kvcommands,
+                          limits, pages, queuecommands, queueresults, requests, schedules,
+                          snapshots, statistics, tokens, topics, transactions, watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import STATE_VERSION, Operation
@@ -124,6 +125,10 @@ SENTENCES = [
     f"The current *state version* is {STATE_VERSION}.",
     f"A cluster has at most {tokens.TOKENS_MAX:,} tokens",
     f"The latest state version is {STATE_VERSION}.",
+    f"equal messages of {SHARED_BYTES_MIN} bytes or more are stored once",
+    f"is longer than {jobs.JOB_QUEUE_BYTES_MAX} bytes",
+    f"at most `message_bytes_max` - {jobs.STATE_BYTES_MAX} bytes",
+    f"maximum number of rows; 1 to {pages.ROWS_MAX:,}",
     f"`meta` is {metafile.META_BYTES} bytes long",
     f"at offsets {metafile.SLOT_OFFSETS[0]} and {metafile.SLOT_OFFSETS[1]}.",
     f"CRC-32 of the next {records.PREFIX_BYTES - 8 + ENTRY_HEADER_BYTES} bytes",
@@ -302,11 +307,18 @@ class TablesTest(unittest.TestCase):
             Operation.TOKEN_DELETE: tokens.encode_token_delete("t"),
             Operation.TOKENS: tokens.encode_tokens(),
             Operation.FORBIDDEN: tokens.encode_forbidden(),
+            Operation.SEND: jobs.encode_send(jobs.Send(b"q", [b"m"])),
+            Operation.ACK_WITH: jobs.encode_ack_with((1, 1), b""),
+            Operation.SUBSCRIBE: topics.encode_subscribe(b"q", b"t"),
+            Operation.SUBSCRIPTIONS: topics.encode_subscriptions(),
+            Operation.SCHEDULE: schedules.encode_schedule(schedules.Schedule(b"q", b"s")),
+            Operation.SCHEDULES: schedules.encode_schedules(),
+            Operation.TICK: schedules.encode_tick(schedules.Tick(b"q", b"s", 1, 0, 1, 0)),
             Operation.TRANSACT: transactions.encode_transact([], [])}
         for older in (Operation.LEASE, Operation.INSPECT, Operation.DESCRIBE):
             newest = queuecommands.newest_form(samples[older])
             samples[Operation(newest[4])] = newest
-        for row in DOCUMENT.numbered("Operations"):
+        for row in DOCUMENT.numbered("Operations", "Internal commands"):
             command = samples[Operation(int(row["number"]))]
             allowed = row["allowed in"].split(", ")
             machine = Machine(MachineConfig(), WireConfig())
@@ -392,7 +404,7 @@ class ExamplesTest(unittest.TestCase):
 
     def test_every_kind_and_operation_has_an_example(self):
         shown = {example.label or Kind(example.data[9]).name for example in DOCUMENT.examples}
-        operations = set(Operation.__members__) - {"CANCEL", "TIME", "FORBIDDEN"}
+        operations = set(Operation.__members__) - {"CANCEL", "TIME", "TICK", "FORBIDDEN"}
         self.assertLessEqual(set(Kind.__members__) | operations, shown)
 
     def test_the_tables_take_each_apart(self):

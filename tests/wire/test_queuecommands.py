@@ -6,7 +6,8 @@ import struct
 import unittest
 
 from raftnet.errors import MalformedError
-from raftnet.wire import commands, kvcommands, queuecommands, queueresults, tokens, transactions
+from raftnet.wire import (commands, jobs, kvcommands, pages, queuecommands, queueresults, schedules,
+                          tokens, topics, transactions)
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
 from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.queueresults import (Description, Event, Inspected, Leased, LeaseUnderWay,
@@ -21,9 +22,23 @@ CONDITIONS = [NO_CONDITION, Condition(1), Condition(2), Condition(3, b""), Condi
 SUBJECTS = [*[KeyCondition(LONGEST, condition) for condition in CONDITIONS],
             QueueCondition(b"q", 1), QueueCondition(b"q", 0, 5), LeasedCondition(5, U64)]
 SETTINGS = {1: b"dead", 2: 5, 3: U64, 4: 1, 5: 2, 6: 1, 7: 3, 8: 4, 9: 5}     # DESCRIBE's
-ALL_SETTINGS = SETTINGS | {10: 1}
+ALL_SETTINGS = SETTINGS | {10: 1, 11: 0, 12: 4, 13: U64}
+SEND = jobs.Send(b"q", [b"a", b""], 7, 1, 2, [b"", b"id"], LONGEST, U64)
+SCHEDULE = schedules.Schedule(b"q", LONGEST, b"* * * * *", b"UTC", b"g", 7, U64, b"message")
+PLANNED = SCHEDULE._replace(version=1, last_s=2, next_s=U64, offset_s=-1)
+TICK = schedules.Tick(b"q", b"s", 1, 2, U64, -3_600)
+TAGS = queueresults.encode_tags(LONGEST, U64)
 # (encoded with its length, decoder, what it must give)
 COMMANDS = [
+    (jobs.encode_send(SEND), jobs.decode_send, SEND),
+    (jobs.encode_ack_with((1, U64), b"no", True), jobs.decode_ack_with, ((1, U64), b"no", True)),
+    (topics.encode_subscribe(b"q", LONGEST), topics.decode_subscribe, (b"q", LONGEST, True)),
+    (topics.encode_subscriptions(b"p", True, (b"q", b"t"), 9), topics.decode_subscriptions,
+     (b"p", True, (b"q", b"t"), 9)),
+    (schedules.encode_schedule(SCHEDULE), schedules.decode_schedule, SCHEDULE),
+    (schedules.encode_schedules(b"p", (b"q", b"s"), 9), schedules.decode_schedules,
+     (b"p", (b"q", b"s"), 9)),
+    (schedules.encode_tick(TICK), schedules.decode_tick, TICK),
     (tokens.encode_token_put("shop", 2, LONGEST, U64, 7), tokens.decode_token_put,
      ("shop", 2, LONGEST, U64, 7)),
     (tokens.encode_token_delete("shop"), tokens.decode_token_delete, "shop"),
@@ -97,9 +112,15 @@ RESULTS = [
      queueresults.decode_enqueue_with_result, [(5, False), (U64, True)]),
     (queueresults.encode_lease_result(LEASED), queueresults.decode_lease_result, LEASED),
     (queueresults.encode_lease_result([]), queueresults.decode_lease_result, []),
-    (queueresults.encode_lease_with_result(U64, [(*leased[:3], 7, leased[3]) for leased in LEASED]),
+    (pages.encode_page(True, [pages.encode_pair((b"t", LONGEST))]),
+     topics.decode_subscriptions_result, (True, [(b"t", LONGEST)])),
+    (pages.encode_page(False, 2 * [schedules.encode_row(PLANNED)]),
+     schedules.decode_schedules_result, (False, 2 * [PLANNED])),
+    (queueresults.encode_lease_with_result(U64, [(*LEASED[0][:3], 7, b"one", TAGS),
+                                                 (*LEASED[1][:3], 7, b"", b"")]),
      queueresults.decode_lease_with_result, (U64, LEASED)),
-    (queueresults.encode_inspect_with_result(9, [(*message, 7) for message in INSPECTED]),
+    (queueresults.encode_inspect_with_result(9, [(*INSPECTED[0], 7, TAGS),
+                                                 (*INSPECTED[1], 7, b"")]),
      queueresults.decode_inspect_with_result, (9, INSPECTED)),
     (queueresults.encode_outcomes_result([0, 1, 2]), queueresults.decode_outcomes_result,
      [Outcome.DONE, Outcome.STALE, Outcome.DEAD_LETTERED]),
@@ -161,10 +182,13 @@ class CodecsTest(unittest.TestCase):
     def test_a_description_may_grow(self):
         described = DESCRIPTION._replace(settings=ALL_SETTINGS)
         payload = queueresults.encode_describe_with_result(described)
-        self.assertEqual(queueresults.decode_describe_with_result(payload + b"more"), described)
-        for end in range(len(payload)):
+        newer = queueresults.encode_describe_with_result(
+            queueresults.DescriptionWith.of(described, U64, 2, 3, 1))
+        found = queueresults.decode_describe_with_result(newer + b"more")
+        self.assertEqual((found, found.added()), (described, (U64, 2, 3, 1)))
+        for end in set(range(len(newer))) - {len(payload)}:
             with self.assertRaises(MalformedError):
-                queueresults.decode_describe_with_result(payload[:end])
+                queueresults.decode_describe_with_result(newer[:end])
         more = struct.pack(">BQ", 200, 7)               # a setting that nobody knows here
         grown = payload[:57] + bytes((payload[57] + 1,)) + more + payload[58:]
         self.assertEqual(queueresults.decode_describe_with_result(grown), described)
@@ -172,14 +196,15 @@ class CodecsTest(unittest.TestCase):
     def test_rows_may_grow(self):
         for encode, decode, row, values in (
                 (queueresults.encode_lease_with_result, queueresults.decode_lease_with_result,
-                 (1, 2, 3, 7, b"one"), (1, 2, 3, b"one")),
+                 (1, 2, 3, 7, b"one", TAGS), (1, 2, 3, b"one")),
                 (queueresults.encode_inspect_with_result, queueresults.decode_inspect_with_result,
-                 (*INSPECTED[0], 7), INSPECTED[0])):
+                 (*INSPECTED[0], 7, TAGS), INSPECTED[0])):
             known = encode(9, [row])[12:]
             grown = struct.pack(">I", len(known)) + known[4:] + b"more"
             now_ms, found = decode(struct.pack(">QI", 9, 2) + 2 * grown)
             self.assertEqual((now_ms, found), (9, 2 * [values]))
-            self.assertEqual([message.sent_ms for message in found], [7, 7])
+            self.assertEqual([(each.sent_ms, each.group, each.keep_ms) for each in found],
+                             2 * [(7, LONGEST, U64)])
 
     def test_no_older_result_is_taken_for_a_newer_one(self):
         """Whoever resumes a request does not know which program sent it."""
@@ -240,12 +265,14 @@ class CodecsTest(unittest.TestCase):
             (queuecommands.decode_ack, b"\x0a" + bytes(4)),                     # no receipt
             (queuecommands.decode_lease, b"\x09\x00" + bytes(17)),              # no name
             (kvcommands.decode_kv_get, b"\x14\x00"),
+            (topics.decode_subscribe, b"\x28\x01q\x01t\x02"),
+            (jobs.decode_ack_with, b"\x27" + bytes(5) + queuecommands.encode_receipts(RECEIPTS)),
             (kvcommands.decode_kv_delete, b"\x16\x01k\x05"),                    # condition 5
             (transactions.decode_transact, b"\x18\0\0\0\1\0\0\0\1\x04" + bytes(4)),     # subject 4
             (transactions.decode_transact, b"\x18\0\0\0\1\0\0\0\0" + bytes(4)),
             (queueresults.decode_enqueue_with_result, b"\0\0\0\1" + bytes(8) + b"\2"),
             (kvcommands.decode_kv_list_result, b"\2" + bytes(4))]
-        for settings in ({0: 1}, {11: 1}, {6: 2}, {10: 2}):
+        for settings in ({0: 1}, {14: 1}, {6: 2}, {10: 2}):
             body = b"".join(struct.pack(">BQ", *pair) for pair in settings.items())
             none_or_unknown.append((queuecommands.decode_configure, b"\x0d\x01q\x01" + body))
         twice = struct.pack(">BQBQ", 2, 1, 2, 1)
