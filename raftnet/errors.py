@@ -209,6 +209,18 @@ class LockError(RaftnetError):
     """A lock that somebody else kept for too long, or that was lost (client library)."""
 
 
+class JobError(RaftnetError):
+    """A job that has no result (client library).
+
+    `state` is "failed", "unknown", or "pending" after a timeout. `reason` says why it failed.
+    """
+
+    def __init__(self, text: str, state: str, reason: str = ""):
+        super().__init__(text)
+        self.state = state
+        self.reason = reason
+
+
 class NoAnswerError(RaftnetError):
     """No answer within the time limit (client library).
 

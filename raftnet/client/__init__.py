@@ -12,8 +12,9 @@ help(Client) and help(Queue) describe the methods. Their arguments and results u
 each of which has its own help():
 
     messages        Message, LeasedMessage, Receipt, Outcome, Consumer, Enqueued, Purged, Moved
-    queues          QueueSize, Description, Inspected, Event, Reason, LeaseUnderWay
+    queues          QueueSize, Description, Inspected, Event, Reason, LeaseUnderWay, Bound
     queue settings  Setting, Overflow, Expired
+    jobs            Job, JobOutcome, Schedule
     keys            KeyItem (a KvItem), KeyMapping, Condition, ConditionKind, NO_CONDITION
     locks           Lock, Leadership
     watches         Watching
@@ -22,7 +23,7 @@ each of which has its own help():
     statistics      Statistics, Limit, PeerStatistics, QueueStatistics, Table
 
 For asyncio, use AsyncClient and AsyncQueue, which have the same methods. They return
-AsyncLeasedMessage, AsyncConsumer, AsyncLock, AsyncLeadership and AsyncWatching.
+AsyncLeasedMessage, AsyncConsumer, AsyncJob, AsyncLock, AsyncLeadership and AsyncWatching.
 
 A job can raise Reject(reason) to make its message a dead letter, or Retry(delay_s) to have it
 retried later. Both work in a worker's function and inside `with message:`.
@@ -33,6 +34,7 @@ Every error is a subclass of RaftnetError, with a one-line message that explains
     RefusedError        the request was not executed; `code` is an ErrorCode
     StateRefusedError   a RefusedError caused by the state of a queue or key; `status` is a Status
     NoAnswerError       the request timed out; if `known` is false, it may have been executed
+    JobError            a job failed, is unknown, or did not finish in time; see `state`, `reason`
     LockError           waiting for a lock timed out, or the lock was lost
     StorageError        a local file operation failed; DiskFullError if the disk is full
 
@@ -45,6 +47,8 @@ from typing import TYPE_CHECKING
 
 from raftnet.client.admin.backup import HeldSnapshot
 from raftnet.client.admin.changes import Changed
+from raftnet.client.blocking.job import Job
+from raftnet.client.calls.schedules import Schedule
 from raftnet.client.client import Client
 from raftnet.client.consumer import Consumer
 from raftnet.client.core.endpoint import Endpoint
@@ -54,16 +58,18 @@ from raftnet.client.queue import Moved, Queue
 from raftnet.client.values.endings import Reject, Retry
 from raftnet.client.values.messages import Enqueued, KeyItem, Message, Purged, QueueSize
 from raftnet.client.values.receipts import AsyncLeasedMessage, LeasedMessage, Receipt
+from raftnet.client.values.results import JobOutcome
 from raftnet.client.watching import Watching
-from raftnet.errors import (DiskFullError, ErrorCode, LockError, MalformedError, NoAnswerError,
-                            RaftnetError, RefusedError, StateRefusedError, StorageError)
+from raftnet.errors import (DiskFullError, ErrorCode, JobError, LockError, MalformedError,
+                            NoAnswerError, RaftnetError, RefusedError, StateRefusedError,
+                            StorageError)
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.security.credentials import Credential
 from raftnet.wire.auth import Grant, Role
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
-from raftnet.wire.queueresults import (Description, Event, Inspected, LeaseUnderWay, Outcome,
+from raftnet.wire.queueresults import (Bound, Description, Event, Inspected, LeaseUnderWay, Outcome,
                                        Reason)
 from raftnet.wire.requests import MemberStatus, NodeStatus
 from raftnet.wire.statistics import Limit, PeerStatistics, QueueStatistics, Statistics, Table
@@ -72,22 +78,23 @@ from raftnet.wire.tokens import TokenRow
 if TYPE_CHECKING:
     from raftnet.client.aio.client import AsyncClient
     from raftnet.client.aio.consumer import AsyncConsumer
+    from raftnet.client.aio.job import AsyncJob
     from raftnet.client.aio.locks import AsyncLeadership, AsyncLock
     from raftnet.client.aio.queue import AsyncQueue
     from raftnet.client.aio.watching import AsyncWatching
     from raftnet.client.workers import worker       # started by name; for tools like PyInstaller
 
 __all__ = [
-    "AsyncClient", "AsyncConsumer", "AsyncLeadership", "AsyncLeasedMessage", "AsyncLock",
-    "AsyncQueue", "AsyncWatching", "Changed", "Client", "Condition", "ConditionKind", "Consumer",
-    "Credential", "Description", "DiskFullError", "Endpoint", "Enqueued", "Entry", "EntryKind",
-    "ErrorCode", "Event", "Expired", "Grant", "HeldSnapshot", "Inspected", "KeyItem", "KeyMapping",
-    "KvItem", "Leadership", "LeaseUnderWay",
-    "LeasedMessage", "Limit", "Lock", "LockError", "MalformedError",
+    "AsyncClient", "AsyncConsumer", "AsyncJob", "AsyncLeadership", "AsyncLeasedMessage",
+    "AsyncLock", "AsyncQueue", "AsyncWatching", "Bound", "Changed", "Client", "Condition",
+    "ConditionKind", "Consumer", "Credential", "Description", "DiskFullError", "Endpoint",
+    "Enqueued", "Entry", "EntryKind", "ErrorCode", "Event", "Expired", "Grant", "HeldSnapshot",
+    "Inspected", "Job", "JobError", "JobOutcome", "KeyItem", "KeyMapping", "KvItem", "Leadership",
+    "LeaseUnderWay", "LeasedMessage", "Limit", "Lock", "LockError", "MalformedError",
     "MemberStatus", "Message", "Moved", "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome",
     "Overflow", "PeerStatistics", "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError",
-    "Reason", "Receipt", "RefusedError", "Reject", "Retry", "Role", "Setting", "StateRefusedError",
-    "Statistics", "Status", "StorageError", "Table", "TokenRow", "Watching"]
+    "Reason", "Receipt", "RefusedError", "Reject", "Retry", "Role", "Schedule", "Setting",
+    "StateRefusedError", "Statistics", "Status", "StorageError", "Table", "TokenRow", "Watching"]
 
 # Pickles of released versions, and their running worker pools, name these modules.
 sys.modules.update({f"{__name__}.{old}": sys.modules[moved.__module__] for old, moved in (
@@ -99,8 +106,8 @@ def __getattr__(name: str) -> object:
     """The asyncio client, which is loaded only where it is asked for."""
     if not name.startswith("Async") or name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from raftnet.client.aio import client, consumer
-    return getattr(consumer if name == "AsyncConsumer" else client, name)
+    from raftnet.client.aio import client, consumer, job
+    return getattr({"AsyncConsumer": consumer, "AsyncJob": job}.get(name, client), name)
 
 
 def __dir__() -> list[str]:

@@ -13,7 +13,8 @@ from raftnet.client import watching
 from raftnet.client.admin.backup import Backups, HeldSnapshot
 from raftnet.client.admin.changes import Changed, Changes, Progress
 from raftnet.client.blocking.runner import Runner
-from raftnet.client.calls import cluster, execute, keys, leases, queues, tokens
+from raftnet.client.calls import cluster, execute, keys, leases, queues, schedules, tokens, topics
+from raftnet.client.calls.schedules import Schedule
 from raftnet.client.core.endpoint import Endpoint, SecretFiles, endpoint_of
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume
@@ -49,6 +50,7 @@ class Client(Runner):
 
     messages            queue (see Queue), queues; ack, nack, reject, release, extend
     worker pools        work
+    topics, schedules   subscriptions, schedules
     keys                kv, or kv_get, kv_put, kv_cas, kv_delete, kv_list; watch
     one at a time       lock, leadership
     all or nothing      execute
@@ -137,6 +139,15 @@ class Client(Runner):
         the `after` of the next page, which is empty at the end."""
         return self._perform(queues.page(after, limit, local))
 
+    def subscriptions(self, topic: str | None = None, queue: str | None = None,
+                      local: str | None = None) -> list[tuple[str, str]]:
+        """Return the sorted pairs (topic, queue): all, or those of one topic or one queue."""
+        return self._perform(topics.subscriptions(topic, queue, local))
+
+    def schedules(self, queue: str | None = None, local: str | None = None) -> list[Schedule]:
+        """Return all schedules, or those of one queue, sorted by queue and name."""
+        return self._perform(schedules.listing(queue, local))
+
     def execute(self, operations_: list[dict], when: list[dict] | None = None) -> list:
         """All of the operations, atomically, where all conditions of `when` hold: dicts, such as
         {"enqueue": "b", "messages": ["x"]} and {"kv": "colour", "equals": "blue"}. All forms are
@@ -150,10 +161,11 @@ class Client(Runner):
 
     # --- leased messages
 
-    def ack(self, receipts_: Receipts) -> list[Outcome]:
-        """The messages are done with, and gone. Returns an Outcome for each receipt, as nack and
-        extend do; all of them are tried."""
-        return self._perform(leases.ack_of_program(self._caller, receipts_))
+    def ack(self, receipts_: Receipts, result: object = None) -> list[Outcome]:
+        """Acknowledge the messages, which removes them. Returns an Outcome for each receipt, as
+        nack and extend do; all of them are tried. `result` needs a single receipt, and is stored if
+        that message is a job: bytes as they are, anything else as JSON."""
+        return self._perform(leases.ack_of_program(self._caller, receipts_, result))
 
     def nack(self, receipts_: Receipts, delay_s: Time | None = 0.0,
              reason: str = "") -> list[Outcome]:

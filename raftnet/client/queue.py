@@ -2,8 +2,9 @@
 
 from collections.abc import Callable, Iterable, Iterator
 
+from raftnet.client.blocking.job import Job
 from raftnet.client.blocking.stream import Stream
-from raftnet.client.calls import dequeues, enqueues, leases, queues
+from raftnet.client.calls import dequeues, enqueues, jobs, leases, queues, schedules, topics
 from raftnet.client.calls.queues import Moved
 from raftnet.client.consumer import Consumer
 from raftnet.client.values.checks import queue_name
@@ -22,11 +23,13 @@ class Queue:
     """A named queue of messages (bytes, at most 1 MiB each; str is sent as UTF-8).
 
     to put in           enqueue, enqueue_batch, enqueue_many, enqueue_stream
+    jobs with results   submit, job
     to take for good    dequeue, dequeue_many, dequeue_pieces
     to take for a time  lease, lease_pieces; then ack, nack and extend of the message
     loops of consumers  work (a function in several processes), consume (a loop of your own)
     to look             peek, size, describe, leases, inspect
     as a whole          configure, purge, redrive, delete
+    topics, schedules   subscribe, unsubscribe; schedule, unschedule
 
     Client.queue gives one. It exists while it holds messages or settings. With `local`, the address
     of a node, a look shows what that node alone has, however old that is.
@@ -41,7 +44,7 @@ class Queue:
 
     def enqueue(self, message: str | bytes | None = None, priority: int = 0, delay_s: Time = 0.0,
                 ttl_s: Time = 0.0, dedup: str | bytes | None = None, *,
-                json: object = ...) -> int:
+                json: object = ..., group: str | bytes | None = None, keep_s: Time = 0.0) -> int:
         """Append one message; returns its id. When it returns, a quorum has it on disk. `json`: a
         message that is no text, but a dict, a list, a number; Message.json() gives it back.
 
@@ -50,15 +53,35 @@ class Queue:
         0: after what the queue's setting says.
         With `dedup`, an id of yours: the same id within the queue's window adds nothing, and
         gives the id of the earlier message.
+        Messages of one `group` (1 to 255 bytes) are delivered in order, one at a time. `keep_s`
+        makes the message a job; see `submit`. If this name has subscribers, each gets a copy.
         """
         if json is not ...:
             message = json_data(message, json)
         return self._perform(enqueues.enqueue(
-            self._name, message, priority, delay_s, ttl_s, dedup))
+            self._name, message, priority, delay_s, ttl_s, dedup, group, keep_s))
+
+    def submit(self, message: str | bytes | None = None, priority: int = 0, delay_s: Time = 0.0,
+               ttl_s: Time = 0.0, dedup: str | bytes | None = None, *, json: object = ...,
+               group: str | bytes | None = None, keep_s: Time = 3600.0) -> Job:
+        """Enqueue a job: a message whose result is stored for `keep_s` after it has ended. The
+        other arguments are those of `enqueue`.
+
+            total = queue.submit(json=[1, 2]).result(timeout_s=10)
+        """
+        if json is not ...:
+            message = json_data(message, json)
+        return self._perform(jobs.submit(
+            self.job, self._name, message, priority, delay_s, ttl_s, dedup, group, keep_s))
+
+    def job(self, id: int) -> Job:
+        """Return the job with this message id. This sends no request."""
+        return Job(self._client, self._name, id)
 
     def enqueue_batch(self, messages: list[str | bytes] | None = None, priority: int = 0,
                       delay_s: Time = 0.0, ttl_s: Time = 0.0,
-                      dedup: list[str | bytes] | None = None, *, json: object = ...) -> list[int]:
+                      dedup: list[str | bytes] | None = None, *, json: object = ...,
+                      group: str | bytes | None = None, keep_s: Time = 0.0) -> list[int]:
         """Append all of the messages or none, next to each other; returns their ids. `json`: a list
         of such ones. `dedup` has an id for each message, "" for none; the result's `duplicates`
         then are the places of those that were there before. Raises StateRefusedError where the
@@ -68,20 +91,24 @@ class Queue:
         elif messages is None:
             raise MalformedError("pass either a list of messages or json=")
         return self._perform(enqueues.enqueue_batch(
-            self._name, messages, priority, delay_s, ttl_s, dedup))
+            self._name, messages, priority, delay_s, ttl_s, dedup, group, keep_s))
 
     def enqueue_command(self, messages: list[str | bytes], priority: int = 0, delay_s: Time = 0.0,
-                        ttl_s: Time = 0.0, dedup: list[str | bytes] | None = None) -> bytes:
+                        ttl_s: Time = 0.0, dedup: list[str | bytes] | None = None, *,
+                        group: str | bytes | None = None, keep_s: Time = 0.0) -> bytes:
         """What enqueue_batch sends, without its session; raises as that does."""
-        return enqueues.encode_enqueue(self._name, messages, priority, delay_s, ttl_s, dedup)
+        return enqueues.encode_enqueue(self._name, messages, priority, delay_s, ttl_s, dedup,
+                                       group, keep_s)
 
-    def enqueue_many(self, messages: Iterable[str | bytes]) -> list[int]:
+    def enqueue_many(self, messages: Iterable[str | bytes], *, group: str | bytes | None = None,
+                     keep_s: Time = 0.0) -> list[int]:
         """Append the messages of any iterable, each by itself, pipelined; returns their ids."""
-        return list(self.enqueue_stream(messages))
+        return list(self.enqueue_stream(messages, group=group, keep_s=keep_s))
 
     def enqueue_stream(self, messages: Iterable[str | bytes | None], priority: int = 0,
-                       delay_s: Time = 0.0, ttl_s: Time = 0.0,
-                       refusals: bool = False) -> Iterator[int | RefusedError]:
+                       delay_s: Time = 0.0, ttl_s: Time = 0.0, refusals: bool = False, *,
+                       group: str | bytes | None = None,
+                       keep_s: Time = 0.0) -> Iterator[int | RefusedError]:
         """Append the messages as the ids are taken from this generator, pipelined; yields an id
         for each, in order. A None among them says: send what waits, and yield all ids up to here.
 
@@ -89,7 +116,7 @@ class Queue:
         place of the id; without, the first is raised, and messages behind it that were sent with it
         may be in the queue. Between two answers at most `timeout_s` pass.
         """
-        encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s)
+        encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
         return Stream(self._client, encode, refusals).ids(messages)
 
     def dequeue(self, wait_s: Time = 0.0, lease_s: Time | None = None) -> Message | None:
@@ -107,12 +134,14 @@ class Queue:
     def dequeue_pieces(self, count: int | None = None,
                        wait_s: Time = 0.0) -> Iterator[list[Message]]:
         """Take up to `count` messages, in as many requests as that needs; None: all that are there.
-        Yields what each request took. Only the first one waits.
+        Yields what each request took. Only the first one waits, so a queue's `rate` or `max_leased`
+        can end the loop early.
 
         Whoever asks for the next piece says that the last one is in good hands. When a request
         fails, what was yielded before is taken all the same; the outcome of that request alone can
         be asked for, by a call for as many messages as were still wanted then."""
-        return self._client._iterate(dequeues.dequeue_pieces(self._name, count, wait_s))
+        return self._client._iterate(dequeues.dequeue_pieces(
+            self._caller, self._name, count, wait_s))
 
     def lease(self, lease_s: Time, count: int = 1, wait_s: Time = 0.0,
               consumer: str | None = None) -> list[LeasedMessage]:
@@ -172,9 +201,10 @@ class Queue:
             if __name__ == "__main__":
                 client.queue("jobs").work(mail, processes=4)
 
-        If the function returns, the message is acknowledged. If it raises an exception or its
-        process dies, the message is retried after the queue's backoff. It may also raise Reject or
-        Retry. The pool extends the leases, however long the function runs.
+        If the function returns, the message is acknowledged; for a job from `submit`, the returned
+        value is stored as JSON. If the function raises an exception or its process dies, the
+        message is retried after the queue's backoff. It may also raise Reject or Retry. The pool
+        extends the leases, however long the function runs.
 
         The function is defined in a module, or given as "module:function", and may be async. Each
         process imports that module and the main program, which therefore needs the __main__ check.
@@ -208,7 +238,8 @@ class Queue:
 
     def describe(self, local: str | None = None) -> Description:
         """How much is ready, delayed, leased, and all settings. Read a setting by its name in
-        `configure`, as settings["ttl"], or by its Setting; settings.by_name() returns all."""
+        `configure`, as settings["ttl"], or by its Setting; settings.by_name() returns all.
+        `behind` counts the messages that wait for their turn in one of the `groups`."""
         return self._perform(queues.describe(self._caller, self._name, local))
 
     def leases(self, limit: int = _SHOWN_MAX,
@@ -225,12 +256,14 @@ class Queue:
     def configure(self, **settings: int | Time) -> None:
         """Change the settings that are given, by the names that `configure` of the command line
         has: dead_letter="failed", delivery_limit=5, ttl="1h", max_messages=1000, max_bytes="64M",
-        overflow="dead-letter", dedup_window=300, backoff=1, backoff_max="10m", expired="drop"."""
+        overflow="dead-letter", dedup_window=300, backoff=1, backoff_max="10m", expired="drop",
+        group_limit=1, max_leased=4, rate="100/m" (a number is per second)."""
         return self._perform(queues.configure(self._name, settings))
 
     def delete(self) -> bool:
         """Forget the empty queue's settings; False where there was no such queue. Raises
-        StateRefusedError where it holds messages, or somebody waits."""
+        StateRefusedError where it holds messages, or somebody waits. Subscriptions and schedules
+        are not deleted."""
         return self._perform(queues.delete(self._name))
 
     def purge(self, leased: bool = False) -> int:
@@ -244,3 +277,30 @@ class Queue:
         the queue `to`, or each back to where it came from; returns how many. What is no dead letter
         moves with `to` alone."""
         return self._perform(queues.redrive(self._caller, self._name, to, limit, ids))
+
+    # --- topics and schedules: each method returns whether it changed anything
+
+    def subscribe(self, topic: str) -> bool:
+        """Copy every message that is enqueued to the name `topic` from now on to this queue. Raises
+        StateRefusedError if that name is in use as an ordinary queue."""
+        return self._perform(topics.subscribe(self._name, topic, True))
+
+    def unsubscribe(self, topic: str) -> bool:
+        """End a subscription. A name without subscribers is an ordinary queue again."""
+        return self._perform(topics.subscribe(self._name, topic, False))
+
+    def schedule(self, name: str, message: str | bytes | None = None,
+                 every_s: Time | None = None, cron: str | None = None, zone: str | None = None, *,
+                 json: object = ..., group: str | bytes | None = None, priority: int = 0,
+                 ttl_s: Time = 0.0) -> bool:
+        """Have the cluster enqueue a message (at most 64 KiB) every `every_s` whole seconds, or by
+        a `cron` rule in a time `zone` (default: UTC). "{tick}" in the message becomes the Unix time
+        of the tick. This replaces the queue's schedule of that name."""
+        if json is not ...:
+            message = json_data(message, json)
+        return self._perform(schedules.schedule(
+            self._name, name, message, every_s, cron, zone, group, priority, ttl_s))
+
+    def unschedule(self, name: str) -> bool:
+        """Remove a schedule."""
+        return self._perform(schedules.unschedule(self._name, name))

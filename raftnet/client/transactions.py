@@ -2,12 +2,14 @@
 
 An operation is a dict with one verb; texts are strings, times are seconds, "5m" or timedeltas:
 
-    {"enqueue": QUEUE, "messages": [TEXT, ...]}     more: "priority", "delay", "ttl",
+    {"enqueue": QUEUE, "messages": [TEXT, ...]}     more: "priority", "delay", "ttl", "group",
+                                                    "keep" (a time; makes the messages jobs),
                                                     "dedup": [ID or "", ...], one a message;
                                                     "json": [VALUE, ...] instead of "messages"
     {"dequeue": QUEUE}                              more: "count"
     {"lease": QUEUE, "seconds": S}                  more: "count", "consumer"
-    {"ack": RECEIPT}                                a receipt ("ID:DELIVERY"), or a list of them
+    {"ack": RECEIPT}                                a receipt ("ID:DELIVERY"), or a list of them;
+                                                    more: "result": VALUE (one receipt only)
     {"nack": RECEIPT}                               more: "delay" (S or "backoff"), "reason"
     {"reject": RECEIPT}                             more: "reason"
     {"extend": RECEIPT, "seconds": S}

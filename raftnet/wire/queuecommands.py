@@ -146,7 +146,11 @@ def take_with_options(command: bytes, offset: int,
 def enqueue_with_encoder(queue: bytes, priority: int, delay_ms: int,
                          ttl_ms: int) -> Callable[[bytes], bytes]:
     """A function that encodes an ENQUEUE_WITH of one message, for very many of them."""
-    empty = encode_enqueue_with(queue, [b""], priority, delay_ms, ttl_ms)
+    return alike_encoder(encode_enqueue_with(queue, [b""], priority, delay_ms, ttl_ms))
+
+
+def alike_encoder(empty: bytes) -> Callable[[bytes], bytes]:
+    """Return a function that puts a message into this ENQUEUE_WITH or SEND of one empty message."""
     head, length = empty[_OPERATION_AT:-_U32.size], len(empty) - _OPERATION_AT
     pack = struct.Struct(f">I{len(head)}sI").pack
     return lambda message: pack(length + len(message), head, len(message)) + message

@@ -28,6 +28,7 @@ class AsyncClient(AsyncRunner):
             await client.queue("jobs").enqueue("hello")
 
     messages            queue (see AsyncQueue), queues; ack, nack, reject, release, extend
+    topics, schedules   subscriptions, schedules
     keys                kv_get, kv_put, kv_cas, kv_delete, kv_list; watch
     one at a time       lock, leadership
     all or nothing      execute
@@ -103,6 +104,8 @@ class AsyncClient(AsyncRunner):
 
     queues = awaited(Client.queues)
     queues_page = awaited(Client.queues_page)
+    subscriptions = awaited(Client.subscriptions)
+    schedules = awaited(Client.schedules)
     execute = awaited(Client.execute)
 
     ack = awaited(Client.ack)

@@ -22,6 +22,7 @@ from raftnet.client.core.liveness import PROBE, PROBE_ID, Liveness
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, Refusal
 from raftnet.client.core.timeouts import LAST_TRY_S, QUIET_S_MAX
+from raftnet.config import GatewayConfig
 from raftnet.errors import (
     ErrorCode,
     FrameError,
@@ -33,6 +34,8 @@ from raftnet.errors import (
 from raftnet.wire.frames import Kind
 
 _ERROR = int(Kind.ERROR)
+# Further waits for jobs take turns, so that the program's own watches have room too.
+JOB_WATCHES_MAX = GatewayConfig().watches_per_client_max * 9 // 10
 
 
 class AsyncLink(LoopOwner, SlotPool):
@@ -49,6 +52,7 @@ class AsyncLink(LoopOwner, SlotPool):
         self.search = LeaderSearch(nodes)
         self.has_moved_calls = False        # calls sent here have moved to another connection
         self.is_closed = False
+        self.watch_turns = asyncio.Semaphore(JOB_WATCHES_MAX)
         self._on_abandoned = on_abandoned
         self._half_close = half_close
         # the connection

@@ -4,6 +4,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Iterable
 from typing import TYPE_CHECKING
 
 from raftnet.client.aio.consumer import AsyncConsumer
+from raftnet.client.aio.job import AsyncJob
 from raftnet.client.aio.methods import absent, awaited, iterated
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.stream import AsyncStream, MessagesAndNone
@@ -22,18 +23,21 @@ class AsyncQueue:
     """A named queue of messages (bytes, at most 1 MiB each; str is sent as UTF-8).
 
     to put in           enqueue, enqueue_batch, enqueue_many, enqueue_stream
+    jobs with results   submit, job
     to take for good    dequeue, dequeue_many, dequeue_pieces
     to take for a time  lease, lease_pieces; then ack, nack, reject and extend of the message
     a loop of your own  consume
     to look             peek, size, describe, leases, inspect
     as a whole          configure, purge, redrive, delete
+    topics, schedules   subscribe, unsubscribe; schedule, unschedule
 
     AsyncClient.queue gives one. What returns an Awaitable is awaited, and what returns an
     AsyncIterator is for `async for`; all else is as with Queue. What is a LeasedMessage there is an
     AsyncLeasedMessage here, whose methods are awaited too.
 
     A dequeue or lease that is cancelled ends at once, and loses no message: what arrives meanwhile
-    goes to the client's next call for the same, or back to the queue.
+    goes to the client's next call for the same, or back to the queue. A dequeued message goes
+    back without its group and is no longer a job, so lease such messages instead.
     """
 
     def __init__(self, client: AsyncRunner, name: str) -> None:
@@ -51,18 +55,25 @@ class AsyncQueue:
     enqueue = awaited(Queue.enqueue)
     enqueue_batch = awaited(Queue.enqueue_batch)
     enqueue_command = Queue.enqueue_command
+    submit = awaited(Queue.submit, AsyncJob)
 
-    async def enqueue_many(self, messages: Messages) -> list[int]:
+    def job(self, id: int) -> AsyncJob:
+        """Return the job with this message id. This sends no request."""
+        return AsyncJob(self._client, self._name, id)
+
+    async def enqueue_many(self, messages: Messages, *, group: str | bytes | None = None,
+                           keep_s: Time = 0.0) -> list[int]:
         """Append the messages of any iterable, also an asynchronous one, each by itself, pipelined;
         returns their ids."""
-        return [found async for found in self.enqueue_stream(messages)
+        return [found async for found in self.enqueue_stream(messages, group=group, keep_s=keep_s)
                 if not isinstance(found, RefusedError)]
 
     def enqueue_stream(self, messages: MessagesAndNone, priority: int = 0, delay_s: Time = 0.0,
-                       ttl_s: Time = 0.0,
-                       refusals: bool = False) -> AsyncIterator[int | RefusedError]:
+                       ttl_s: Time = 0.0, refusals: bool = False, *,
+                       group: str | bytes | None = None,
+                       keep_s: Time = 0.0) -> AsyncIterator[int | RefusedError]:
         """As Queue.enqueue_stream; the messages may come from an asynchronous iterable."""
-        encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s)
+        encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
         return AsyncStream(self._client, encode, refusals).ids(messages)
 
     # --- dequeueing
@@ -120,3 +131,7 @@ class AsyncQueue:
     delete = awaited(Queue.delete)
     purge = awaited(Queue.purge)
     redrive = awaited(Queue.redrive)
+    subscribe = awaited(Queue.subscribe)
+    unsubscribe = awaited(Queue.unsubscribe)
+    schedule = awaited(Queue.schedule)
+    unschedule = awaited(Queue.unschedule)

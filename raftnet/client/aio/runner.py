@@ -6,6 +6,7 @@ leaves its slot to CancelledCalls.
 
 import asyncio
 import contextlib
+import math
 import time
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -28,12 +29,15 @@ from raftnet.client.calls.steps import (
 )
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import session_clock
-from raftnet.client.core.exchange import Read
+from raftnet.client.core.exchange import NextChange, Read
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume, Resumed
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 from raftnet.wire import commands
+from raftnet.wire.frames import Kind
+
+_WATCH = int(Kind.WATCH)
 
 
 class _TaskState(CallerState):
@@ -209,6 +213,9 @@ class AsyncRunner(ClientBase):
         """Ask the leader, or the node that the question names, and return the result."""
         kind, body, reply_kind, read, address, of_leader, wait_s = question
         caller, limit_s = self._caller, wait_s + self._timeout_s
+        if kind == _WATCH:
+            value = await _next_change(self._for_this_loop.link, body, wait_s)
+            return None if value is None else read(caller, value)
         if address is None:
             link = self._for_this_loop.link
             if caller.unsettled:
@@ -232,6 +239,22 @@ class AsyncRunner(ClientBase):
             reply = await ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body,
                                    reply_kind, limit_s, self._idle_connections)
         return read(caller, reply)
+
+
+async def _next_change(link: AsyncLink, watch: bytes, wait_s: float) -> bytes | None:
+    """Return the answer to a NextChange, or None after `wait_s`."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(None if wait_s == math.inf else wait_s), link.watch_turns:
+            slot = link.take()
+            exchange = NextChange(watch, slot.next_id())
+            try:
+                await link.begin(slot, exchange, math.inf)
+                return exchange.answer
+            finally:
+                if link.is_connected and not link.loop.is_closed():
+                    link.write(exchange.unwatch(slot.next_id()))
+                link.give_back(slot)
+    return None
 
 
 async def _end_sessions(link: AsyncLink, limit_s: float) -> None:

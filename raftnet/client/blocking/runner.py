@@ -14,18 +14,22 @@ from typing import Any
 
 from raftnet.client.base import ClientBase
 from raftnet.client.blocking.link import Link, ask_node
-from raftnet.client.blocking.pool import Channel, Pool
+from raftnet.client.blocking.pool import END_S, Channel, Pool
 from raftnet.client.blocking.stopping import Stop
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import Command, Items, Question, result_of
 from raftnet.client.core.clocks import clock
-from raftnet.client.core.exchange import Read
+from raftnet.client.core.exchange import NextChange, Read
+from raftnet.client.core.networkerrors import is_foreign
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume
 from raftnet.client.core.session import ClientSession
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
+from raftnet.wire.frames import Kind
 from raftnet.wire.requests import Reply
+
+_WATCH = int(Kind.WATCH)
 
 
 class _ThreadState(CallerState):
@@ -158,6 +162,9 @@ class Runner(ClientBase):
     def _ask(self, question: Question) -> Any:
         """Send a question and return its result."""
         kind, body, reply_kind, read, address, of_leader, wait_s = question
+        if kind == _WATCH:
+            value = self._next_change(body, clock() + wait_s)
+            return None if value is None else read(self._caller, value)
         deadline = clock() + wait_s + self._timeout_s
         if address is None:
             exchange: Any = Read(kind, body, reply_kind, next(self._request_ids) & 0xFFFFFFFF,
@@ -175,6 +182,24 @@ class Runner(ClientBase):
             reply = ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body, reply_kind,
                              deadline)
         return read(self._caller, reply)
+
+    def _next_change(self, watch: bytes, deadline: float) -> bytes | None:
+        """Return the answer to a NextChange, or None at the deadline."""
+        pool = self._pool
+        channel = pool.take()
+        link, exchange = channel.link, NextChange(watch, next(self._request_ids) & 0xFFFFFFFF)
+        try:
+            link.finish(exchange, deadline)
+            if link.connection is not None:
+                link.connection.send(exchange.unwatch(next(self._request_ids) & 0xFFFFFFFF),
+                                     clock() + END_S)
+        except BaseException as error:
+            link.close()                # which also ends the watch
+            is_late = isinstance(error, NoAnswerError) and clock() >= deadline
+            if not is_late and (not isinstance(error, OSError) or is_foreign(error)):
+                raise
+        pool.give_back(channel, in_session=False)
+        return exchange.answer
 
     def _exchange(self, exchange: Any, deadline: float) -> None:
         """Run an exchange that needs no session."""

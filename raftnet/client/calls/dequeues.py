@@ -6,7 +6,7 @@ leases.py also uses `take` and `pieces`.
 import functools
 from collections.abc import Callable
 
-from raftnet.client.calls.queues import size
+from raftnet.client.calls.queues import describe, size
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Items, ItemSteps, Steps, in_newest_form
 from raftnet.client.core.clocks import clock
@@ -64,9 +64,10 @@ def dequeue_once(queue: bytes, count: int, wait_s: float) -> Command[list[Messag
     return Command(_encode(queue, count, round(wait_s * 1000)), read_messages, wait_s)
 
 
-def dequeue_pieces(queue: bytes, count: int | None, wait_s: Time) -> ItemSteps:
+def dequeue_pieces(caller: CallerState, queue: bytes, count: int | None,
+                   wait_s: Time) -> ItemSteps:
     """Dequeue up to `count` messages, or all, and yield Items with one list per request."""
-    return pieces(queue, functools.partial(_dequeue, queue), count, wait_s)
+    return pieces(caller, queue, functools.partial(_dequeue, queue), count, wait_s)
 
 
 def _dequeue(queue: bytes, count: int, wait_s: Time, wanted: int) -> Steps[list[Message]]:
@@ -108,10 +109,11 @@ def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[in
             return []
 
 
-def pieces(queue: bytes, take_some: Take, count: int | None, wait_s: Time) -> ItemSteps:
-    """Yield batches until the queue is empty or `count` is reached. Without `count`, stop after as
-    many messages as the queue held at the start, because more may keep arriving."""
-    takes_all = count is None
+def pieces(caller: CallerState, queue: bytes, take_some: Take, count: int | None,
+           wait_s: Time) -> ItemSteps:
+    """Yield batches until the queue gives no more or `count` is reached. Without `count`, stop
+    after as many messages as the queue held, because more may keep arriving."""
+    takes_all = may_have_groups = count is None
     if count is None:
         left = max((yield size(queue)).messages, _PIECE)
     else:
@@ -122,7 +124,12 @@ def pieces(queue: bytes, take_some: Take, count: int | None, wait_s: Time) -> It
         if found:
             yield Items([found])
         size_found = sum([len(message.data) + _COUNTED_BYTES for message in found])
-        if len(found) < asked and size_found < _FULL_BYTES:
-            return              # the reply had room for more, so the queue is empty
+        # The reply had room for more. But the next of a group is ready once the caller has acked.
+        if len(found) < asked and size_found < _FULL_BYTES and not any(
+                getattr(message, "group", None) for message in found):
+            return
         left -= len(found)
         wait_s = 0.0
+        if not left and may_have_groups:        # the size has counted only the ready messages
+            rest, may_have_groups = (yield from describe(caller, queue, None)), False
+            left = rest.ready + rest.behind if rest.groups else 0

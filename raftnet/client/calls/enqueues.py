@@ -6,34 +6,42 @@ from collections.abc import Callable
 from raftnet.client.calls.steps import OPERATION_AT, Command, Steps, read_id
 from raftnet.client.calls.transactions import check_dedup_ids, check_priority
 from raftnet.client.core.session import enqueue_encoder
-from raftnet.client.values.checks import check_request_bytes, message_data, milliseconds
+from raftnet.client.values.checks import (
+    bounded_milliseconds,
+    check_request_bytes,
+    group_name,
+    message_data,
+    milliseconds,
+)
 from raftnet.client.values.messages import Enqueued, read_ids
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError
-from raftnet.wire import commands, queuecommands, queueresults
+from raftnet.wire import commands, jobs, queuecommands, queueresults
 from raftnet.wire.operations import Operation
 
 _encoder = functools.lru_cache(enqueue_encoder)     # calls in a loop repeat the queue
 
 
 def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: Time, ttl_s: Time,
-            dedup: str | bytes | None) -> Command[int]:
+            dedup: str | bytes | None, group: str | bytes | None = None,
+            keep_s: Time = 0.0) -> Command[int]:
     """Enqueue one message and return its id."""
     data = message_data(message)
-    if _is_plain(priority, delay_s, ttl_s) and dedup is None:
+    if _is_plain(priority, delay_s, ttl_s) and dedup is None and group is None and not keep_s:
         return Command(_encoder(queue)(data), read_id)
     command = encode_enqueue(queue, [data], priority, delay_s, ttl_s,
-                             None if dedup is None else [dedup])
+                             None if dedup is None else [dedup], group, keep_s)
     return Command(command, lambda _, payload: _read_enqueued(payload, 1)[0])
 
 
 def enqueue_batch(queue: bytes, messages: list[str | bytes], priority: int, delay_s: Time,
-                  ttl_s: Time, dedup: list[str | bytes] | None) -> Steps[list[int]]:
+                  ttl_s: Time, dedup: list[str | bytes] | None, group: str | bytes | None = None,
+                  keep_s: Time = 0.0) -> Steps[list[int]]:
     """Enqueue all of the messages or none, and return their ids."""
     messages = list(messages)
     if not messages:
         return []
-    command = encode_enqueue(queue, messages, priority, delay_s, ttl_s, dedup)
+    command = encode_enqueue(queue, messages, priority, delay_s, ttl_s, dedup, group, keep_s)
     count = len(messages)
     if command[OPERATION_AT] == Operation.ENQUEUE:
         return (yield Command(command, lambda _, payload: list(read_ids(payload, count))))
@@ -42,12 +50,17 @@ def enqueue_batch(queue: bytes, messages: list[str | bytes], priority: int, dela
 
 def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
                    delay_s: Time = 0.0, ttl_s: Time = 0.0,
-                   dedup: list[str | bytes] | None = None) -> bytes:
-    """Return a plain ENQUEUE if that is enough, else an ENQUEUE_WITH."""
+                   dedup: list[str | bytes] | None = None, group: str | bytes | None = None,
+                   keep_s: Time = 0.0) -> bytes:
+    """Return the oldest command that has these options: ENQUEUE, ENQUEUE_WITH or SEND."""
     data = [message_data(message) for message in messages]
     is_plain = _is_plain(priority, delay_s, ttl_s)
     ids = check_dedup_ids(dedup, len(data))
-    if is_plain and ids is None:
+    if group is not None or keep_s:
+        command = jobs.encode_send(jobs.Send(
+            queue, data, priority, milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s"),
+            ids, group_name(group), bounded_milliseconds(keep_s, "keep_s", "ttl_ms_max")))
+    elif is_plain and ids is None:
         command = commands.encode_enqueue(queue, data)
     else:
         command = queuecommands.encode_enqueue_with(
@@ -57,9 +70,13 @@ def encode_enqueue(queue: bytes, messages: list[str | bytes], priority: int = 0,
     return command
 
 
-def stream_encoder(queue: bytes, priority: int, delay_s: Time,
-                   ttl_s: Time) -> Callable[[bytes], bytes]:
+def stream_encoder(queue: bytes, priority: int, delay_s: Time, ttl_s: Time,
+                   group: str | bytes | None = None,
+                   keep_s: Time = 0.0) -> Callable[[bytes], bytes]:
     """Return the function that encodes the command for each message of a stream."""
+    if group is not None or keep_s:
+        return queuecommands.alike_encoder(
+            encode_enqueue(queue, [b""], priority, delay_s, ttl_s, None, group, keep_s))
     if _is_plain(priority, delay_s, ttl_s):
         return enqueue_encoder(queue)
     delay_ms, ttl_ms = milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s")

@@ -13,6 +13,7 @@ from raftnet.client.calls.steps import (
     in_newest_form,
     needing_version_4,
 )
+from raftnet.client.calls.transactions import decode_outcomes, encode_ack_with
 from raftnet.client.values.checks import (
     check_count,
     check_request_bytes,
@@ -31,10 +32,11 @@ from raftnet.client.values.receipts import (
     parse_receipts,
     read_leased,
 )
+from raftnet.client.values.results import JobResult
 from raftnet.client.values.statuses import is_too_old
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.errors import MalformedError, RefusedError
-from raftnet.wire import queuecommands, queueresults
+from raftnet.wire import commands, jobs, queuecommands, queueresults
 from raftnet.wire.queueresults import Outcome
 
 _Leasing = Steps[list[LeasedMessage]]       # built once, not in each call
@@ -67,7 +69,7 @@ def lease_once(caller: CallerState, queue: bytes, lease_s: float, count: int, wa
 def lease_pieces(caller: CallerState, queue: bytes, lease_s: Time, count: int | None, wait_s: Time,
                  consumer: str | None) -> ItemSteps:
     """Lease up to `count` messages, or all, and yield Items with one list per request."""
-    return dequeues.pieces(queue, _taking(caller, queue, lease_s, consumer), count, wait_s)
+    return dequeues.pieces(caller, queue, _taking(caller, queue, lease_s, consumer), count, wait_s)
 
 
 def _taking(caller: CallerState, queue: bytes, lease_s: Time,
@@ -99,10 +101,12 @@ def _consumer(name: str | None) -> bytes:
     return default_consumer().encode() if name is None else short_text(name, "consumer")
 
 
-def ack_of_program(caller: CallerState, receipts: Receipts) -> Command[list[Outcome]]:
+def ack_of_program(caller: CallerState, receipts: Receipts,
+                   result: object = None) -> Command[list[Outcome]]:
     """Acknowledge messages at the program's request, and notify their consume() loops."""
     receipts = as_messages(receipts, caller.client_state.handed_over)
-    command = ack(receipts)
+    command = (ack(receipts) if result is None
+               else _command(encode_ack_with(receipts, result), receipts, ACK))
     note_settling(receipts, "ack")
     return command
 
@@ -119,6 +123,21 @@ def settle_of_program(caller: CallerState, receipts: Receipts,
 def ack(receipts: Receipts) -> Command[list[Outcome]]:
     """Acknowledge the messages."""
     return _command(queuecommands.encode_ack(parse_receipts(receipts)), receipts, ACK)
+
+
+def ack_results(messages: list[LeasedMessage],
+                results: list[JobResult]) -> Command[list[Outcome]]:
+    """Acknowledge jobs with their results. Several are sent as one transaction, which is refused as
+    a whole if a receipt is stale."""
+    acks = [jobs.encode_ack_with((message.id, message.delivery), *result)
+            for message, result in zip(messages, results, strict=True)]
+    if len(acks) == 1:
+        return _command(acks[0], messages, ACK)
+    command = commands.encode_execute(acks)
+    check_request_bytes(len(command))
+    readers = [functools.partial(_read_outcomes, message, ACK) for message in messages]
+    return Command(command, lambda _, payload: [
+        outcome for (outcome,) in decode_outcomes(payload, list(readers))])
 
 
 def nack(receipts: Receipts, delay_s: Time | None, reason: str) -> Command[list[Outcome]]:

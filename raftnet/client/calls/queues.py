@@ -20,7 +20,12 @@ from raftnet.errors import (
 from raftnet.wire import commands, queuecommands, queueresults
 from raftnet.wire.auth import Role
 from raftnet.wire.commands import Status
-from raftnet.wire.queueresults import Description, Inspected, LeaseUnderWay
+from raftnet.wire.queueresults import (
+    Description,
+    DescriptionWith,
+    Inspected,
+    LeaseUnderWay,
+)
 
 QUEUES_PAGE = 1_000
 Names = list[tuple[bytes, int]]     # (name, ready messages)
@@ -114,7 +119,10 @@ def describe(caller: CallerState, queue: bytes, local: str | None) -> Steps[Desc
 
 
 def _with_names(found: Description) -> Description:
-    return found._replace(settings=Settings(found.settings))
+    named = found._replace(settings=Settings(found.settings))
+    if isinstance(found, DescriptionWith):
+        return DescriptionWith.of(named, *found.added())
+    return named
 
 
 def leases(caller: CallerState, queue: bytes, limit: int,
@@ -170,7 +178,7 @@ def configure(queue: bytes, settings: dict[str, int | float | str]) -> Steps[Non
     """Change the given settings."""
     values = setting_values(settings)
     try:
-        yield Command(queuecommands.encode_configure(queue, values), _read_nothing)
+        yield Command(queuecommands.encode_configure(queue, values), read_changed)
     except StateRefusedError:
         raise
     except RefusedError as error:
@@ -185,10 +193,11 @@ def configure(queue: bytes, settings: dict[str, int | float | str]) -> Steps[Non
 
 def delete(queue: bytes) -> Command[bool]:
     """Delete an empty queue's settings, and return whether the queue existed."""
-    return Command(queuecommands.encode_delete_queue(queue), _read_nothing)
+    return Command(queuecommands.encode_delete_queue(queue), read_changed)
 
 
-def _read_nothing(status: int, payload: bytes) -> bool:
+def read_changed(status: int, payload: bytes) -> bool:
+    """Return whether a command without a result changed anything."""
     if payload:
         raise MalformedError("the reply has an unexpected result")
     return status == Status.OK
@@ -212,9 +221,10 @@ def redrive(caller: CallerState, queue: bytes, to: str, limit: int | None,
     target = queue_name(to) if to else b""
     if ids is not None:
         return (yield from _redrive_chosen(caller, queue, target, check_ids(ids)))
+    behind = (yield from describe(caller, queue, None)).behind if to else 0
     moved = yield from _in_pieces(
         caller, lambda limit: queuecommands.encode_redrive(queue, target, limit),
-        _LIMITS.redrive_count_max, limit)
+        _LIMITS.redrive_count_max, limit, behind)
     if not moved.in_vain or moved.in_vain == moved.left:
         return moved
     # Too many other messages are in front of those that are left.
@@ -252,15 +262,17 @@ def _continue_redrive(caller: CallerState, queue: bytes, to: bytes, ids: Sequenc
 
 
 def _in_pieces(caller: CallerState, encode: Callable[[int], bytes], piece: int,
-               limit: int | None) -> Steps[Moved]:
+               limit: int | None, behind: int = 0) -> Steps[Moved]:
     """Repeat a command until `limit` messages, or as many as the queue first held, are handled.
+    `behind` of them wait for their turn in a group, and are missing from the command's result.
     Only the first request can be resumed, because later ones depend on its result."""
     done = left = in_vain = 0
     while limit is None or done < limit:
         rest = piece if limit is None else min(piece, limit - done)
         moved, left = yield from _piece(caller, encode(rest), _read_moved, done, done > 0)
         if not done:            # messages that arrive meanwhile must not keep the loop running
-            limit = moved + left if limit is None else min(limit, moved + left)
+            held = moved + left + behind
+            limit = held if limit is None else min(limit, held)
         done += moved
         if not moved:
             in_vain = min(left, rest * _LOOKED_AT_PER_MOVED, _LIMITS.purge_count_max)

@@ -2,14 +2,17 @@
 returned to their queue.
 
 A leased message keeps its position, and uses no attempt. A dequeued one is enqueued as a new
-message with the highest priority, so that it is delivered next again.
+message with the highest priority, so that it is delivered next again. It loses its group, and is no
+job any more. It is not returned to a topic, whose other subscribers would get it twice.
 """
 
 from raftnet.client.calls import enqueues, leases
 from raftnet.client.calls.steps import OPERATION_AT, Command, Steps
 from raftnet.client.values.receipts import read_leased
+from raftnet.client.values.statuses import is_too_old
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.wire import commands
+from raftnet.errors import RaftnetError, RefusedError
+from raftnet.wire import commands, queuecommands, queueresults
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation, select
 
@@ -51,6 +54,9 @@ def give_back(taken: Command, payload: bytes) -> Steps[None]:
         yield from leases.release([message.receipt for message in found], 0.0, _REASON)
         return
     queue, _, _ = commands.decode_dequeue(taken.command[OPERATION_AT:])
+    if (yield from _is_topic(queue)):
+        raise RaftnetError("the queue is a topic, so its other subscribers would get them twice; "
+                           "use a lease instead")
     piece: list[str | bytes] = []
     size = 0
     for _, message in commands.decode_messages(payload):
@@ -60,6 +66,17 @@ def give_back(taken: Command, payload: bytes) -> Steps[None]:
         piece.append(message)
         size += len(message)
     yield _put_first(queue, piece)
+
+
+def _is_topic(queue: bytes) -> Steps[bool]:
+    try:
+        found = yield Command(queuecommands.newest_form(queuecommands.encode_describe(queue)),
+                              lambda _, payload: queueresults.decode_describe_with_result(payload))
+    except RefusedError as error:
+        if not is_too_old(error):
+            raise
+        return False
+    return found.subscribers > 0
 
 
 def _put_first(queue: bytes, messages: list[str | bytes]) -> Command:

@@ -31,7 +31,10 @@ class Command(NamedTuple, Generic[Result]):
 
 
 class Question(NamedTuple, Generic[Result]):
-    """A request that changes nothing, for the leader or for the node at `address`."""
+    """A request that changes nothing, for the leader or for the node at `address`.
+
+    A WATCH is special: `read` takes the watched key's next value (core/exchange.py, NextChange).
+    The result is None if that is not known within `wait_s`, which replaces the time limit."""
 
     kind: int
     body: bytes

@@ -3,16 +3,18 @@
 from collections.abc import Callable
 
 from raftnet.client.values.checks import (U64_MAX, bounded_count, bounded_milliseconds,
-                                          check_receipt_count, check_request_bytes, key_name,
-                                          message_data, queue_name, reason_text, short_text)
+                                          check_receipt_count, check_request_bytes, group_name,
+                                          key_name, message_data, queue_name, reason_text,
+                                          short_text)
 from raftnet.client.values.messages import (Enqueued, KeyItem, Message, Purged, QueueSize, read_ids,
                                             read_messages)
 from raftnet.client.values.payloads import json_data, json_list
-from raftnet.client.values.receipts import parse_receipt, parse_receipts, read_leased
+from raftnet.client.values.receipts import Receipts, parse_receipt, parse_receipts, read_leased
+from raftnet.client.values.results import as_json, check_size
 from raftnet.client.values.statuses import check_status
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
-from raftnet.wire import commands, kvcommands, queuecommands, queueresults, transactions
+from raftnet.wire import commands, jobs, kvcommands, queuecommands, queueresults, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.queueresults import Outcome
@@ -104,21 +106,24 @@ def _operation(operation: dict) -> tuple[bytes, Reader]:
     return encode(operation[verb], **rest)
 
 
-def _enqueue(queue, messages=None, priority=0, delay=0, ttl=0, dedup=None,
-             json=...) -> tuple[bytes, Reader]:
+def _enqueue(queue, messages=None, priority=0, delay=0, ttl=0, dedup=None, json=...,
+             group=None, keep=0) -> tuple[bytes, Reader]:
     if json is not ...:
         messages = json_list(messages, json)
     if not isinstance(messages, list) or not messages:
         raise MalformedError('"messages" must be a list of at least one string')
     data = [message_data(message) for message in messages]
-    if not priority and not delay and not ttl and dedup is None:
+    is_send = group is not None or keep
+    if not priority and not delay and not ttl and dedup is None and not is_send:
         return (commands.encode_enqueue(queue_name(queue), data),
                 lambda _, result: list(read_ids(result, len(data))))
-    return (queuecommands.encode_enqueue_with(
-        queue_name(queue), data, check_priority(priority),
-        bounded_milliseconds(delay, "delay", "delay_ms_max"),
-        bounded_milliseconds(ttl, "ttl", "ttl_ms_max"), check_dedup_ids(dedup, len(data))),
-        _read_enqueued)
+    arguments = (queue_name(queue), data, check_priority(priority),
+                 bounded_milliseconds(delay, "delay", "delay_ms_max"),
+                 bounded_milliseconds(ttl, "ttl", "ttl_ms_max"), check_dedup_ids(dedup, len(data)))
+    if not is_send:
+        return queuecommands.encode_enqueue_with(*arguments), _read_enqueued
+    keep_ms = bounded_milliseconds(keep, "keep", "ttl_ms_max")
+    return jobs.encode_send(jobs.Send(*arguments, group_name(group), keep_ms)), _read_enqueued
 
 
 def check_priority(priority: int) -> int:
@@ -165,8 +170,21 @@ def _lease(queue, seconds, count=1, consumer="") -> tuple[bytes, Reader]:
         read_leased)
 
 
-def _ack(receipts) -> tuple[bytes, Reader]:
+def _ack(receipts, result=None) -> tuple[bytes, Reader]:
+    if result is not None:
+        return encode_ack_with(receipts, result), _read_outcomes
     return queuecommands.encode_ack(_receipts(receipts)), _read_outcomes
+
+
+def encode_ack_with(receipts: Receipts, result: object) -> bytes:
+    """Return the ack of one job, with its result. Bytes are sent as they are, and anything else as
+    JSON. Raises MalformedError, or RefusedError if the result is too large."""
+    found = _receipts(receipts)
+    if len(found) != 1:
+        raise MalformedError(f"a result belongs to one receipt, not {len(found)}: acknowledge each "
+                             "job separately")
+    is_raw = isinstance(result, (bytes, bytearray, memoryview))
+    return jobs.encode_ack_with(found[0], check_size(bytes(result)) if is_raw else as_json(result))
 
 
 def _nack(receipts, delay=0, reason="") -> tuple[bytes, Reader]:
@@ -232,10 +250,11 @@ def _read_purged(_: int, result: bytes) -> Purged:
 
 # verb -> what encodes it, what it may have beside it, what it must have
 _VERBS = {
-    "enqueue": (_enqueue, ("messages", "json", "priority", "delay", "ttl", "dedup"), ()),
+    "enqueue": (_enqueue, ("messages", "json", "priority", "delay", "ttl", "dedup", "group",
+                           "keep"), ()),
     "dequeue": (_dequeue, ("count",), ()),
     "lease": (_lease, ("count", "consumer"), ("seconds",)),
-    "ack": (_ack, (), ()),
+    "ack": (_ack, ("result",), ()),
     "nack": (_nack, ("delay", "reason"), ()),
     "reject": (_reject, ("reason",), ()),
     "extend": (_extend, (), ("seconds",)),

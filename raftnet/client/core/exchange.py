@@ -4,7 +4,7 @@ from typing import Protocol
 
 from raftnet.client.core.session import Refusal
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
-from raftnet.wire import frames, requests
+from raftnet.wire import frames, requests, watches
 from raftnet.wire.frames import Kind
 
 
@@ -92,6 +92,38 @@ class Read:
         if self._of_leader and (status := requests.decode_status(body)).role != "leader":
             return Refusal(ErrorCode.NOT_LEADER, "", status.leader)
         return None
+
+
+class NextChange(Read):
+    """A WATCH of a key that lasts until the first change. `answer` is the key's new value, which is
+    empty if the key is gone. It stays None if the node no longer has the requested changes."""
+
+    _is_over = False
+
+    def __init__(self, body: bytes, request_id: int):
+        super().__init__(Kind.WATCH, body, Kind.WATCH_EVENT, request_id)
+
+    @property
+    def unanswered(self) -> bool:
+        """Whether the watch continues."""
+        return not self._is_over
+
+    def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
+        """Take one frame from the node."""
+        if self._is_over or request_id != self._request_id:
+            return None
+        if kind == Kind.WATCH_EVENT:
+            if changes := watches.decode_watch_event(body).changes:
+                self.answer, self._is_over = changes[0].value, True
+            return None
+        refusal = super().receive(kind, request_id, body)
+        self._is_over = self.refused == ErrorCode.WATCH_GONE
+        return None if self._is_over else refusal
+
+    def unwatch(self, request_id: int) -> bytes:
+        """Return the frame that ends the watch at the node. Its reply can be ignored."""
+        return frames.encode_frame(Kind.UNWATCH, request_id,
+                                   watches.encode_unwatch(self._request_id))
 
 
 class EarlierRequest(Read):

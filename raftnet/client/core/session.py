@@ -27,14 +27,14 @@ from raftnet.wire.operations import Operation
 from raftnet.wire.requests import Reply
 
 FRAME_COMMANDS_MAX = 1_000
-# An ENQUEUE_WITH takes a node many times as long, and other clients wait for a whole request.
+# An ENQUEUE_WITH or SEND takes a node many times as long, and others wait for a whole request.
 FRAME_ENQUEUES_WITH_MAX = 200
 FRAME_COMMAND_BYTES_MAX = 256 * 1024    # a single larger command is a frame of its own
 IN_FLIGHT_FRAMES_MAX = 64
 IN_FLIGHT_BYTES_MAX = 4 * 1024 * 1024
 RESEND_S = 60.0                         # sessions expire after 600 s unused
 _REQUEST, _REPLY = int(frames.Kind.REQUEST), int(frames.Kind.REPLY)
-_ENQUEUE_WITH = bytes((Operation.ENQUEUE_WITH,))
+_COSTLY = bytes((Operation.ENQUEUE_WITH,)), bytes((Operation.SEND,))
 _LENGTH_BYTES = 4                       # before a command's operation
 
 # not executed, and worth another try: at the same node, or elsewhere
@@ -204,7 +204,7 @@ class ClientSession:
 
     def _pack(self) -> _Frame:
         waiting = self._waiting
-        is_costly = waiting[0].startswith(_ENQUEUE_WITH, _LENGTH_BYTES)
+        is_costly = waiting[0].startswith(_COSTLY, _LENGTH_BYTES)
         most = FRAME_ENQUEUES_WITH_MAX if is_costly else FRAME_COMMANDS_MAX
         if self._waiting_bytes <= FRAME_COMMAND_BYTES_MAX and len(waiting) <= most:
             chunk, size = waiting, self._waiting_bytes

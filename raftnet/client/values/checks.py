@@ -84,6 +84,22 @@ def short_text(text: str | bytes, what: str) -> bytes:
     return data
 
 
+def short_name(name: str | bytes, what: str) -> bytes:
+    """Return the name of a group or schedule as 1 to 255 bytes. Raises MalformedError."""
+    data = to_bytes(name) if isinstance(name, str) else name
+    if not isinstance(data, bytes):
+        raise MalformedError(f"{what} must be a string, not {type(name).__name__}")
+    if not 1 <= len(data) <= _LIMITS.queue_name_bytes_max:
+        raise MalformedError(f"{what} must be 1 to {_LIMITS.queue_name_bytes_max} bytes long, not "
+                             f"{len(data)}")
+    return data
+
+
+def group_name(group: str | bytes | None) -> bytes:
+    """Return a group as bytes, which are empty for None. Raises MalformedError."""
+    return b"" if group is None else short_name(group, "a group")
+
+
 def reason_text(text: str | bytes, bytes_max: int = REASON_BYTES_MAX) -> bytes:
     """Encode the reason of a nack or reject. A longer one is cut between two characters, and ends
     in dots. Raises MalformedError if it is not a string."""

@@ -32,7 +32,7 @@ class _Taken(Message):
 
     __slots__ = ("client", "lease_s", "settled", "lost", "queue", "_in_block", "_settled_by",
                  "_auto_acked", "_yielded", "_handed_over", "_in_pool", "_ending", "_outcome",
-                 "_on_settled", "__weakref__")
+                 "_on_settled", "group", "_keep_ms", "__weakref__")
 
     def note_end(self, lost: bool = False) -> None:
         """It is settled; `lost`: others have settled it."""
@@ -54,6 +54,8 @@ class _Leased(_Taken):
         self.client: Any = None
         self.lease_s = 0.0
         self.queue = ""
+        self.group: str | None = None
+        self._keep_ms: int | None = 0   # above 0 for a job; None if the reply's form does not say
         self.settled = self.lost = False
         self._in_block = False          # its `with` block is open
         self._settled_by = ""           # an Ending's verb, once the program has called that method
@@ -67,7 +69,8 @@ class _Leased(_Taken):
 
     def __reduce__(self) -> tuple:
         fields = self.id, self.data, self.delivery, self.deliveries, self.sent
-        slots = None, {"queue": self.queue, "_auto_acked": self._auto_acked}    # a copy warns too
+        slots = None, {"queue": self.queue, "group": self.group, "_keep_ms": self._keep_ms,
+                       "_auto_acked": self._auto_acked}     # a copy warns too
         return _restore, (fields, self.lease_s, self.settled, self.lost, type(self)), slots
 
     @property
@@ -116,14 +119,14 @@ class LeasedMessage(_Leased):
     The block handles Reject and Retry, so they do not propagate. Every method that takes a receipt
     also takes the message. `client` leased it from the queue named `queue`, for `lease_s`.
     `settled`: it was acknowledged, rejected or given back, as far as this object has seen. `lost`:
-    its lease ended before that, and other consumers get it.
+    its lease ended before that, and other consumers get it. `group` is None if it has none.
     """
 
     __slots__ = ()
 
-    def ack(self) -> Outcome:
-        """It is done with, and gone. STALE: its lease had ended before."""
-        return self._taker.ack(self)[0]
+    def ack(self, result: object = None) -> Outcome:
+        """Acknowledge it, with a job's result; see Client.ack. STALE: its lease had ended."""
+        return self._taker.ack(self, result)[0]
 
     def nack(self, delay_s: Time | None = 0.0, reason: str = "") -> Outcome:
         """It comes back after `delay_s`; None: after the queue's back-off."""
@@ -173,9 +176,9 @@ class AsyncLeasedMessage(_Leased):
 
     __slots__ = ()
 
-    async def ack(self) -> Outcome:
-        """It is done with, and gone. STALE: its lease had ended before."""
-        return (await self._taker.ack(self))[0]
+    async def ack(self, result: object = None) -> Outcome:
+        """Acknowledge it, with a job's result; see Client.ack. STALE: its lease had ended."""
+        return (await self._taker.ack(self, result))[0]
 
     async def nack(self, delay_s: Time | None = 0.0, reason: str = "") -> Outcome:
         """It comes back after `delay_s`; None: after the queue's back-off."""
@@ -263,13 +266,16 @@ def read_leased(status: int, payload: bytes, client: object = None,
     try:
         now_ms, found = queueresults.decode_lease_with_result(payload)
     except MalformedError:
-        now_ms, found = 0, queueresults.decode_lease_result(payload)
+        now_ms, found = None, queueresults.decode_lease_result(payload)
     now, kind = time.time(), getattr(client, "_leased_type", LeasedMessage)
     messages = [kind(leased.id, leased.message, leased.delivery, leased.deliveries,
                      now - (now_ms - leased.sent_ms) / 1000 if leased.sent_ms else None)
                 for leased in found]
-    for message in messages:
+    for message, leased in zip(messages, found):
         message.client, message.lease_s, message.queue = client, lease_s, queue
+        message._keep_ms = None if now_ms is None else leased.keep_ms
+        if leased.group:
+            message.group = leased.group.decode("utf-8", "surrogateescape")
     return messages
 
 

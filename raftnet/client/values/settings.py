@@ -1,7 +1,8 @@
 """Queue settings by name. The names are the options of `mqclient configure`, with _ for -.
 
 Rules: a name that was once accepted keeps its meaning (`_OLD_NAMES`). Times are seconds. Both times
-and sizes may also be given as text, such as "5m" or "64M".
+and sizes may also be given as text, such as "5m" or "64M". A rate is per second, or text such as
+"100/m".
 """
 
 from typing import Any
@@ -9,6 +10,7 @@ from typing import Any
 from raftnet.client.values.checks import U64_MAX, milliseconds, queue_name
 from raftnet.errors import MalformedError
 from raftnet.input.quantities import read_size
+from raftnet.input.rates import DAY_S, read_rate
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
 
 NAMES = {
@@ -16,7 +18,8 @@ NAMES = {
     "ttl": Setting.TTL_MS, "max_messages": Setting.MESSAGES_MAX, "max_bytes": Setting.BYTES_MAX,
     "overflow": Setting.OVERFLOW, "dedup_window": Setting.DEDUP_WINDOW_MS,
     "backoff": Setting.BACKOFF_MS, "backoff_max": Setting.BACKOFF_MAX_MS,
-    "expired": Setting.EXPIRED}
+    "expired": Setting.EXPIRED, "group_limit": Setting.GROUP_LIMIT,
+    "max_leased": Setting.LEASED_MAX, "rate": Setting.RATE_PER_DAY}
 # Settings whose values are words.
 WORDS = {
     "overflow": {"refuse": int(Overflow.REFUSE), "dead-letter": int(Overflow.DEAD_LETTER)},
@@ -28,9 +31,9 @@ _OLD_NAMES = {
 
 
 class Settings(dict):
-    """A queue's settings. Its keys are the numbers of Setting, with times in milliseconds. A name
-    that `configure` takes may be looked up too, and returns the value as `configure` takes it:
-    times in seconds, words as text."""
+    """A queue's settings. Its keys are the numbers of Setting, with times in milliseconds and the
+    rate per day. A name that `configure` takes may be looked up too, and returns the value as
+    `configure` takes it: times in seconds, the rate per second, words as text."""
 
     def __missing__(self, name: Any) -> Any:
         known = _OLD_NAMES.get(name, name)
@@ -41,6 +44,8 @@ class Settings(dict):
             return value.decode("utf-8", "surrogateescape")
         if known in WORDS:
             return next(word for word, number in WORDS[known].items() if number == value)
+        if known == "rate":
+            return value / DAY_S
         return value / 1000 if NAMES[known] in TIMES else value
 
     def __contains__(self, key: Any) -> bool:
@@ -65,6 +70,8 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
         return setting, b"" if value in (None, "", b"") else queue_name(value)
     if setting in TIMES:
         return setting, milliseconds(value, name)
+    if setting == Setting.RATE_PER_DAY:
+        return setting, read_rate(value)
     if isinstance(value, str):
         value = _read(known, value)
     if known in WORDS and value not in WORDS[known].values():

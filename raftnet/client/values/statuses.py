@@ -6,7 +6,7 @@ from raftnet.wire import kvcommands, queueresults, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.describeresults import describe_status
 from raftnet.wire.describevalues import readable_duration
-from raftnet.wire.operations import LISTS
+from raftnet.wire.operations import LISTS, Operation
 from raftnet.wire.queueresults import Outcome
 
 _LIMITS = WireConfig()
@@ -60,6 +60,23 @@ LIMIT_MEANING = {
     "settings_max": f"the limit of {_MACHINE.settings_max} configured queues is reached: delete "
                     "unused queues",
     "keys_max": f"the limit of {_MACHINE.keys_max} keys is reached: delete unused keys",
+    "subscribers_max": f"a topic can have at most {_MACHINE.subscribers_max} subscribers: "
+                       "unsubscribe one, or use a second topic",
+    "subscriptions_max": f"the limit of {_MACHINE.subscriptions_max} subscriptions is reached: "
+                         "remove unused subscriptions",
+    "copies_per_request_max": f"a request can make at most {_MACHINE.copies_per_request_max} "
+                              "copies for subscribers: enqueue fewer messages at once",
+    "schedules_max": f"the limit of {_MACHINE.schedules_max} schedules is reached: remove unused "
+                     "schedules",
+    "schedule_message_bytes_max": "the maximum size of a schedule's message is "
+                                  f"{_MACHINE.schedule_message_bytes_max} bytes: store the data in "
+                                  "a key, and send the key's name",
+}
+# What to do about the limits that a node states as a sentence.
+_LIMIT_ADVICE = {
+    b"a topic takes no jobs": "submit the job to one queue, or publish without a keep time",
+    b"a dead-letter queue takes no jobs": "use a queue whose name does not end in .dead",
+    b"the name of a queue with jobs has at most 229 bytes": "use a shorter name",
 }
 
 
@@ -85,6 +102,8 @@ def check_status(status: int, payload: bytes, operation: int | None = None) -> N
         name = detail.rpartition(" ")[2]
         if name in LIMIT_MEANING:
             limit, detail = name, f"{LIMIT_MEANING[name]} ({name})"
+        elif payload in _LIMIT_ADVICE:
+            detail += f": {_LIMIT_ADVICE[payload]}"
     raise RefusedError(code, f"{describe_status(status)}: {detail}", status=status, limit=limit)
 
 
@@ -120,20 +139,25 @@ def _state_refusal(status: int, payload: bytes, operation: int | None) -> StateR
         return StateRefusedError(status, f"{name}: {_stale_text(payload)}")
     detail = f" ({payload.decode('utf-8', 'backslashreplace')})" if payload else ""
     if status == Status.FULL:
-        return StateRefusedError(status, f"{name}: {_full_text(payload)}",
-                                 limit=_MAXIMA.get(payload.decode("utf-8", "backslashreplace")))
+        text = payload.decode("utf-8", "backslashreplace")
+        maximum, _, subscriber = text.partition(" of subscriber ")
+        return StateRefusedError(status, f"{name}: {_full_text(maximum, subscriber)}",
+                                 limit=_MAXIMA.get(maximum))
+    if status == Status.IN_USE and operation == Operation.SUBSCRIBE:
+        return StateRefusedError(status, f"{name}: {payload.decode('utf-8', 'backslashreplace')}: "
+                                 "choose another name, or first subscribe that queue to itself")
     if status == Status.IN_USE:
         return StateRefusedError(status, f"{name}: the queue has messages or waiting "
                                  f"consumers{detail}: purge it, or wait for its leases to expire")
     return StateRefusedError(status, f"{name}{detail}")     # of a newer node, inside an ABORTED
 
 
-def _full_text(payload: bytes) -> str:
+def _full_text(maximum: str, subscriber: str) -> str:
     """The node names the first maximum that is passed, which may not be the only one."""
-    maximum = payload.decode("utf-8", "backslashreplace")
+    queue = f"the subscriber {subscriber!r}" if subscriber else "the queue"
     option = _MAXIMA.get(maximum, "").replace("_", "-")
     which = f" (limit: {option or maximum})" if maximum else ""
-    return (f"the queue is full{which}, so nothing was enqueued: consume messages, or raise the "
+    return (f"{queue} is full{which}, so nothing was enqueued: consume messages, or raise the "
             "limit with `configure`; a single enqueue that exceeds max-messages or max-bytes never "
             "fits (`describe` shows both)")
 

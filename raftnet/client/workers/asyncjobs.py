@@ -25,7 +25,7 @@ from raftnet.client.workers.functions import Function
 from raftnet.client.workers.isolation import start_thread
 from raftnet.client.workers.spawning import session_members
 
-Finish = Callable[[LeasedMessage, BaseException | None, Ending | None], None]
+Finish = Callable[[LeasedMessage, object, BaseException | None, Ending | None], None]
 _BLOCKED_S = 0.3            # a loop that runs no callback for so long counts as blocked
 _POLL_S = 0.05
 _EXECUTOR = "asyncio"       # the prefix of the default executor's thread names
@@ -114,18 +114,19 @@ class AsyncJobs:
 
     async def _run(self, message: LeasedMessage, function: Function) -> None:
         job, error, limit = _Job(message.delivery), None, asyncio.timeout(self._time_limit_s)
+        value = None
         _current.set(job)
         self._owners[asyncio.current_task()] = job.delivery
         self._channel.send(Started(job.delivery, True))
         with contextlib.suppress(TimeoutError):
             async with limit:
                 try:
-                    await function(message)
+                    value = await function(message)
                 except BaseException as found:  # noqa: BLE001  # also sys.exit() and cancellation
                     error = found
         while limit.expired() and job.is_active():
             await asyncio.sleep(_POLL_S)
-        self._finish(message, error, TIME_LIMIT if limit.expired() else None)
+        self._finish(message, value, error, TIME_LIMIT if limit.expired() else None)
 
     def _create_task(self, loop: asyncio.AbstractEventLoop, coroutine: Any,
                      **options: Any) -> asyncio.Task[Any]:

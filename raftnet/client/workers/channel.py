@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.endings import Ending
+from raftnet.client.values.results import JobResult
 from raftnet.wire.queueresults import Outcome
 
 TIME_LIMIT = Ending("nack", None, "time limit")
@@ -63,11 +64,12 @@ class Settled(NamedTuple):
 
 
 class Finished(NamedTuple):
-    """The function has returned or raised an exception."""
+    """The function has returned or raised an exception. Only a job can have a result."""
 
     delivery: int
     ending: Ending
     trace: str
+    result: JobResult | None = None
 
 
 class Blocker(NamedTuple):

@@ -36,6 +36,7 @@ class Cluster:
         self.timeout_s = None if client._nodes.timeouts.follows else client.timeout_s
         self._nodes = copy.copy(client._nodes)      # bound to the same cluster id
         self._runner = AsyncRunner(self._nodes, self.timeout_s, None)
+        self._runner._client_state.resumes_only_own = True
         self._log = log
         self._reported = ("", 0.0)                  # the last problem, and when
 
@@ -54,9 +55,9 @@ class Cluster:
         """Return the result of a request, or raise its error."""
         return await self._runner._perform(request(self._runner._caller))
 
-    async def perform(self, request: Request) -> Any:
+    async def perform(self, request: Request, waits_for_memory: bool = True) -> Any:
         """Return the result of a request, however long an outage lasts. Raises RefusedError if the
-        refusal cannot heal, as after a restore."""
+        refusal cannot heal, as after a restore; without `waits_for_memory`, also for FULL."""
         pause_s, token = PAUSE_S_MIN, None
         while True:
             try:
@@ -68,6 +69,8 @@ class Cluster:
                     self._report(f"{problem}; retrying")
             except RefusedError as error:
                 if error.code not in _TRANSIENT_CODES and error.limit not in _TRANSIENT_LIMITS:
+                    raise
+                if error.code == ErrorCode.FULL and not waits_for_memory:
                     raise
                 token = None
                 self._report(f"{error}; retrying")

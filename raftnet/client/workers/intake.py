@@ -4,6 +4,8 @@ Rules: a request for a queue that has messages does not wait, and reserves its s
 queue that was found empty gets a waiting request instead, so an idle pool sends nothing and starts
 a job at once. Waiting requests of different queues count on the same room. If several are answered
 together, the surplus runs next, or else goes back to its queue without using up an attempt.
+
+A burst waits only at a queue whose limits hold ready messages back.
 """
 
 import asyncio
@@ -17,6 +19,7 @@ from raftnet.client.calls import leases
 from raftnet.client.calls.consuming import EXTENDS
 from raftnet.client.calls.dequeues import WAIT_PIECE_S
 from raftnet.client.calls.heldleases import HeldLeases
+from raftnet.client.calls.queues import describe
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.statuses import is_too_old
@@ -26,6 +29,7 @@ from raftnet.errors import RaftnetError, RefusedError
 
 Spawn = Callable[[Coroutine[Any, Any, None]], "asyncio.Task[None]"]
 SURPLUS_S = 0.2             # how long a message that the pool has no room for is kept
+_HELD_BACK_S = 0.5          # how long a burst waits before it checks that messages are still ready
 _COUNT_MAX = MachineConfig().dequeue_count_max
 
 
@@ -38,6 +42,7 @@ class _Source:
     awaited: int = 0        # the messages that its waiting requests ask for
     # If it was found empty: how many messages the pool had finished with when it asked.
     empty_after: int | None = None
+    is_held_back: bool = False      # in a burst: it gave nothing, but had ready messages
 
 
 class Intake:
@@ -66,7 +71,8 @@ class Intake:
     def is_exhausted(self) -> bool:
         """Whether no job is left, and every queue was found empty after the last one ended."""
         return not self._held and not self._reserved and all(
-            source.empty_after == self._finished for source in self._sources.values())
+            source.empty_after == self._finished and not source.is_held_back and not source.requests
+            for source in self._sources.values())
 
     def finished(self, count: int = 1) -> None:
         """Free the room of messages that have been settled."""
@@ -106,7 +112,7 @@ class Intake:
         has_asked, active = False, self._active()
         for queue, source in list(self._sources.items()):
             is_empty = source.empty_after is not None
-            waits = not self._burst and (is_empty or len(self._sources) == 1)
+            waits = source.is_held_back if self._burst else is_empty or len(self._sources) == 1
             rivals = len(self._sources) if waits else active
             room = self._capacity - self._held - self._reserved - source.awaited
             if room <= 0 or is_empty and not waits:
@@ -127,9 +133,13 @@ class Intake:
 
         async def lease() -> None:
             finished = self._finished
+            wait_s = (_HELD_BACK_S if self._burst else WAIT_PIECE_S) if waits else 0
             try:
                 found = await self._cluster.perform(lambda caller: leases.lease(
-                    caller, source.name, self._lease_s, count, WAIT_PIECE_S if waits else 0, None))
+                    caller, source.name, self._lease_s, count, wait_s, None))
+                if self._burst and not found:
+                    source.is_held_back = (await self._cluster.perform(
+                        lambda caller: describe(caller, source.name, None))).ready > 0
             finally:
                 account(-1)
             source.empty_after = None if found else finished

@@ -16,6 +16,7 @@ from typing import Any
 
 from raftnet.client.values.endings import Ending
 from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.values.results import JobResult
 from raftnet.client.workers import channel, spawning
 from raftnet.client.workers.channel import TIME_LIMIT, Startup
 from raftnet.errors import MalformedError, RaftnetError
@@ -45,6 +46,7 @@ class Job:
     ending: Ending | None = None
     outcome: Outcome | None = None      # once its message is settled
     trace: str = ""
+    result: JobResult | None = None     # to be sent with the ack
     is_requested: bool = False          # the function chose its ending, and did not fail
     timer: asyncio.TimerHandle | None = None
 
@@ -191,13 +193,14 @@ class WorkerProcess(asyncio.Protocol):
             case channel.Settled(_, ending, outcome):
                 job.ending, job.outcome = ending, outcome
                 job.message.note_end()
-            case channel.Finished(_, ending, trace):
+            case channel.Finished(_, ending, trace, result):
                 job.trace = trace
                 job.is_requested = not trace and ending != TIME_LIMIT and ending.verb != "release"
                 if self._is_retired or not self.jobs_left:
                     self._loop.call_soon(self.retire)
                 if job.outcome is None:
                     job.ending = None       # it has finished before the process was killed
+                    job.result = result
                 self._end(job, ending)
 
     def _end(self, job: Job, ending: Ending) -> None:

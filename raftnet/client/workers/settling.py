@@ -1,6 +1,8 @@
 """Settling: sends the endings of finished jobs to the cluster, and logs each job.
 
-Jobs that end in the same way at the same time share one request.
+Jobs that end in the same way at the same time share one request. If a request with several
+results is refused, each is sent alone. A result that cannot be stored fails its job, which is not
+repeated.
 """
 
 import asyncio
@@ -9,20 +11,23 @@ from collections.abc import Callable
 
 from raftnet.client.calls import leases, queues
 from raftnet.client.values.checks import queue_name
-from raftnet.client.values.endings import Ending
+from raftnet.client.values.endings import ACK, Ending
+from raftnet.client.values.results import JobResult
 from raftnet.client.values.statuses import is_too_old
 from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.intake import Spawn
 from raftnet.client.workers.log import PoolLog
 from raftnet.client.workers.process import Job
 from raftnet.config import MachineConfig
-from raftnet.errors import RaftnetError, RefusedError
+from raftnet.errors import ErrorCode, RaftnetError, RefusedError
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Outcome
 
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
+_RESULTS_MAX = 100          # in one request
 _REQUESTS_MAX = 32          # in flight; each needs a session
 _DOUBLINGS_MAX = 63
+_FULL = JobResult.failure("the result was not stored, because the nodes have no memory left")
 
 
 class Settling:
@@ -35,7 +40,7 @@ class Settling:
         self._log = log
         self._spawn = spawn
         self._finished = finished
-        self._pending: dict[Ending, list[Job]] = {}
+        self._pending: dict[tuple[Ending, bool], list[Job]] = {}    # True: they have results
         self._unlogged: set[Job] = set()
         self._turns = asyncio.Semaphore(_REQUESTS_MAX)
 
@@ -46,10 +51,11 @@ class Settling:
         if job.outcome is not None:
             self._spawn(self._conclude([job]))
             return
-        batch = self._pending.get(job.ending)
-        if batch is None or len(batch) == _RECEIPTS_MAX:
-            batch = self._pending[job.ending] = []
-            self._spawn(self._settle(job.ending, batch))
+        key = job.ending, job.result is not None
+        batch = self._pending.get(key)
+        if batch is None or len(batch) == (_RECEIPTS_MAX if job.result is None else _RESULTS_MAX):
+            batch = self._pending[key] = []
+            self._spawn(self._settle(key, batch))
         batch.append(job)
 
     def abandon(self) -> None:
@@ -57,25 +63,51 @@ class Settling:
         for job in self._unlogged:
             self._log_job(job, None)
 
-    async def _settle(self, ending: Ending, jobs: list[Job]) -> None:
+    async def _settle(self, key: tuple[Ending, bool], jobs: list[Job]) -> None:
+        ending, has_results = key
         async with self._turns:
-            if self._pending.get(ending) is jobs:
-                del self._pending[ending]
-            messages = [job.message for job in jobs]
-            try:
-                outcomes = await self._cluster.perform(
-                    lambda caller: leases.settle(caller, messages, ending))
-            except RefusedError as error:
-                if not is_too_old(error):
-                    raise
-                self._log.warn(f"{error}; retrying the job instead")
-                ending = Ending("nack", None, ending.reason)
-                outcomes = await self._cluster.perform(
-                    lambda caller: leases.settle(caller, messages, ending))
+            if self._pending.get(key) is jobs:
+                del self._pending[key]
+            await (self._send_results(jobs) if has_results else self._send(ending, jobs))
+        await self._conclude(jobs)
+
+    async def _send(self, ending: Ending, jobs: list[Job]) -> None:
+        messages = [job.message for job in jobs]
+        try:
+            outcomes = await self._cluster.perform(
+                lambda caller: leases.settle(caller, messages, ending))
+        except RefusedError as error:
+            if ending.verb != "reject" or not is_too_old(error):
+                raise
+            self._log.warn(f"{error}; retrying the job instead")
+            await self._send(Ending("nack", None, ending.reason), jobs)
+            return
         for job, outcome in zip(jobs, outcomes, strict=True):
             # The message knows the request that was executed: a nack, if a release was refused.
             job.ending, job.outcome = job.message._ending or ending, outcome
-        await self._conclude(jobs)
+
+    async def _send_results(self, jobs: list[Job]) -> None:
+        messages = [job.message for job in jobs]
+        results = [job.result for job in jobs if job.result is not None]
+        try:
+            outcomes = await self._cluster.perform(lambda _: leases.ack_results(messages, results),
+                                                   waits_for_memory=results == [_FULL])
+        except RefusedError as error:
+            if is_too_old(error):       # so the cluster has no jobs
+                for job in jobs:
+                    job.result = None
+                await self._send(ACK, jobs)
+            elif len(jobs) > 1:         # a receipt is stale, or the results are too large together
+                for job in jobs:
+                    await self._send_results([job])
+            elif error.code == ErrorCode.FULL:
+                jobs[0].result = _FULL
+                await self._send_results(jobs)
+            else:
+                raise
+            return
+        for job, outcome in zip(jobs, outcomes, strict=True):
+            job.outcome = outcome
 
     async def _conclude(self, jobs: list[Job]) -> None:
         backoffs: dict[str, tuple[int, int] | None] = {}

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from raftnet.client.client import Client
 from raftnet.client.values.endings import ACK, Ending, ending_after, is_request
 from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.values.results import JobResult
 from raftnet.client.workers import functions, isolation
 from raftnet.client.workers.channel import (
     Channel,
@@ -139,20 +140,21 @@ class _Worker:
         try:
             found = self._function(message)
         except BaseException as error:  # noqa: BLE001  # sys.exit() must not end the process
-            self._finish(message, error, None)
+            self._finish(message, None, error, None)
             return
         if inspect.iscoroutine(found):
             self._on_loop().run_one(message, found)
         else:
-            self._finish(message, None, None)
+            self._finish(message, found, None, None)
 
     def _settled(self, message: LeasedMessage) -> None:
         self._channel.send(Settled(message.delivery, message._ending or ACK,
                                    Outcome.STALE if message._outcome is None else message._outcome))
 
-    def _finish(self, message: LeasedMessage, error: BaseException | None,
+    def _finish(self, message: LeasedMessage, value: object, error: BaseException | None,
                 ending: Ending | None) -> None:
-        """Report the end of a job. `ending` overrides the one that follows from the exception."""
+        """Report the end of a job, which returned `value` or raised `error`. `ending` overrides the
+        one that follows from the exception."""
         if self._channel.is_forked:     # the job's child ends as it would without a pool
             raise error or SystemExit
         isolation.flush_output()
@@ -161,4 +163,7 @@ class _Worker:
         ending = ending or ending_after(error, with_place=True)
         is_failure = error is not None and not is_request(error) and ending.verb != "release"
         trace = "".join(traceback.format_exception(error)) if is_failure else ""
-        self._channel.send(Finished(message.delivery, ending, trace))
+        # If the lease's reply did not say whether it is a job, the cluster decides.
+        has_result = value is not None and ending == ACK and message._keep_ms != 0
+        self._channel.send(Finished(message.delivery, ending, trace,
+                                    JobResult.of(value) if has_result else None))

@@ -1,0 +1,27 @@
+"""Job: the blocking client's handle on a job. calls/jobs.py defines its requests."""
+
+from typing import Any
+
+from raftnet.client.calls.jobs import JobBase
+from raftnet.client.values.results import JobOutcome
+from raftnet.client.values.times import Time
+
+
+class Job(JobBase):
+    """A message whose result is stored, from Queue.submit or Queue.job. `id` is the message's id.
+
+    Any number of threads may wait for jobs. A wait continues through failovers and outages."""
+
+    def state(self) -> str:
+        """Return "pending", "done", "failed", or "unknown" if nothing is stored about this id."""
+        return self._client._perform(self._state())
+
+    def result(self, timeout_s: Time | None = None) -> Any:
+        """Wait for the job and return its result: a JSON value, None if it has none, or text if it
+        is not JSON. Raises JobError if the job failed, is unknown, or is pending after `timeout_s`.
+        """
+        return self._client._perform(self._result(timeout_s))
+
+    def outcome(self, timeout_s: Time | None = None) -> JobOutcome:
+        """Wait like `result`, but return the state and the bytes instead of raising JobError."""
+        return self._client._perform(self._outcome(timeout_s))

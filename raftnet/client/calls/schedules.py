@@ -1,0 +1,69 @@
+"""Schedules: setting, removing and listing them."""
+
+from typing import NamedTuple
+
+from raftnet.client.calls.queues import read_changed
+from raftnet.client.calls.steps import Command, Steps
+from raftnet.client.calls.topics import as_text, read_pages
+from raftnet.client.calls.transactions import check_priority
+from raftnet.client.values.checks import (
+    bounded_milliseconds,
+    group_name,
+    message_data,
+    short_name,
+)
+from raftnet.client.values.times import Time, to_seconds
+from raftnet.wire import schedules
+
+
+class _Fields(NamedTuple):
+    queue: str
+    name: str
+    rule: str
+    zone: str
+    next: int | None
+    last: int | None
+
+
+class Schedule(_Fields):
+    """A schedule, as Client.schedules lists it. `rule` is "every 60s" or five cron fields. `next`
+    and `last` are the Unix times of ticks, or None. The attributes `group`, `priority` and `ttl_s`
+    are the options of its messages."""
+
+    group: str | None = None
+    priority = 0
+    ttl_s = 0.0
+
+
+def schedule(queue: bytes, name: str, message: str | bytes, every_s: Time | None, cron: str | None,
+             zone: str | None, group: str | bytes | None, priority: int,
+             ttl_s: Time) -> Command[bool]:
+    """Add or replace a schedule, and return whether that changed anything."""
+    from raftnet.input.timetable import checked_rule  # slow to load, seldom needed
+    rule, zone = checked_rule(None if every_s is None else to_seconds(every_s, "every_s"), cron,
+                              zone)
+    return Command(schedules.encode_schedule(schedules.Schedule(
+        queue, short_name(name, "a schedule's name"), rule.encode(), zone.encode(),
+        group_name(group), check_priority(priority),
+        bounded_milliseconds(ttl_s, "ttl_s", "ttl_ms_max"), message_data(message))), read_changed)
+
+
+def unschedule(queue: bytes, name: str) -> Command[bool]:
+    """Remove a schedule, and return whether it existed."""
+    removed = schedules.Schedule(queue, short_name(name, "a schedule's name"))
+    return Command(schedules.encode_schedule(removed), read_changed)
+
+
+def listing(queue: str | None, local: str | None) -> Steps[list[Schedule]]:
+    """Return all schedules, or those of one queue."""
+    rows = yield from read_pages(lambda after, limit: schedules.encode_schedules(b"", after, limit),
+                                 schedules.decode_schedules_result, queue, local)
+    return list(map(_listed, rows))
+
+
+def _listed(row: schedules.Schedule) -> Schedule:
+    found = Schedule(as_text(row.queue), as_text(row.name), as_text(row.rule), as_text(row.zone),
+                     row.next_s or None, row.last_s or None)
+    found.group, found.priority = as_text(row.group) or None, row.priority
+    found.ttl_s = row.ttl_ms / 1000
+    return found

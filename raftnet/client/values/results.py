@@ -1,0 +1,81 @@
+"""The results of jobs: as a consumer sends them, and as the submitter reads them."""
+
+import json
+from typing import Any, NamedTuple, NoReturn
+
+from raftnet.client.values.checks import reason_text
+from raftnet.client.values.endings import reason_of
+from raftnet.client.values.payloads import json_data
+from raftnet.config import WireConfig
+from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
+from raftnet.wire import jobs
+from raftnet.wire.commands import Status
+
+RESULT_BYTES_MAX = WireConfig().message_bytes_max - jobs.STATE_BYTES_MAX
+
+
+class JobResult(NamedTuple):
+    """What a worker pool sends with the ack of a job: its result, or the reason for a failure."""
+
+    data: bytes
+    failed: bool = False
+
+    @classmethod
+    def of(cls, value: object) -> "JobResult":
+        """Return the result for a function's return value, or a failure if it cannot be stored."""
+        try:
+            return cls(as_json(value))
+        except RaftnetError as error:
+            return cls.failure(str(error))
+        except BaseException as error:  # noqa: BLE001  # from the value's own methods
+            return cls.failure(f"the result is not JSON: {reason_of(error)}")
+
+    @classmethod
+    def failure(cls, reason: str) -> "JobResult":
+        """Return a failure with a short reason."""
+        return cls(reason_text(reason), True)
+
+
+class JobOutcome(NamedTuple):
+    """The `state` of a job: "pending", "done", "failed" or "unknown". `data` is the result if it is
+    done, and the reason if it has failed."""
+
+    state: str
+    data: bytes
+
+    @classmethod
+    def of(cls, value: bytes) -> "JobOutcome":
+        """Decode the value of a job's key. An absent key has the value b""."""
+        state, data = jobs.decode_job_value(value)
+        is_known = state in (jobs.PENDING, jobs.DONE, jobs.FAILED)
+        return cls(state.decode(), data) if is_known else cls("unknown", b"")
+
+
+def as_json(value: object) -> bytes:
+    """Encode a result as JSON. Raises MalformedError, or RefusedError if it is too large."""
+    try:
+        return check_size(json_data(None, value))
+    except MalformedError as error:
+        raise MalformedError(f"the result is not JSON ({error.__cause__}): use only dicts, lists, "
+                             "strings, finite numbers, booleans and None") from error
+
+
+def check_size(result: bytes) -> bytes:
+    """Return an encoded result. Raises RefusedError if it does not fit into the job's key."""
+    if len(result) > RESULT_BYTES_MAX:
+        raise RefusedError(ErrorCode.TOO_LARGE, f"the result is too large: {len(result)} bytes "
+                           f"(maximum: {RESULT_BYTES_MAX}); store it elsewhere, and return its "
+                           "location", status=Status.LIMIT, limit="message_bytes_max")
+    return result
+
+
+def read_result(data: bytes) -> Any:
+    """Return the JSON value of a result: None if it is empty, and its text if it is not JSON."""
+    try:
+        return json.loads(data.decode("utf-8", "surrogatepass"), parse_constant=_refuse)
+    except (ValueError, RecursionError):
+        return data.decode("utf-8", "surrogateescape") or None
+
+
+def _refuse(constant: str) -> NoReturn:
+    raise ValueError(f"{constant} is not JSON")
