@@ -102,7 +102,8 @@ class CompletenessTest(unittest.TestCase):
             with suppress(MalformedError):
                 if state.prepare(operation, bytes((operation,)))[0] == Status.UNKNOWN:
                     known.remove(operation)
-        known |= LISTS | {Operation.CLOSE, Operation.CANCEL, Operation.TIME}    # in reference.py
+        # These are in reference.py.
+        known |= LISTS | {Operation.CLOSE, Operation.CANCEL, Operation.TIME, Operation.TICK}
         self.assertEqual(omitted(known), [], "add it to tools/simulation/referencestate.py")
 
     def test_the_asyncio_queue_has_each_method_of_the_blocking_one(self):

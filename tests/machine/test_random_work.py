@@ -5,6 +5,7 @@ list leaves no trace."""
 
 import copy
 import unittest
+from collections import Counter
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.machine import Applied
@@ -24,7 +25,8 @@ from tools.simulation.referencequeues import Message
 def fields_of(message: Message) -> tuple:
     """As driver.fields_of tells of a machine's."""
     return (message.place, message.id, message.body, message.priority, message.deliveries,
-            message.expires_ms, message.origin, message.history, message.sent_ms)
+            message.expires_ms, message.origin, message.history, message.sent_ms,
+            message.tags)
 
 
 def contents_of_model(model: Reference) -> tuple:
@@ -41,13 +43,18 @@ def contents_of_model(model: Reference) -> tuple:
                 state.setting(name, setting) for setting in Setting),
             sorted((key, *value) for key, value in queue.dedup.items()),
             [wait.session for wait in state.waiting(name)], sum(len(m.body) for m in ready),
-            sum(len(m.body) for m in state.held(name)) - sum(len(m.body) for m in ready)))
+            sum(len(m.body) for m in state.held(name)) - sum(len(m.body) for m in ready),
+            [fields_of(m) for m in sorted(queue.behind, key=lambda m: m.group)],
+            Counter(state.groups(name)), queue.free_ns, tuple(state.subscribers(name))))
     return (queues, sorted((key, item.value, item.version, item.expires_ms)
                            for key, item in state.keys.items()), state.version,
             state.next_number, state.next_delivery,
             sum(queue.settings is not None for queue in state.queues.values()),
             sum(len(queue.dedup) for queue in state.queues.values()),
-            sorted(state.tokens.items()), state.token_serial)
+            sorted(state.tokens.items()), state.token_serial, sorted(state.subscriptions),
+            sorted((name, topic) for topic, name in state.subscriptions),
+            sorted(state.schedules.items()), sorted(state.schedules),
+            sorted((one.next_s, one.version, key) for key, one in state.schedules.items()))
 
 
 def deadline_of(model: Reference) -> int | None:
@@ -56,9 +63,11 @@ def deadline_of(model: Reference) -> int | None:
     times = [wait.deadline_ms for wait in state.waits]
     times += [lease.deadline_ms for lease in state.leases.values()]
     times += [item.expires_ms for item in state.keys.values() if item.expires_ms]
+    times += [time_ms for time_ms, _ in state.wake_times()]
     for queue in state.queues.values():
         times += [due_ms for due_ms, _ in queue.delayed]
-        times += [message.expires_ms for message in queue.ready if message.expires_ms]
+        times += [message.expires_ms for message in queue.ready + queue.behind
+                  if message.expires_ms]
         times += [expires_ms for _, expires_ms in queue.dedup.values()]
     return min(times, default=None)
 

@@ -2,7 +2,7 @@
 
 It gives to each committed entry the answers that a cluster must give, and to each read the answer
 that it must give at that index. It shares no code with raftnet/machine; what the commands do is in
-referencestate.py and referencequeues.py, how far sessions have come in referencesessions.py.
+referencestate.py and the parts that it imports, how far sessions have come in referencesessions.py.
 Nothing here is fast; everything is meant to be read.
 """
 
@@ -12,17 +12,18 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.membership import decode_membership
-from raftnet.wire import commands, queueresults, requests, transactions
+from raftnet.wire import commands, queueresults, requests, schedules, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
 from raftnet.wire.watches import encode_sizes
+from tools.simulation.referencerequest import Result
 from tools.simulation.referencesessions import Kept, ReferenceSessions, Session
-from tools.simulation.referencestate import Result, State, Wait
+from tools.simulation.referencestate import State
 
 _RECEIPT_OPERATIONS = (Operation.ACK, Operation.NACK, Operation.RELEASE, Operation.REJECT,
-                       Operation.EXTEND)
+                       Operation.EXTEND, Operation.ACK_WITH)
 _LIST_OPERATIONS = (Operation.EXECUTE, Operation.TRANSACT)
 _LIST_BYTES = 4             # what a list costs beside the results in it
 # What undoes a list, which has the same status then; and what makes it ABORTED (STALE: any
@@ -31,7 +32,7 @@ _FAILS = (Status.MALFORMED, Status.UNKNOWN, Status.LIMIT, Status.REPLY_FULL)
 _ABORTS = (Status.STALE, Status.FULL, Status.CONFLICT, Status.IN_USE)
 _READS = (Operation.PEEK, Operation.SIZE, Operation.QUEUES, Operation.DESCRIBE, Operation.LEASES,
           Operation.INSPECT, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH, Operation.KV_GET,
-          Operation.KV_LIST, Operation.TOKENS)
+          Operation.KV_LIST, Operation.TOKENS, Operation.SUBSCRIPTIONS, Operation.SCHEDULES)
 _WAITING = (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH)
 
 
@@ -54,6 +55,8 @@ class Reference:
         self.version = 1                # of the replicated state
         self.state = State(config, wire or WireConfig())
         self.sessions = ReferenceSessions(config)
+        # The statuses of each of the leader's own requests in the last entry.
+        self.internal: list[list[int]] = []
         self._answered: list[Answered] = []
         self._leased_before: set[int] = set()
 
@@ -62,7 +65,7 @@ class Reference:
         assert entry.index == self.index + 1
         self.index = self.state.index = entry.index
         self.state.state_version = self.version
-        self._answered = []
+        self._answered, self.internal = [], []
         self._leased_before = self.leased()
         if entry.kind == EntryKind.MEMBERSHIP:
             self.version = max(self.version, decode_membership(entry.payload).state_version)
@@ -102,6 +105,7 @@ class Reference:
         self.state.expire()
         self.state.expire_keys()
         self.state.serve()
+        self.state.wake()
         self._complete()
         self.sessions.expire(stamp_ms)
         for body in commands.decode_batch(payload):
@@ -110,8 +114,7 @@ class Reference:
             assert len(pieces) == count, "simulated clients send whole requests"
             self.state.begin_request()
             if session == INTERNAL_SESSION:
-                for piece in pieces:
-                    self._perform_internal(piece)
+                self.internal.append([self._perform_internal(piece) for piece in pieces])
             elif session == NO_SESSION:
                 self._answer(session, first, self._perform_all(pieces))
             else:
@@ -186,9 +189,8 @@ class Reference:
         if operation == Operation.LEASE_WITH:
             now_ms, leases = queueresults.decode_lease_with_result(payload)
             rows = [(leased.id, leased.delivery, leased.deliveries, leased.sent_ms, leased.message,
-                     b"")
-                    for leased in leases
-                    if self.state.find(leased.id, leased.delivery) is not None]
+                     queueresults.encode_tags(leased.group, leased.keep_ms))
+                    for leased in leases if self.state.find(leased.id, leased.delivery) is not None]
             return (status, queueresults.encode_lease_with_result(now_ms, rows)) if rows else (
                 int(Status.CANCELLED), b"")
         if operation == Operation.LEASE:
@@ -259,14 +261,20 @@ class Reference:
         except MalformedError:
             return int(Status.MALFORMED), b""
 
-    def _perform_internal(self, command: bytes) -> None:
-        """The leader's own: to end a wait, or nothing but to carry the time."""
+    def _perform_internal(self, command: bytes) -> int:
+        """Execute a command of the leader: CANCEL, TICK or TIME. Returns its status."""
         if command[0] == Operation.CANCEL:
             session, first = commands.decode_cancel(command)
             for wait in self.state.waits:
                 if (wait.session, wait.first) == (session, first):
                     self.state.end_wait(wait, (int(Status.CANCELLED), b""))
-                    break
+                    return Status.OK
+            return Status.EMPTY
+        if command[0] == Operation.TICK:
+            status = self.state.tick(schedules.decode_tick(command))
+            self.state.serve()
+            return status
+        return Status.OK
 
     # --- lists
 
@@ -300,9 +308,7 @@ class Reference:
                     and Outcome.STALE in queueresults.decode_outcomes_result(payload)):
                 status = int(Status.STALE)
             if status in _FAILS or status in _ABORTS:
-                # What the list used up of its request stays used.
-                before.room, before.moves = self.state.room, self.state.moves
-                self.state = before
+                self.state.undo(before)
                 if status in _FAILS:
                     return status, payload
                 return int(Status.ABORTED), transactions.encode_aborted_result(

@@ -4,18 +4,15 @@ As referencequeues.py: plain dicts, no code of raftnet/machine. One counter give
 change of any key: put, delete, expiry.
 """
 
-from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from raftnet.config import MachineConfig
+from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire import kvcommands
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.watches import EventType
-
-Result = tuple[int, bytes]
-Prepared = tuple[int, Callable[[], Result] | bytes]
-OK, EMPTY = int(Status.OK), (int(Status.EMPTY), b"")
+from tools.simulation.referencerequest import (
+    EMPTY, OK, Prepared, ReferenceRequest, Result, over_limit)
 
 
 @dataclass(frozen=True)
@@ -27,18 +24,11 @@ class Item:
     expires_ms: int         # 0: never
 
 
-class ReferenceKeys:
-    """All keys. Time, limits, `first_due` and the room of the reply are those of the queues beside
-    them. A KV_LIST is told as if there were always room."""
+class ReferenceKeys(ReferenceRequest):
+    """All keys. A KV_LIST is answered as if the reply always had room."""
 
-    config: MachineConfig
-    message_bytes_max: int
-    now_ms: int
-    spend: Callable[[int], bool]
-    whole: Callable[[bytes], Result]
-    first_due: Callable[[Iterable[tuple]], list]
-
-    def __init__(self):
+    def __init__(self, config: MachineConfig, wire: WireConfig):
+        super().__init__(config, wire)
         self.keys: dict[bytes, Item] = {}
         self.version = 0            # of the last change
         # What became of keys since somebody looked: (type, key, version, value).
@@ -54,6 +44,14 @@ class ReferenceKeys:
         self.version += 1
         self.changes.append((int(kind), key, self.version, value))
         return self.version
+
+    def put_key(self, key: bytes, value: bytes, ttl_ms: int = 0) -> int:
+        """Store a value, and return its version."""
+        if key in self.keys and self.item(key) is None:
+            self._change(EventType.EXPIRED, key)
+        version = self._change(EventType.PUT, key, value)
+        self.keys[key] = Item(value, version, self.now_ms + ttl_ms if ttl_ms else 0)
+        return version
 
     def expire_keys(self) -> None:
         """At most so many with one entry."""
@@ -76,18 +74,16 @@ class ReferenceKeys:
         """A KV_PUT."""
         key, ttl_ms, condition, value = kvcommands.decode_kv_put(command)
         if len(value) > self.message_bytes_max:
-            return (int(Status.LIMIT), b"message_bytes_max")
+            return over_limit(b"message_bytes_max")
         if ttl_ms > self.config.ttl_ms_max:
-            return (int(Status.LIMIT), b"ttl_ms_max")
+            return over_limit(b"ttl_ms_max")
 
         def perform() -> Result:
             if not self.key_is(key, condition):
                 return self._conflict(key)
-            if key in self.keys and self.item(key) is None:
-                self._change(EventType.EXPIRED, key)
-            version = self._change(EventType.PUT, key, value)
-            self.keys[key] = Item(value, version, self.now_ms + ttl_ms if ttl_ms else 0)
-            return OK, kvcommands.encode_version_result(version)
+            if key not in self.keys and len(self.keys) >= self.config.keys_max:
+                return self.text(*over_limit(b"keys_max"))
+            return OK, kvcommands.encode_version_result(self.put_key(key, value, ttl_ms))
         return OK, perform
 
     def prepare_delete(self, command: bytes) -> Prepared:
@@ -107,7 +103,7 @@ class ReferenceKeys:
         """A KV_LIST."""
         prefix, after, limit = kvcommands.decode_kv_list(command)
         if not 1 <= limit <= self.config.list_count_max:
-            return (int(Status.LIMIT), b"limit: 1 to list_count_max")
+            return over_limit(b"limit: 1 to list_count_max")
 
         def perform() -> Result:
             found = [key for key in sorted(self.keys)

@@ -1,27 +1,28 @@
 """ReferenceQueues: what becomes of messages, written for the reader and for nothing else.
 
 The specification as a program: plain lists and dicts, sorted where order matters, no index, no
-short cut. It shares no code with raftnet/machine. A message is in exactly one place: ready or
-delayed in a queue, or leased; else it is gone, and `gone` says why.
+short cut. It shares no code with raftnet/machine. A message is in exactly one place: ready, delayed
+or behind others of its group in a queue, or leased; else it is gone, and `gone` says why.
 """
 
+from copy import copy
 from dataclasses import dataclass, field, replace
+from typing import Self
 
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.wire.commands import Status
-from raftnet.wire.queuecommands import SETTING_DEFAULTS, Expired, Overflow, Setting
-from raftnet.wire.queueresults import Event, Outcome, Reason
+from raftnet.wire import jobs
+from raftnet.wire.queuecommands import SETTING_DEFAULTS, Expired, Setting
+from raftnet.wire.queueresults import Event, Outcome, Reason, encode_tags
+from tools.simulation.referencekeys import ReferenceKeys
 
 DEAD_ENDING = b".dead"
 NAME_BYTES_MAX = 255
-RETURNED_BYTES = 12         # what a message costs beside its bytes in the room of a reply,
-LEASED_BYTES = 24           # and a leased one,
-TOLD_BYTES = 36             # of which is told when it was sent
+JOB_NAME_BYTES_MAX = 229
+RETURNED_BYTES = 12         # what a message costs beside its bytes in the room of a reply
 SENT_SINCE = 3              # version of the replicated state in which messages keep that
 
-Result = tuple[int, bytes]
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Message:
     """A message, wherever it is; what happens to it makes a new one of it."""
 
@@ -35,9 +36,22 @@ class Message:
     history: tuple[Event, ...] = ()
     sent_ms: int = 0            # 0: not known
     released: bool = False      # by a RELEASE; REDRIVE_WITH no longer skips it for free
+    group: bytes = b""
+    keep_ms: int = 0            # above 0, it is a job
+    inside: bool = False        # it has one of the places of its group
+
+    @property
+    def tags(self) -> bytes:
+        """Its group and keep time, as results encode them."""
+        return encode_tags(self.group, self.keep_ms)
+
+    @property
+    def size(self) -> int:
+        """The bytes that it takes in a reply, without the fixed overhead."""
+        return len(self.body) + len(self.tags)
 
 
-@dataclass
+@dataclass(frozen=True)
 class Lease:
     """A delivery under way."""
 
@@ -71,6 +85,8 @@ class Queue:
     delayed: list[tuple[int, Message]] = field(default_factory=list)    # (due ms, message)
     settings: dict[int, int | bytes] | None = None                      # None: never configured
     dedup: dict[bytes, tuple[int, int]] = field(default_factory=dict)   # -> message id, expires ms
+    behind: list[Message] = field(default_factory=list)     # of all groups, in order of joining
+    free_ns: int = 0                                        # the state of its rate
 
 
 def default_dead_letters(name: bytes) -> bytes:
@@ -80,48 +96,39 @@ def default_dead_letters(name: bytes) -> bytes:
     return name + DEAD_ENDING
 
 
-class ReferenceQueues:
-    """All queues, leases and waits, and what the request that is performed may still do."""
+class ReferenceQueues(ReferenceKeys):
+    """All queues, leases, waits and subscriptions. Jobs write keys."""
 
     def __init__(self, config: MachineConfig, wire: WireConfig):
-        self.config = config
-        self.message_bytes_max = wire.message_bytes_max
-        self.result_bytes_max = wire.result_bytes_max
-        self.room = self.moves = 0              # see begin_request
-        self.in_list = False                    # of commands, which may be undone
-        self.state_version = 1
-        self.now_ms = 0
-        self.index = 0                          # of the entry that is being applied
+        super().__init__(config, wire)
         self.next_number = 1                    # the next message id and place
         self.next_delivery = 1
         self.queues: dict[bytes, Queue] = {}
         self.leases: dict[int, Lease] = {}      # by delivery
         self.waits: list[Wait] = []             # in the order of asking
         self.ended: list[tuple[Wait, tuple[int, bytes]]] = []
+        self.subscriptions: list[tuple[bytes, bytes]] = []      # (topic, queue)
         # Queues of which anything was changed, in that order: somebody may be served there.
         self.touched: list[bytes] = []
         self.gone: dict[int, str] = {}          # message id -> why
         self.came: dict[int, bytes] = {}        # message id -> the queue into which it came
 
-    # --- what a request may do
+    # --- transactions
 
-    def begin_request(self) -> None:
-        """Its results share so many bytes, and it moves or passes over so many messages."""
-        self.room, self.moves = self.result_bytes_max, self.config.purge_count_max
+    def copy(self) -> Self:
+        """Return a copy of the whole state, for `undo`."""
+        other = copy(self)
+        vars(other).update({name: value.copy() for name, value in vars(self).items()
+                            if isinstance(value, list | dict)})
+        other.queues = {name: Queue(list(queue.ready), list(queue.delayed), queue.settings,
+                                    dict(queue.dedup), list(queue.behind), queue.free_ns)
+                        for name, queue in self.queues.items()}
+        return other
 
-    def spend(self, size: int) -> bool:
-        """Whether the reply has room for so much; then it is used up."""
-        if size > self.room:
-            return False
-        self.room -= size
-        return True
-
-    def fitting(self, messages: list[Message], overhead: int) -> list[Message]:
-        """The first of these, as many as the reply has room for."""
-        for count, message in enumerate(messages):
-            if not self.spend(len(message.body) + overhead):
-                return messages[:count]
-        return messages
+    def undo(self, before: Self) -> None:
+        """Return to a copy. What the request has used up stays used."""
+        staying = ("room", "moves", "copies", "listings", "touched")
+        vars(self).update(vars(before) | {name: getattr(self, name) for name in staying})
 
     # --- looking
 
@@ -154,12 +161,20 @@ class ReferenceQueues:
     def held(self, name: bytes) -> list[Message]:
         """All messages of that queue."""
         queue = self.queue(name)
-        return (queue.ready + [message for _, message in queue.delayed]
+        return (queue.ready + queue.behind + [message for _, message in queue.delayed]
                 + [lease.message for lease in self.leased(name)])
 
     def waiting(self, name: bytes) -> list[Wait]:
         """Who waits there, in the order of asking."""
         return [wait for wait in self.waits if wait.queue == name]
+
+    def subscribers(self, topic: bytes) -> list[bytes]:
+        """Return the queues that subscribe to a name, in byte order."""
+        return sorted(name for other, name in self.subscriptions if other == topic)
+
+    def groups(self, name: bytes) -> list[bytes]:
+        """Return the group of each message that is inside one."""
+        return [message.group for message in self.held(name) if message.inside]
 
     # --- coming
 
@@ -168,10 +183,11 @@ class ReferenceQueues:
         self.next_number += 1
         return self.next_number - 1
 
-    def make(self, name: bytes) -> Queue:
+    def make(self, name: bytes, touch: bool = True) -> Queue:
         """The queue of that name, new where there was none. One with nothing in it counts as none
         (`settle`)."""
-        self.touched.append(name)
+        if touch:
+            self.touched.append(name)
         return self.queues.setdefault(name, Queue())
 
     def settle(self) -> None:
@@ -183,66 +199,78 @@ class ReferenceQueues:
     def is_vacant(self, name: bytes) -> bool:
         """Nothing is there, not even settings."""
         queue = self.queue(name)
-        return not (self.held(name) or self.waiting(name) or queue.dedup
+        return not (self.held(name) or self.waiting(name) or queue.dedup or self.subscribers(name)
                     or queue.settings is not None)
 
-    def add(self, name: bytes, body: bytes, priority: int, delay_ms: int, ttl_ms: int) -> int:
-        """A new message; its id. Its time begins when it is ready for the first time."""
-        queue = self.make(name)
+    def add(self, name: bytes, body: bytes, send: jobs.Send) -> int:
+        """Add a new message, and return its id. Its time to live begins when its delay ends."""
         number = self.number()
         self.came[number] = name
-        ready_ms = self.now_ms + delay_ms
-        message = Message(number, number, body, priority,
-                          expires_ms=ready_ms + ttl_ms if ttl_ms else 0,
-                          sent_ms=self.now_ms if self.state_version >= SENT_SINCE else 0)
-        if delay_ms:
-            queue.delayed.append((ready_ms, message))
-        else:
-            queue.ready.append(message)
+        ttl_ms = send.ttl_ms or self.setting(name, Setting.TTL_MS)
+        self.enter(name, Message(
+            number, number, body, send.priority, group=send.group, keep_ms=send.keep_ms,
+            expires_ms=self.now_ms + send.delay_ms + ttl_ms if ttl_ms else 0,
+            sent_ms=self.now_ms if self.state_version >= SENT_SINCE else 0), send.delay_ms)
         return number
 
-    def full(self, name: bytes, bodies: list[bytes]) -> bytes:
-        """The maximum of the queue that these would pass; empty: they fit."""
-        held = self.held(name)
-        messages_max = self.setting(name, Setting.MESSAGES_MAX)
-        bytes_max = self.setting(name, Setting.BYTES_MAX)
-        if messages_max and len(held) + len(bodies) > messages_max:
-            return b"messages_max"
-        if bytes_max and sum(len(m.body) for m in held) + sum(map(len, bodies)) > bytes_max:
-            return b"bytes_max"
-        return b""
+    # --- groups and jobs
 
-    def make_room(self, name: bytes, bodies: list[bytes]) -> Result | None:
-        """Let these fit, by sending the oldest ready messages to the dead letters where the queue
-        was told so; else the refusal. One enqueue does a bounded work, so much that the new ones
-        are taken all the same; but not more than the request may move, where it may be undone."""
-        full, dead = self.full(name, bodies), self.dead_letters_of(name)
-        if not full:
-            return None
-        self.make(name)
-        others = ([message for _, message in self.queue(name).delayed]
-                  + [lease.message for lease in self.leased(name)])
-        size = sum(map(len, bodies))
-        never = (0 < self.setting(name, Setting.MESSAGES_MAX) < len(others) + len(bodies)
-                 or 0 < self.setting(name, Setting.BYTES_MAX) < size + sum(
-                     len(m.body) for m in others))
-        if self.setting(name, Setting.OVERFLOW) == Overflow.REFUSE or not dead or never:
-            return int(Status.FULL), full
-        own = len(bodies) + size // self.config.overflow_extra_bytes
-        allowed = min(own + self.config.overflow_extra_max, self.moves)
-        if not self.in_list:
-            allowed = max(allowed, own)
-        for _ in range(allowed):
-            ready = self.queues[name].ready
-            if not self.full(name, bodies):
-                return None
-            oldest = min(ready, key=lambda m: m.place)
-            ready.remove(oldest)
-            self.bury(name, dead, oldest, self.event(oldest, Reason.OVERFLOW))
-            self.moves = max(0, self.moves - 1)
-        if allowed < own and self.full(name, bodies):
-            return int(Status.REPLY_FULL), b""
-        return None
+    def why_no_jobs(self, name: bytes, count: int) -> bytes:
+        """Return the limit that forbids so many new jobs in this queue, or b""."""
+        if self.subscribers(name):
+            return b"a topic takes no jobs"
+        if name.endswith(DEAD_ENDING):
+            return b"a dead-letter queue takes no jobs"
+        if len(name) > JOB_NAME_BYTES_MAX:
+            return b"the name of a queue with jobs has at most 229 bytes"
+        return b"keys_max" if len(self.keys) + count > self.config.keys_max else b""
+
+    def enter(self, name: bytes, message: Message, delay_ms: int = 0) -> None:
+        """Add a new or redriven message."""
+        if message.keep_ms:
+            self.put_key(jobs.job_key(name, message.id), b"pending")
+        if delay_ms:
+            self.make(name).delayed.append((self.now_ms + delay_ms, message))
+        else:
+            self._join(name, message)
+
+    def _join(self, name: bytes, message: Message) -> None:
+        """Make a message ready, unless it must first wait for its turn in its group."""
+        queue = self.make(name)
+        if not message.group or message.inside or message.origin:
+            queue.ready.append(message)
+        elif self._has_place(name, message.group) and not self._behind(name, message.group):
+            queue.ready.append(replace(message, inside=True))
+        else:
+            queue.behind.append(message)
+
+    def _has_place(self, name: bytes, group: bytes) -> bool:
+        limit = self.setting(name, Setting.GROUP_LIMIT)
+        return not limit or self.groups(name).count(group) < limit
+
+    def _behind(self, name: bytes, group: bytes) -> list[Message]:
+        return [message for message in self.queue(name).behind if message.group == group]
+
+    def _leave(self, name: bytes, message: Message, state: bytes, text: bytes) -> None:
+        """Store the outcome of a message that was removed, and let up to two of its group in."""
+        key, queue = jobs.job_key(name, message.id), self.make(name)
+        if message.keep_ms and not message.origin and self.item(key) is not None:
+            self.put_key(key, state + b"\n" + text if text else state, message.keep_ms)
+        for following in self._behind(name, message.group)[:2] if message.inside else ():
+            if self._has_place(name, message.group):
+                queue.behind.remove(following)
+                queue.ready.append(replace(following, place=self.number(), inside=True))
+
+    def complete(self, name: bytes, message: Message, how: str, state: bytes = b"done",
+                 result: bytes = b"") -> None:
+        """Record that a consumer took a message for good."""
+        self.gone[message.id] = how
+        self._leave(name, message, state, result)
+
+    def fail(self, name: bytes, message: Message, word: bytes, reason: bytes = b"") -> None:
+        """Record that a message left its queue in any other way."""
+        texts = [word, *(event.text for event in message.history), reason]
+        self._leave(name, message, b"failed", [text for text in texts if text][-1])
 
     # --- moving
 
@@ -268,16 +296,19 @@ class ReferenceQueues:
 
     def move(self, to: bytes, message: Message, origin: bytes, event: Event) -> None:
         """To the end of another queue, as if it were new there, but for its id and history."""
-        queue = self.make(to)
         ttl_ms = self.setting(to, Setting.TTL_MS)
-        queue.ready.append(replace(
-            message, place=self.number(), deliveries=0, origin=origin,
-            expires_ms=self.now_ms + ttl_ms if ttl_ms else 0,
-            history=self.with_event(message, event)))
+        message = replace(message, place=self.number(), deliveries=0, origin=origin, inside=False,
+                          expires_ms=self.now_ms + ttl_ms if ttl_ms else 0,
+                          history=self.with_event(message, event))
+        if origin:
+            self.make(to).ready.append(message)
+        else:
+            self.enter(to, replace(message, keep_ms=0) if self.why_no_jobs(to, 1) else message)
 
     def time_out(self, name: bytes, message: Message) -> None:
         """Its time has ended: it is dropped, or a dead letter where a queue for these was named,
         unless the end of its time is the last that happened to it."""
+        self.fail(name, message, b"expired")
         named = self.setting(name, Setting.DEAD_LETTER)
         if self.setting(name, Setting.EXPIRED) == Expired.DROP:
             named = b""
@@ -288,28 +319,13 @@ class ReferenceQueues:
 
     # --- deliveries
 
-    def take(self, name: bytes, count: int) -> list[Message]:
-        """The next messages, for good."""
-        taken = self.fitting(self.in_order(name)[:count], RETURNED_BYTES)
-        for message in taken:
-            self.make(name).ready.remove(message)
-            self.gone[message.id] = "dequeued"
-        return taken
-
-    def lease(self, name: bytes, count: int, lease_ms: int, consumer: bytes,
-              overhead: int) -> list[Lease]:
-        """The next messages, for so long."""
-        leases = []
-        count = min(count, self.config.leases_max - len(self.leases))
-        for message in self.fitting(self.in_order(name)[:count], overhead):
-            self.make(name).ready.remove(message)
-            message = replace(message, deliveries=message.deliveries + 1)
-            lease = Lease(message, name, self.next_delivery, self.now_ms + lease_ms, self.now_ms,
-                          consumer)
-            self.next_delivery += 1
-            self.leases[lease.delivery] = lease
-            leases.append(lease)
-        return leases
+    def lease(self, name: bytes, message: Message, lease_ms: int, consumer: bytes) -> Lease:
+        """Begin a delivery of a message that was taken out of the queue."""
+        lease = Lease(replace(message, deliveries=message.deliveries + 1), name, self.next_delivery,
+                      self.now_ms + lease_ms, self.now_ms, consumer)
+        self.next_delivery += 1
+        self.leases[lease.delivery] = lease
+        return lease
 
     def find(self, message_id: int, delivery: int) -> Lease | None:
         """The lease of that receipt. Past its deadline it has ended, whether or not that was
@@ -319,16 +335,15 @@ class ReferenceQueues:
             return None
         return lease
 
-    def ack(self, lease: Lease) -> Outcome:
-        """The message is done with."""
+    def ack(self, lease: Lease, state: bytes = b"done", result: bytes = b"") -> Outcome:
+        """End a delivery for good."""
         del self.leases[lease.delivery]
-        self.touched.append(lease.queue)
-        self.gone[lease.message.id] = "acknowledged"
+        self.complete(lease.queue, lease.message, "acknowledged", state, result)
         return Outcome.DONE
 
     def extend(self, lease: Lease, lease_ms: int) -> Outcome:
         """The lease ends so long from now."""
-        lease.deadline_ms = self.now_ms + lease_ms
+        self.leases[lease.delivery] = replace(lease, deadline_ms=self.now_ms + lease_ms)
         return Outcome.DONE
 
     def give_back(self, lease: Lease, ended_ms: int, reason: Reason, text: bytes,
@@ -342,6 +357,7 @@ class ReferenceQueues:
                       lease.consumer, text)
         dead, limit = self.dead_letters_of(name), self.setting(name, Setting.DELIVERY_LIMIT)
         if dead and (reason == Reason.REJECTED or 0 < limit <= message.deliveries):
+            self.fail(name, message, b"dead", text)
             self.bury(name, dead, message, event)
             return Outcome.DEAD_LETTERED
         message = replace(message, history=self.with_event(message, event))
@@ -363,6 +379,8 @@ class ReferenceQueues:
             self.time_out(name, message)
         elif delay_ms:
             due_ms = self.now_ms + delay_ms
+            if message.tags and not message.deliveries and message.place == message.id:
+                message = replace(message, place=self.number())     # as the machine marks a retry
             # Its time may end before: then that is the end of the delay.
             queue.delayed.append((min(due_ms, message.expires_ms or due_ms), message))
         else:
@@ -380,23 +398,21 @@ class ReferenceQueues:
                 (due_ms, message.place, (name, message))
                 for name, queue in self.queues.items() for due_ms, message in queue.delayed):
             self.end_delay(name, message)
-        for name, message in self.first_due(
-                (message.expires_ms, message.place, (name, message))
-                for name, queue in self.queues.items() for message in queue.ready
-                if message.expires_ms):
-            self.make(name).ready.remove(message)
+        for _ in range(self.config.expiries_per_entry_max):     # each may give another a new place
+            due = self.first_due((message.expires_ms, message.place, (name, messages, message))
+                                 for name, queue in self.queues.items()
+                                 for messages in (queue.ready, queue.behind)
+                                 for message in messages if message.expires_ms)
+            if not due:
+                break
+            name, messages, message = due[0]
+            messages.remove(message)
             self.time_out(name, message)
         for name, dedup_id in self.first_due(
                 (expires_ms, message_id, (name, dedup_id))
                 for name, queue in self.queues.items()
                 for dedup_id, (message_id, expires_ms) in queue.dedup.items()):
             del self.make(name).dedup[dedup_id]
-
-    def first_due(self, all_of_a_kind) -> list:
-        """Those of (time, number, what) that are due, as many as one entry carries out."""
-        due = sorted((one for one in all_of_a_kind if one[0] <= self.now_ms),
-                     key=lambda one: one[:2])
-        return [what for _, _, what in due[:self.config.expiries_per_entry_max]]
 
     def end_delay(self, name: bytes, message: Message) -> None:
         """It is ready now, behind all others of its priority; or its time has ended."""
@@ -405,13 +421,13 @@ class ReferenceQueues:
         if 0 < message.expires_ms <= self.now_ms:
             self.time_out(name, message)
         else:
-            queue.ready.append(replace(message, place=self.number()))
+            self._join(name, replace(message, place=self.number()))
 
     # --- whether the model is in order itself
 
     def check(self) -> None:
         """Each message that came is in exactly one place."""
-        places = [m.id for queue in self.queues.values() for m in queue.ready]
+        places = [m.id for queue in self.queues.values() for m in queue.ready + queue.behind]
         places += [m.id for queue in self.queues.values() for _, m in queue.delayed]
         places += [lease.message.id for lease in self.leases.values()]
         places += self.gone

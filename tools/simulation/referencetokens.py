@@ -2,28 +2,21 @@
 
 from collections.abc import Callable
 
+from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire import tokens
 from raftnet.wire.auth import Role
 from raftnet.wire.commands import Status
 from raftnet.wire.tokens import TokenRow
-
-Result = tuple[int, bytes]
-Prepared = tuple[int, Callable[[], Result] | bytes]
-OK = int(Status.OK)
+from tools.simulation.referencerequest import OK, Prepared, ReferenceRequest, Result
 
 
-class ReferenceTokens:
+class ReferenceTokens(ReferenceRequest):
     """All tokens, as a part of `State`. The table is assumed never to reach its limits."""
 
-    in_list: bool
-    spend: Callable[[int], bool]
-    text: Callable[[int, bytes], Result]
-    no_room: Callable[[], Result]
-
-    def __init__(self) -> None:
+    def __init__(self, config: MachineConfig, wire: WireConfig) -> None:
+        super().__init__(config, wire)
         self.tokens: dict[str, TokenRow] = {}
         self.token_serial = 0
-        self.is_alone = True        # the request has only one command
 
     def _change_tokens(self, change: Callable[[], Result]) -> Prepared:
         def perform() -> Result:
