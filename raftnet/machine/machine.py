@@ -340,9 +340,12 @@ class Machine:
             self.executor.end_wait(wait, EMPTY)
         self.executor.deliveries.carry_out()
         self.executor.kv.expire(now_ms, self._config.expiries_per_entry_max)
+        # Settle first. Otherwise an outdated note, which only some nodes have, could make `wake`
+        # serve a queue that has just changed, out of order.
+        self.executor.settle_touched()
         if self.executor.limits.due.noted:
             self.executor.limits.wake()
-        self.executor.settle_touched()
+            self.executor.settle_touched()
         # First the replies of the waits: that counts as a use of their sessions.
         self._complete(applied)
         for _ in range(self._config.expiries_per_entry_max):
