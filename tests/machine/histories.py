@@ -183,10 +183,12 @@ class HistoryCase(MachineCase):
     """Random work, an entry a step."""
 
     REQUEST_COMMANDS = (1, 1, 1, 2, 5)      # how many one request may have
+    limits = LIMITS
 
     def begin(self, seed: int, result_bytes_max: int = 4_000) -> Work:
         """A new machine, and what it will be given."""
-        self.start(result_bytes_max=result_bytes_max, message_bytes_max=29 + seed % 3, **LIMITS)
+        self.start(result_bytes_max=result_bytes_max, message_bytes_max=29 + seed % 3,
+                   **self.limits)
         self.sessions = 0
         self.closing = random.Random(seed)
         self.operator = random.Random(f"tokens {seed}")     # leaves the other draws unchanged
@@ -212,7 +214,12 @@ class HistoryCase(MachineCase):
         if self.operator.random() < 0.2:
             bodies.append(requests.encode_request(requests.NO_SESSION, 1, 0,
                                                   token_commands(self.operator)))
+        bodies += self.more_requests(work)
         self.apply(*bodies, at=self.machine.time_ms + chance.choice((0, 0, 1, 3, 10, 40)))
+
+    def more_requests(self, work: Work) -> list[bytes]:
+        """Return the requests that a subclass adds to an entry."""
+        return []
 
     def ready(self, name: bytes) -> int:
         """Messages that could be taken."""

@@ -4,19 +4,23 @@ and the same next deadline. So no message is ever lost, there twice, or out of o
 list leaves no trace."""
 
 import copy
+import random
 import unittest
 from collections import Counter
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.machine import Applied
-from raftnet.raft.entry import EntryKind, encode_entry
+from raftnet.machine.snapshot.state import encode_state
+from raftnet.raft.entry import Entry, EntryKind, encode_entry
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Reason
-from tests.machine.driver import contents_of
-from tests.machine.histories import LIMITS, NEVER_MS, HistoryCase, Seen, Work
+from tests.machine.driver import A, B, C, contents_of
+from tests.machine.histories import NEVER_MS, HistoryCase, Seen, Work
+from tests.machine.jobhistories import JobHistoryCase
+from tests.machine.test_state import copy_of
 from tests.thorough import runs
 from tools.simulation.reference import Reference
 from tools.simulation.referencequeues import Message
@@ -80,9 +84,11 @@ def seen_in_model(model: Reference) -> Seen:
 
 class RandomWorkTest(HistoryCase):
 
+    seeds = runs(8, 60)
+
     def begin(self, seed: int, result_bytes_max: int = 4_000) -> Work:
         work = super().begin(seed, result_bytes_max)
-        self.model = Reference(MachineConfig(**LIMITS), WireConfig(
+        self.model = Reference(MachineConfig(**self.limits), WireConfig(
             result_bytes_max=result_bytes_max, message_bytes_max=29 + seed % 3))
         self.model.version = STATE_VERSION
         for queue, settings in ((b"a", {4: 6, 6: 1}), (b"b", {1: b"c", 2: 3, 3: 60}),
@@ -99,11 +105,21 @@ class RandomWorkTest(HistoryCase):
         self.told = [(requests.decode_request_head(body)[0], self.results(reply, body))
                      for body, reply in zip(bodies, applied.replies) if reply is not None]
         self.told += [(session, self.results(reply)) for session, _, reply in applied.completions]
+        internal = [[status for status, _ in results] for session, results in self.told
+                    if session == requests.INTERNAL_SESSION]
+        self.told = [one for one in self.told if one[0] != requests.INTERNAL_SESSION]
+        self.model.state.changes = []
         expected = self.model.apply(entry)
         expected.sort(key=lambda answered: answered.session in completed)
+        self.assertEqual(internal, self.model.internal)
+        self.assertEqual(list(applied.changes), self.model.state.changes)
         self.assertEqual(self.told, [(answered.session, answered.told) for answered in expected])
         self.assertEqual(contents_of(self.machine), contents_of_model(self.model))
+        self.after_entry(entry, applied)
         return applied
+
+    def after_entry(self, entry: Entry, applied: Applied) -> None:
+        """Run the further checks of a subclass."""
 
     def results(self, reply: bytes, body: bytes = b"") -> list[tuple[int, bytes]]:
         """Of each command in that request; a reply to enqueues alone has only their first id."""
@@ -119,11 +135,11 @@ class RandomWorkTest(HistoryCase):
     def deadline(self) -> int | None:
         """Of the machine, but for sessions."""
         deadline_ms = self.machine.next_deadline_ms()
-        return deadline_ms if deadline_ms and deadline_ms < NEVER_MS else None
+        return deadline_ms if deadline_ms is not None and deadline_ms < NEVER_MS else None
 
     def test_random_work(self):
         seen: dict[int, int] = {}
-        seeds = runs(8, 60)
+        seeds = self.seeds
         for seed in range(seeds):
             with self.subTest(seed=seed):
                 work = self.begin(seed, (4_000, 4_000, 130, 60)[seed % 4])
@@ -147,7 +163,7 @@ class RandomWorkTest(HistoryCase):
             work = self.begin(1000 + seed)
             for _ in range(80):
                 self.step(work)
-                while (self.deadline() or NEVER_MS) <= self.machine.time_ms:
+                while self.deadline() is not None and self.deadline() <= self.machine.time_ms:
                     self.apply()
                 operations = self.possible(work, 12)
                 before = contents_of(self.machine), self.machine.next_deadline_ms()
@@ -182,6 +198,39 @@ class RandomWorkTest(HistoryCase):
                 for message in self.model.state.held(queue):
                     reasons.update(event.reason for event in message.history)
         self.assertEqual(reasons, set(Reason))
+
+
+class RandomJobsTest(JobHistoryCase, RandomWorkTest):
+    """The same with groups, limits, results, topics and schedules. A third machine is loaded from a
+    snapshot at random points, and must continue like the first."""
+
+    seeds = runs(1, 30)
+
+    def begin(self, seed: int, result_bytes_max: int = 4_000) -> Work:
+        self.loaded, self.loading = None, random.Random(f"loading {seed}")
+        return super().begin(seed, result_bytes_max)
+
+    def after_entry(self, entry: Entry, applied: Applied) -> None:
+        if self.loaded is not None:
+            self.assertEqual(self.loaded.apply(entry), applied)
+        if self.loading.random() < 0.05:
+            if self.loaded is not None:
+                self.assertEqual(list(encode_state(self.loaded)), list(encode_state(self.machine)))
+            self.loaded = copy_of(self.machine)
+
+    def test_a_removed_rate_does_not_change_the_order_in_which_queues_are_served(self):
+        self.begin(0)
+        self.do(queuecommands.encode_configure(b"x", {Setting.RATE_PER_DAY: 86_400}),
+                commands.encode_enqueue(b"x", [b"1", b"2", b"3"]), commands.encode_dequeue(b"x", 1),
+                commands.encode_enqueue(b"y", [b"4"]))
+        self.ask(A, 1, commands.encode_dequeue(b"x", 1, 9_000))
+        self.do(queuecommands.encode_configure(b"x", {Setting.RATE_PER_DAY: 0}))
+        self.do(*(queuecommands.encode_lease(name, 2_000) for name in (b"y", b"x")))
+        self.ask(B, 1, queuecommands.encode_lease(b"x", 50, 1, 9_000))
+        self.ask(C, 1, queuecommands.encode_lease(b"y", 50, 1, 9_000))
+        self.loaded = copy_of(self.machine)
+        self.apply(at=2_000)
+        self.assertEqual([session for session, _ in self.told], [C, B])
 
 
 if __name__ == "__main__":

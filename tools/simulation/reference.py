@@ -268,6 +268,7 @@ class Reference:
             for wait in self.state.waits:
                 if (wait.session, wait.first) == (session, first):
                     self.state.end_wait(wait, (int(Status.CANCELLED), b""))
+                    self.state.settle()
                     return Status.OK
             return Status.EMPTY
         if command[0] == Operation.TICK:

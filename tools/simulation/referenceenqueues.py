@@ -83,7 +83,7 @@ class ReferenceEnqueues(ReferenceQueues):
             if dedup_id and not again:
                 known[dedup_id] = ids[-1]
                 self.queues[name].dedup[dedup_id] = ids[-1], self.now_ms + window_ms
-        return OK, queueresults.encode_enqueue_with_result(ids, duplicates)
+        return OK, queueresults.encode_enqueue_with_result(ids, list(map(int, duplicates)))
 
     def _store(self, send: Send) -> list[int] | Result:
         """Add the messages to a queue, or to all subscribers. Returns the ids or a refusal."""

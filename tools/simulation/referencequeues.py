@@ -253,7 +253,7 @@ class ReferenceQueues(ReferenceKeys):
 
     def _leave(self, name: bytes, message: Message, state: bytes, text: bytes) -> None:
         """Store the outcome of a message that was removed, and let up to two of its group in."""
-        key, queue = jobs.job_key(name, message.id), self.make(name)
+        key, queue = jobs.job_key(name, message.id), self.queues[name]
         if message.keep_ms and not message.origin and self.item(key) is not None:
             self.put_key(key, state + b"\n" + text if text else state, message.keep_ms)
         for following in self._behind(name, message.group)[:2] if message.inside else ():
@@ -338,7 +338,12 @@ class ReferenceQueues(ReferenceKeys):
     def ack(self, lease: Lease, state: bytes = b"done", result: bytes = b"") -> Outcome:
         """End a delivery for good."""
         del self.leases[lease.delivery]
-        self.complete(lease.queue, lease.message, "acknowledged", state, result)
+        name = lease.queue
+        # As in the machine, an ack that cannot help a waiter does not serve those that are due.
+        if (self.in_list or lease.message.tags or not self.leased(name)
+                or self.setting(name, Setting.LEASED_MAX)):
+            self.touched.append(name)
+        self.complete(name, lease.message, "acknowledged", state, result)
         return Outcome.DONE
 
     def extend(self, lease: Lease, lease_ms: int) -> Outcome:
@@ -407,6 +412,7 @@ class ReferenceQueues(ReferenceKeys):
                 break
             name, messages, message = due[0]
             messages.remove(message)
+            self.touched.append(name)
             self.time_out(name, message)
         for name, dedup_id in self.first_due(
                 (expires_ms, message_id, (name, dedup_id))
