@@ -9,16 +9,14 @@ import contextlib
 import json
 import os
 import select
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import BinaryIO, TextIO
 
 from raftnet import CLIENT_NAME
 from raftnet.cli.terminal.text import columns, one_line
-from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.messages import Message
 from raftnet.input.redaction import hide_tokens
-from raftnet.report.jsonforms import message_object
-from raftnet.wire.describevalues import describe_name
+from raftnet.report.jsonforms import message_object, printable
 
 
 class Output:
@@ -80,6 +78,20 @@ class Output:
             self.lines([b"\t".join([cell if isinstance(cell, bytes) else _as_bytes(cell)
                                     for cell in row]) for row in rows])
 
+    def table(self, titles: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
+        """Print rows. A terminal also gets the titles, and control characters are escaped there."""
+        if self.readable and rows:
+            rows = [titles, *(tuple(one_line(printable(_as_bytes(cell))) for cell in row)
+                              for row in rows)]
+        self.rows(rows)
+
+    def changed(self, changed: bool, otherwise: str = "") -> None:
+        """Report whether a command changed anything. `otherwise` explains why it did not."""
+        if self.as_json:
+            self.document({"changed": changed})
+        elif otherwise and not changed:
+            self.say(otherwise)
+
     def document(self, value: object) -> None:
         """One JSON document, on one line."""
         self.line(json.dumps(value, ensure_ascii=False))
@@ -136,11 +148,6 @@ class Output:
             return os.get_terminal_size(self.stdout.fileno()).columns
         except OSError:
             return 0
-
-    def nothing_in(self, queue: str) -> None:
-        """No message came out of that queue."""
-        if self.for_people:
-            self.say(f"no ready messages in queue {describe_name(to_bytes(queue))}")
 
     def read_at(self, local: str | None, index: int | None) -> None:
         """With --local: up to where that node has seen everything, on stderr."""

@@ -6,7 +6,11 @@ _LIKE = 0.6             # difflib's measure of how alike two words are
 # What other systems call it.
 _ELSEWHERE = {
     "push": "enqueue", "send": "enqueue", "publish": "enqueue", "produce": "enqueue",
-    "pop": "dequeue", "receive": "dequeue", "consume": "dequeue", "subscribe": "dequeue",
+    "pop": "dequeue", "receive": "dequeue", "consume": "dequeue", "listen": "dequeue",
+    "submit": "enqueue --keep", "job": "result", "cron": "schedule", "crontab": "schedule",
+    "beat": "schedule", "periodic": "schedule", "repeat": "schedule", "bind": "subscribe",
+    "sub": "subscribe", "unbind": "unsubscribe", "topics": "subscriptions", "pub": "enqueue",
+    "bindings": "subscriptions", "limit": "configure", "rate": "configure --rate",
     "get": "kv get", "put": "kv put", "set": "kv put", "del": "kv delete", "cas": "kv cas",
     "count": "size", "ls": "queues", "list": "queues", "info": "stats", "health": "why"}
 # The same after `kv`.

@@ -18,9 +18,11 @@ from raftnet.client.values.receipts import (
     format_receipt,
 )
 from raftnet.config import WireConfig
+from raftnet.wire.describevalues import describe_number
 from raftnet.wire.kvcommands import KvItem
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
 from raftnet.wire.queueresults import (
+    Bound,
     Description,
     Event,
     Inspected,
@@ -67,7 +69,13 @@ def leased_object(message: Leased) -> Object:
     """Convert a leased message."""
     return message_object(message) | {
         "receipt": message.receipt, "deliveries": message.deliveries,
-        "sent": None if message.sent is None else round(message.sent, 3)}
+        "sent": None if message.sent is None else round(message.sent, 3)
+    } | group_object(message.group)
+
+
+def group_object(group: str | bytes | None) -> Object:
+    """Return the field `group`, or no field if there is no group."""
+    return text_object("group", to_bytes(group)) if group else {}
 
 
 def enqueued_object(ids: list[int], duplicates: list[int]) -> Object:
@@ -94,6 +102,8 @@ def description_object(name: str, found: Description) -> Object:
     numbers = found._asdict()
     settings = numbers.pop("settings")
     return {"queue": printable(to_bytes(name))} | numbers | {
+        "behind": found.behind, "groups": found.groups, "subscribers": found.subscribers,
+        "bound": describe_number(Bound, found.bound) if found.bound else None,
         "settings": settings_object(settings, name)}
 
 
@@ -137,7 +147,8 @@ def inspected_object(message: Inspected, now_ms: int) -> Object:
                          "taken_ms_ago": now_ms - event.taken_ms if event.taken_ms else None,
                          "index": event.index, "deliveries": event.deliveries,
                          "consumer": printable(event.consumer), "text": printable(event.text)}
-                        for event in message.history]} | text_object("text", message.message)
+                        for event in message.history]
+            } | group_object(message.group) | text_object("text", message.message)
 
 
 def reason_name(event: Event) -> str:

@@ -4,11 +4,15 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.settings import NAMES, TIMES, WORDS
 from raftnet.client.values.units import seconds_text
 from raftnet.report.jsonforms import default_dead_letter
-from raftnet.wire.describevalues import readable_duration, readable_size
-from raftnet.wire.queueresults import Description
+from raftnet.wire.describevalues import describe_number, readable_duration, readable_size
+from raftnet.wire.queuecommands import SETTING_DEFAULTS, Setting
+from raftnet.wire.queueresults import Bound, Description
 
 Row = tuple[str, str | bytes]
 _OPTIONS = [name.replace("_", "-") for name in NAMES]       # ordered by setting number, from 1
+_MEANINGS = {"behind": "waiting for their turn in a group",
+             "subscribers": "messages enqueued here go to these queues",
+             "bound": "this limit holds back ready messages now"}
 
 
 def description_rows(name: str, found: Description, readable: bool = False) -> list[Row]:
@@ -18,8 +22,36 @@ def description_rows(name: str, found: Description, readable: bool = False) -> l
     numbers["configured"] = "yes" if found.configured else "no"
     if readable:
         numbers |= {key: readable_size(numbers[key]) for key in ("ready_bytes", "held_bytes")}
-    return [*((name.replace("_", "-"), str(value)) for name, value in numbers.items()),
-            *setting_rows(settings, name, readable)]
+    counts = [(name.replace("_", "-"), str(value)) for name, value in numbers.items()]
+    if readable:
+        return [*counts, *_added_rows(found, True), *setting_rows(settings, name, True)]
+    return [*counts, *setting_rows(settings_for_scripts(settings), name),
+            *_added_rows(found, False)]
+
+
+def _added_rows(found: Description, readable: bool) -> list[Row]:
+    """Return the rows about groups, subscribers and limits. Scripts get only the rows in use."""
+    rows: list[Row] = []
+    if readable or found.groups:
+        rows += [("behind", str(found.behind)), ("groups", str(found.groups))]
+    if readable or found.subscribers:
+        rows.append(("subscribers", str(found.subscribers)))
+    if found.bound:
+        rows.append(("bound", bound_option(found.bound)))
+    return [(name, f"{value!s} ({_MEANINGS[name]})" if readable and name in _MEANINGS
+             and value != "0" else value) for name, value in rows]
+
+
+def bound_option(bound: int) -> str:
+    """Return the option of `configure` that sets the limit which holds messages back."""
+    return "max-leased" if bound == Bound.LEASED_MAX else describe_number(Bound, bound)
+
+
+def settings_for_scripts(settings: dict[int, int | bytes]) -> dict[int, int | bytes]:
+    """Drop the settings of groups and limits that have their defaults. Otherwise a script that
+    runs `grep leased` on the rows of any queue would also find max-leased."""
+    return {setting: value for setting, value in settings.items()
+            if setting < Setting.GROUP_LIMIT or value != SETTING_DEFAULTS[setting]}
 
 
 def setting_rows(settings: dict[int, int | bytes], queue: str,

@@ -24,6 +24,7 @@ class Section(enum.Enum):
 
     MESSAGES = "messages"
     QUEUES = "queues"
+    JOBS = "results, topics, schedules"
     KEYS = "keys and transactions"
     CLUSTER = "cluster"
     FILES = "backups and the log"

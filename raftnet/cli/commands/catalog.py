@@ -13,14 +13,17 @@ from raftnet.cli.commands import (
     log,
     messages,
     queues,
+    results,
+    schedules,
     security,
+    topics,
     watch,
     work,
     zatt,
 )
 
-_FILES = (messages, queues, execute, keys, log, watch, lock, cluster, security, work, zatt,
-          helptopics, completion)
+_FILES = (messages, queues, results, topics, schedules, execute, keys, log, watch, lock, cluster,
+          security, work, zatt, helptopics, completion)
 COMMANDS = {command.name: command for file in _FILES for command in file.COMMANDS}
 _COLUMNS = 79
 

@@ -92,9 +92,9 @@ _SCRIPTS = {"bash": (_BASH, _BASH_PYTHON, ""), "zsh": (_ZSH, _ZSH_PYTHON, _ZSH_E
 
 @COMMANDS.add(
     "completion", (Section.SHELL, 1, "print a tab completion script for bash or zsh"),
-    "Print a tab completion script for bash or zsh. The script completes commands and options, "
-    "and the names of the cluster's queues, keys and nodes.\n\nTo enable it, add this line to "
-    f"~/.bashrc:\n  source <({PROGRAM} completion bash)",
+    "Print a tab completion script for bash or zsh. The script completes commands, options, "
+    "time zones, and the names of the cluster's queues, topics, schedules, keys and nodes.\n\nTo "
+    f"enable it, add this line to ~/.bashrc:\n  source <({PROGRAM} completion bash)",
     argument("shell", metavar="SHELL", choices=tuple(_SCRIPTS), help="bash or zsh"),
     # The scripts pass the number of words that start the program, the shell's word-break
     # characters other than spaces, and the line up to the cursor.

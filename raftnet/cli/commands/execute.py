@@ -29,10 +29,10 @@ conditions hold. A time S is a number of seconds or a string such as "1h30m".
 operations, with their optional fields:
   {"enqueue": QUEUE, "messages": [TEXT, ...]}
                                      "priority", "delay", "ttl",
-                                     "dedup": [ID, ...]
+                                     "dedup": [ID, ...], "group", "keep": S
   {"dequeue": QUEUE}                 "count"
   {"lease": QUEUE, "seconds": S}     "count", "consumer"
-  {"ack": RECEIPT}
+  {"ack": RECEIPT}                   "result" (for a single receipt)
   {"nack": RECEIPT}                  "delay": S or "backoff",
                                      "reason" (truncated to 255 bytes)
   {"reject": RECEIPT}                "reason"

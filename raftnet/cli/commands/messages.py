@@ -7,6 +7,7 @@ from raftnet.cli import arguments as kinds
 from raftnet.cli.arguments import means_stdin
 from raftnet.cli.commands import (QUEUE, Commands, Section, argument, local_option, one_of,
                                   resume_option)
+from raftnet.cli.display.emptyhint import say_why_empty
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.lines import lineplace
 from raftnet.cli.lines.following import Following, Unsaid
@@ -50,10 +51,17 @@ _REASON = argument("--reason", metavar="TEXT", type=kinds.reason, default="",
     argument("--dedup", metavar="ID", type=kinds.dedup_id, help="deduplication id; if the same id "
              "was used within the queue's dedup-window, add nothing and print the id of the "
              "earlier message"),
+    argument("--group", metavar="GROUP", help="group of the messages, 1 to 255 bytes; the messages "
+             "of a group are delivered in order, one at a time, and groups take turns (default: "
+             "no group)"),
+    argument("--keep", metavar="TIME", type=kinds.ttl, default=0.0,
+             help="make each message a job, and keep its result for this long after it has "
+             "finished; the result command prints it (default: 0, no result)"),
     resume_option(lineplace.resumed, "; when reading stdin, also pass the same input"),
     takes_text=True, creates_names=True, stray_word="message",
     examples=("enqueue -q jobs 'send mail'",
               "enqueue -q jobs --delay 10m --priority 7 reminder",
+              "enqueue -q jobs --group customer-7 --keep 1h invoice",
               "enqueue -q jobs - < jobs.txt"))
 def enqueue(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Messages from the arguments, or with `-` from stdin."""
@@ -79,14 +87,15 @@ def enqueue(client: Client, arguments: argparse.Namespace, output: Output) -> in
     requests = _cut([message_data(to_bytes(message)) for message in arguments.message])
     options = (arguments.priority, arguments.delay, arguments.ttl,
                None if arguments.dedup is None else [arguments.dedup])
+    tags = {"group": arguments.group, "keep_s": arguments.keep}
     first = 0
     if arguments.resume is not None:
-        first = _resumed_place(arguments.resume, [queue.enqueue_command(request, *options)
+        first = _resumed_place(arguments.resume, [queue.enqueue_command(request, *options, **tags)
                                                   for request in requests])
     found: list[int] = []
     duplicates = []
     for request in requests[first:]:
-        ids = queue.enqueue_batch(request, *options)
+        ids = queue.enqueue_batch(request, *options, **tags)
         found += ids
         duplicates += ids.duplicates if isinstance(ids, Enqueued) else []
         if not output.as_json:
@@ -200,7 +209,7 @@ def tell_taken(client: Client, pieces: Iterator[list], arguments: argparse.Names
         listed.end()
     if told:
         return DONE
-    output.nothing_in(arguments.queue)
+    say_why_empty(client, arguments, output)
     return NOTHING_THERE
 
 
@@ -219,7 +228,7 @@ def peek(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     output.messages(messages)
     if messages:
         return DONE
-    output.nothing_in(arguments.queue)
+    say_why_empty(client, arguments, output)
     return NOTHING_THERE
 
 
@@ -227,12 +236,19 @@ def peek(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     "ack", (Section.MESSAGES, 3, "acknowledge leased messages"),
     "Acknowledge leased messages, which removes them permanently. Prints the outcome for each "
     "receipt. Exits with status 1 if a receipt is stale, for example because its lease has "
-    "expired.", _RECEIPTS, resume_option(),
-    examples=("ack 3:1", "ack 3:1 4:2"))
+    "expired.", _RECEIPTS,
+    argument("--result", metavar="TEXT", help="store TEXT as the result of the job; needs a single "
+             "receipt, and has no effect if the message was enqueued without --keep"),
+    resume_option(),
+    examples=("ack 3:1", "ack 3:1 4:2", "ack 3:1 --result 42"))
 def ack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """The messages are done with."""
     check_receipt_count(len(arguments.receipt))
-    return _tell(arguments, client.ack(arguments.receipt), "acknowledged", output)
+    result = None if arguments.result is None else to_bytes(arguments.result)
+    if result is not None and len(arguments.receipt) > 1:
+        raise MalformedError(f"--result applies to a single receipt, not {len(arguments.receipt)}; "
+                             "acknowledge the messages one at a time")
+    return _tell(arguments, client.ack(arguments.receipt, result=result), "acknowledged", output)
 
 
 @COMMANDS.add(

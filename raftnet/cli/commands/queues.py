@@ -18,7 +18,8 @@ from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError
 from raftnet.report.jsonforms import (default_dead_letter, description_object, inspected_object,
                                       lease_object, listed_object, reason_name, settings_object)
-from raftnet.report.textrows import Row, description_rows, setting_rows
+from raftnet.report.textrows import Row, description_rows, setting_rows, settings_for_scripts
+from raftnet.wire.describevalues import describe_name
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Event, Inspected
 
@@ -26,7 +27,8 @@ COMMANDS = Commands()
 # The options of `configure`, by the names that Queue.configure has for them.
 SETTING_OPTIONS = {name: name.replace("_", "-") for name in NAMES}
 _ZERO_MEANS = {"delivery-limit": "unlimited", "ttl": "never expire", "max-messages": "unlimited",
-               "max-bytes": "unlimited", "dedup-window": "no deduplication"}
+               "max-bytes": "unlimited", "dedup-window": "no deduplication",
+               "group-limit": "unlimited", "max-leased": "unlimited", "rate": "unlimited"}
 # A command that changes or removes a whole queue has no default queue.
 _QUEUE_NEEDED = argument("-q", "--queue", metavar="QUEUE", type=kinds.queue, required=True,
                          help="queue name")
@@ -49,7 +51,8 @@ def _print_rows(rows: list[Row], output: Output) -> None:
 
 @COMMANDS.add(
     "size", (Section.QUEUES, 2, "count the messages that are ready for delivery"),
-    "Print the number of ready messages in a queue. Delayed and leased messages are not counted.",
+    "Print the number of ready messages in a queue. Delayed and leased messages are not counted, "
+    "nor are messages that wait for their turn in a group.",
     QUEUE, local_option(),
     stray_word="queue", dead_letter_hint=(DONE,), is_polled=True,
     examples=("size -q jobs",))
@@ -67,7 +70,7 @@ def size(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 @COMMANDS.add(
     "queues", (Section.QUEUES, 1, "list the queues"),
     "List the queues, each with its number of ready messages. A queue is listed if it has been "
-    "configured or contains messages (ready, delayed or leased).", local_option(),
+    "configured, has subscribers or contains messages (ready, delayed or leased).", local_option(),
     examples=("queues", "queues --json"))
 def queues(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """List the queues that hold messages."""
@@ -83,8 +86,9 @@ def queues(client: Client, arguments: argparse.Namespace, output: Output) -> int
 @COMMANDS.add(
     "describe", (Section.QUEUES, 3, "show a queue's message counts and settings"),
     "Show a queue's counts and settings. The counts cover ready, delayed and leased messages, and "
-    "waiting consumers. Durations and sizes have units on a terminal; piped output has plain "
-    "seconds and bytes.",
+    "waiting consumers. Messages that wait for their turn in a group are counted as behind. "
+    "Durations and sizes have units on a terminal. Piped output has plain seconds and bytes, and "
+    "has lines for groups, subscribers, max-leased and rate only if the queue uses them.",
     QUEUE, local_option(), stray_word="queue", dead_letter_hint=(DONE,),
     examples=("describe -q jobs",))
 def describe(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -122,8 +126,8 @@ def leases(client: Client, arguments: argparse.Namespace, output: Output) -> int
 @COMMANDS.add(
     "inspect", (Section.QUEUES, 6, "show messages with their delivery history"),
     "Show the first ready messages of a queue in detail. Each message is printed with its id, "
-    "priority, delivery count and original queue, followed by its delivery history. Use this "
-    "command to see why messages are in a dead-letter queue.", QUEUE, _shown_count("messages", 10),
+    "priority, delivery count, group and original queue, followed by its delivery history. Use "
+    "this command to see why messages are in a dead-letter queue.", QUEUE, _shown_count("messages", 10),
     argument("--sent", action="store_true", help="also show when each message was enqueued"),
     _LOCAL_WITH_TIME, stray_word="queue", dead_letter_hint=(DONE, NOTHING_THERE),
     examples=("inspect -q jobs.dead",))
@@ -148,6 +152,8 @@ def _inspected_lines(message: Inspected, now_ms: int, tells_sent: bool) -> list[
         words += f"sent {seconds_text(now_ms - message.sent_ms)} s ago\t"
     if message.expires_ms:
         words += f"expires in {seconds_text(max(message.expires_ms - now_ms, 0))} s\t"
+    if message.group:
+        words += f"group {describe_name(message.group)}\t"
     head = words.encode()
     if message.origin:
         head += b"from " + message.origin + b"\t"
@@ -196,9 +202,17 @@ def _event_line(event: Event, now_ms: int) -> bytes:
     argument("--expired", type=str.lower, choices=WORDS["expired"], help="action when a message "
              "expires: dead-letter moves it to the queue set with --dead-letter, or drops it if "
              "none is set; drop always drops it (default: dead-letter)"),
+    argument("--group-limit", metavar="N", type=kinds.number, help="number of messages of each "
+             "group that may be ready or in flight at once; above 1, a group's order is not kept "
+             "(0: unlimited; default: 1)"),
+    argument("--max-leased", metavar="N", type=kinds.number, help="maximum number of messages in "
+             "flight, for all consumers together (default: 0, unlimited)"),
+    argument("--rate", metavar="RATE", help="maximum delivery rate for all consumers together, "
+             "such as 10 (per second), 100/m or 5/h; retries count too (default: 0, unlimited)"),
     resume_option(), creates_names=True,
     examples=("configure -q jobs --delivery-limit 5 --ttl 1h",
               "configure -q jobs --max-messages 10000 --max-bytes 64M",
+              "configure -q jobs --max-leased 4 --rate 100/m",
               "configure -q jobs"))
 def configure(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Change settings; without any, print them."""
@@ -215,7 +229,8 @@ def configure(client: Client, arguments: argparse.Namespace, output: Output) -> 
     if output.as_json:
         output.document(settings_object(found, arguments.queue))
     else:
-        _print_rows(setting_rows(found, arguments.queue, readable=output.readable), output)
+        shown = found if settings or output.readable else settings_for_scripts(found)
+        _print_rows(setting_rows(shown, arguments.queue, readable=output.readable), output)
     return DONE
 
 
@@ -245,7 +260,7 @@ def settings_given(arguments: argparse.Namespace) -> dict:
 @COMMANDS.add(
     "purge", (Section.QUEUES, 8, "remove all messages from a queue"),
     "Remove all messages from a queue, except leased messages. Prints the number of messages "
-    "removed. Exits with status 3 if there were none.",
+    "removed. Exits with status 3 if there were none. Subscriptions and schedules are kept.",
     _QUEUE_NEEDED,
     argument("--leased", action="store_true", help="also remove leased messages, which leaves the "
              "queue empty; their receipts become stale"),
@@ -260,8 +275,8 @@ def purge(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 @COMMANDS.add(
     "delete", (Section.QUEUES, 9, "delete an empty queue"),
     "Delete an empty queue and its settings. Exits with status 1 if the queue contains messages or "
-    "has waiting consumers, and with status 3 if it does not exist.", _QUEUE_NEEDED,
-    resume_option(),
+    "has waiting consumers, and with status 3 if it does not exist. Subscriptions and schedules "
+    "are kept.", _QUEUE_NEEDED, resume_option(),
     examples=("delete -q jobs",))
 def delete(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Forget an empty queue."""

@@ -17,21 +17,24 @@ from raftnet.cli.editing.typedline import TypedLine
 from raftnet.client.client import Client
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import RaftnetError, RefusedError
+from raftnet.input.timetable import UTC
 
 LIMIT_S = 0.4
 NAMES_MAX = 200             # per request
 _QUEUES, _KEYS, _NODES, _FILES, _TOKENS = "queue", "key", "node", "file", "token"
+_TOPICS, _ZONES = "topic", "zone"
 # The kind of name that an argument takes, by its metavar.
 _TAKES = {"QUEUE": _QUEUES, "KEY": _KEYS, "PREFIX": _KEYS, "FILE": _FILES, "DIRECTORY": _FILES,
           "ADDRESS": _NODES, "ADDRESS,...": _NODES, "A,B,C": _NODES, "ADDRESS|NODE_ID": _NODES,
-          "TOKEN_NAME": _TOKENS}
+          "TOKEN_NAME": _TOKENS, "TOPIC": _TOPICS, "ZONE": _ZONES}
+_SCHEDULE = "schedule"      # the `dest` of a schedule's name
 _SERVERS = "servers"        # the `dest` of -s
 SECRET = "secret of "       # the `dest` of --secret, before the name of its parser
 _WATCH_QUEUE = "queue"      # watch queue NAME; watch key NAME and watch prefix NAME take keys
 
 
 class Names:
-    """A source of the names of a cluster's queues, keys, nodes and tokens."""
+    """A source of the names of a cluster's queues, topics, schedules, keys, nodes and tokens."""
 
     def __init__(self, endpoint: Endpoint):
         self._client = Client(endpoint.at(endpoint.servers), LIMIT_S)
@@ -49,6 +52,14 @@ class Names:
             except RefusedError:            # an older node, or a token with a prefix
                 return [name for name, _ in self._client.queues() if name.startswith(prefix)]
         return self._ask(ask)
+
+    def topics(self, queue: str) -> list[str]:
+        """Return the topics to which the queue subscribes."""
+        return self._ask(lambda: [topic for topic, _ in self._client.subscriptions(queue=queue)])
+
+    def schedules(self, queue: str) -> list[str]:
+        """Return the names of the queue's schedules."""
+        return self._ask(lambda: [each.name for each in self._client.schedules(queue)])
 
     def keys(self, prefix: str) -> list[str]:
         """Return up to NAMES_MAX keys with this prefix."""
@@ -88,6 +99,7 @@ class Place(NamedTuple):
     only_texts: bool                    # after --
     servers: str                        # the value of -s, or ""
     secrets: list[str]                  # the values of --secret
+    queue: str                          # the value or the default of -q, or ""
 
 
 def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place | None:
@@ -117,7 +129,8 @@ def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place |
                 values.append((option.dest, value))
                 option = None
     return Place(parser, given, option, only_texts, dict(values).get(_SERVERS, ""),
-                 [text for dest, text in values if dest.startswith(SECRET)])
+                 [text for dest, text in values if dest.startswith(SECRET)],
+                 dict(values).get("queue") or parser.get_default("queue") or "")
 
 
 def subcommands(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser] | None:
@@ -195,14 +208,22 @@ def _values(action: argparse.Action, place: Place, word: str,
         takes = _QUEUES if place.given[0] == _WATCH_QUEUE else _KEYS
     if takes == _FILES:
         return _files(word)
+    if takes == _ZONES:
+        import zoneinfo  # slow to load, seldom needed
+        return [(name, True) for name in sorted(zoneinfo.available_timezones() | {UTC})
+                if name[0].isupper()]       # not "localtime", which differs between machines
+    if names is not None and action.dest == _SCHEDULE:
+        return [(name, True) for name in names.schedules(place.queue)]
     if names is None or not takes:
         return []
+    if takes == _TOPICS and place.queue and place.parser.prog.endswith("unsubscribe"):
+        return [(name, True) for name in names.topics(place.queue)]
     if takes == _NODES:
         before, comma, _ = word.rpartition(",")         # as in -s A,B,C
         return [(before + comma + address, True) for address in names.nodes()]
     if takes == _TOKENS:
         return [(name, True) for name in names.tokens()]
-    found = names.queues(word) if takes == _QUEUES else names.keys(word)
+    found = names.keys(word) if takes == _KEYS else names.queues(word)       # any queue may be a topic
     # If the list is cut off, adding the word itself stops the shell from inserting a common prefix.
     more = [(word, False)] if len(found) >= NAMES_MAX else []
     return more + [(name, True) for name in found]

@@ -22,7 +22,9 @@ from raftnet.input.words import meant_words, names_of
 TAKE_TEXT = {name.split()[-1] for name, command in COMMANDS.items() if command.takes_text}
 _QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})      # cmd.exe has only double quotes
 _PLAIN_QUOTES = 'the shell recognises only plain quotes, "like these"'
-_NAMES = {"queue": "queue", "key": "key", "dead_letter": "queue", "to": "queue"}
+_NAMES = {"queue": "queue", "key": "key", "dead_letter": "queue", "to": "queue",
+          "topic_name": "topic", "group": "group", "schedule": "schedule"}
+_TIME_OPTIONS = ("--delay", "--ttl", "--keep", "--every")
 _TOKEN = r"[0-9a-f]{32}:\d+:[0-9a-f]{16}"
 _TOKEN_PIECES_MAX = 4
 _WATCHED = ("key", "prefix", "queue")
@@ -36,7 +38,7 @@ def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> li
         found = meant_words(words, lambda: names_of(parser()), not TAKE_TEXT.isdisjoint(words))
         if "--resume" in found:
             found = _with_whole_token(found, found.index("--resume") + 1)
-        if "enqueue" in found:
+        if "enqueue" in found or "schedule" in found:
             _refuse_lone_unit(found + literal)
     except MalformedError as error:
         raise ValueError(str(error)) from error
@@ -57,7 +59,7 @@ def _refuse_lone_unit(words: list[str]) -> None:
     for option, value, unit, following in zip(words, words[1:], words[2:], words[3:], strict=False):
         if option == "--":
             return
-        if (option in ("--delay", "--ttl") and value.isdigit() and unit in TIME_UNITS
+        if (option in _TIME_OPTIONS and value.isdigit() and unit in TIME_UNITS
                 and not following.startswith("-")):
             raise MalformedError(f"{option} {value} {unit}: write the duration without a space, as "
                                  f"{value}{unit} (to send {unit} as a message, put it after --)")
@@ -122,6 +124,8 @@ def hint(message: str, words: list[str]) -> str:
             text = _PLAIN_QUOTES
         elif first.lower() in TIME_UNITS:
             text = "write a duration without a space, as in 10s"
+        elif command == "schedule":
+            text = "put quotes around the message and the cron rule, as in --cron '0 9 * * *'"
         elif stray == "message":
             text = "put options before or after the messages, not between them"
         elif stray == "port" and first.isdigit():
@@ -132,7 +136,9 @@ def hint(message: str, words: list[str]) -> str:
             text = f"to select the queue {first}, use -q {first}"
     elif named == "VALUE" and "=" in words[-1]:
         text = "separate the key and the value with a space, not ="
-    elif named == "MESSAGE":
+    elif command == "subscribe" and first == "-q/--queue":
+        text = "name the queue that receives the copies; to print messages, use dequeue --follow"
+    elif named == "MESSAGE" and command != "schedule":
         text = "use - to read one message per line from stdin"
     elif command == "watch" and words[-1] in _WATCHED and "key, prefix, queue" in message:
         text = f"swap the arguments: watch {words[-1]} {words[-2]}"

@@ -46,7 +46,8 @@ class _Lines:
         self._arguments = arguments
         self._output = output
         self._encode = stream_encoder(queue_name(arguments.queue), arguments.priority,
-                                      arguments.delay, arguments.ttl)
+                                      arguments.delay, arguments.ttl, group=arguments.group,
+                                      keep_s=arguments.keep)
         place = arguments.resume or LinePlace()
         self._begin = place.line            # the first line that this command deals with
         self._earlier = place               # lines whose outcome another command left open

@@ -15,6 +15,11 @@ def one_line(text: str) -> str:
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 
+def harmless_lines(text: str) -> str:
+    """Escape characters that would control the terminal, except for line feeds and tabs."""
+    return "\n".join("\t".join(map(one_line, line.split("\t"))) for line in text.split("\n"))
+
+
 def width(text: str) -> int:
     """Return the number of terminal columns that the text occupies."""
     if text.isascii():

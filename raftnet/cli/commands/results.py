@@ -1,0 +1,46 @@
+"""The command `result`, which prints the result of a job."""
+
+import argparse
+
+from raftnet.cli import arguments as kinds
+from raftnet.cli.commands import QUEUE, Commands, Section, argument
+from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
+from raftnet.cli.output import Output
+from raftnet.cli.terminal.text import harmless_lines
+from raftnet.client.client import Client
+from raftnet.report.jsonforms import printable, text_object
+
+COMMANDS = Commands()
+
+
+@COMMANDS.add(
+    "result", (Section.JOBS, 1, "print the result of a job"),
+    "Print the result of a job. A job is a message that was enqueued with --keep. Its result is "
+    "the text of ack --result, or the value that a worker's function returned, as JSON. Exits with "
+    "status 1 if the job has failed, and with status 3 if it is pending or unknown.", QUEUE,
+    argument("id", metavar="ID", type=kinds.positive, help="the id that enqueue printed"),
+    argument("--wait", metavar="TIME", type=kinds.wait, default=0.0,
+             help="if the job is pending, wait up to this long for it (default: do not wait)"),
+    examples=("result -q jobs 3", "result -q jobs 3 --wait 1m"))
+def result(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Print a job's result, or say on stderr why there is none."""
+    state, data = client.queue(arguments.queue).job(arguments.id).outcome(arguments.wait)
+    if output.as_json:
+        field = {"done": "result", "failed": "reason"}.get(state)
+        output.document({"id": arguments.id, "state": state}
+                        | (text_object(field, data) if field else {}))
+    elif state == "done" and data:
+        output.line(harmless_lines(printable(data)) if output.readable else data)
+    if state == "done":
+        return DONE
+    job = f"job {arguments.id} of queue {arguments.queue!r}"
+    if state == "failed":
+        output.say(f"{job} has failed: {printable(data)}")
+        return REFUSED
+    if state == "pending":
+        output.say(f"{job} is still pending; use {'a longer ' if arguments.wait else ''}--wait "
+                   "TIME to wait for it")
+    else:
+        output.say(f"{job} is unknown: it was not enqueued to this queue with --keep, or its "
+                   "result has expired")
+    return NOTHING_THERE

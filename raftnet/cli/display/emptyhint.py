@@ -1,0 +1,29 @@
+"""The line on a terminal that explains why `dequeue` or `peek` found no message."""
+
+import argparse
+import contextlib
+
+from raftnet.cli.output import Output
+from raftnet.client.client import Client
+from raftnet.client.values.checks import to_bytes
+from raftnet.errors import RaftnetError
+from raftnet.report.textrows import bound_option
+from raftnet.wire.describevalues import describe_name
+
+
+def say_why_empty(client: Client, arguments: argparse.Namespace, output: Output) -> None:
+    """Say that no message is ready, or name the limit, groups or subscribers that are the cause."""
+    if not output.for_people:
+        return
+    name = describe_name(to_bytes(arguments.queue))
+    text = f"no ready messages in queue {name}"
+    with contextlib.suppress(RaftnetError):
+        found = client.queue(arguments.queue).describe(getattr(arguments, "local", None))
+        if found.bound:
+            text = (f"the {bound_option(found.bound)} setting of queue {name} holds back its ready "
+                    f"messages ({found.ready}); use --wait to wait for one")
+        elif found.behind:
+            text += f"; waiting behind an unfinished message of their group: {found.behind}"
+        elif found.subscribers:
+            text += "; it is a topic, so its messages go to the queues that `subscriptions` lists"
+    output.say(text)
