@@ -4,7 +4,12 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.settings import NAMES, TIMES, WORDS
 from raftnet.client.values.units import seconds_text
 from raftnet.report.jsonforms import default_dead_letter
-from raftnet.wire.describevalues import describe_number, readable_duration, readable_size
+from raftnet.wire.describevalues import (
+    describe_number,
+    readable_duration,
+    readable_rate,
+    readable_size,
+)
 from raftnet.wire.queuecommands import SETTING_DEFAULTS, Setting
 from raftnet.wire.queueresults import Bound, Description
 
@@ -71,6 +76,8 @@ def setting_rows(settings: dict[int, int | bytes], queue: str,
                                       if number == value)))
         elif setting in TIMES:
             rows.append((option, readable_duration(value) if readable else seconds_text(value)))
+        elif setting == Setting.RATE_PER_DAY:
+            rows.append((option, readable_rate(value)))
         elif readable and option == "max-bytes":
             rows.append((option, readable_size(value, exact=True)))
         else:
