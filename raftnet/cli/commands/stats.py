@@ -22,7 +22,13 @@ from raftnet.report.statusview import duration
 from raftnet.wire.describevalues import describe_name, readable_size
 from raftnet.wire.durations import EDGES_MS
 from raftnet.wire.limits import DISK, MEMORY, near_limits
-from raftnet.wire.statistics import DURATIONS, QUEUES, QueueStatistics, Statistics
+from raftnet.wire.statistics import (
+    BEHIND,
+    DURATIONS,
+    QUEUES,
+    QueueStatistics,
+    Statistics,
+)
 
 COMMANDS = Commands()
 _Cell = Callable[[str, int | None], str]    # formats a number, given its name
@@ -44,8 +50,8 @@ _PLAIN = {"DEAD LETTERS": "DEAD", "ACKNOWLEDGED": "ACKED", "DEAD-LETTERED": "DEA
     "stats", (Section.CLUSTER, 3, "show queue and node statistics"),
     "Show the leader's statistics for each queue, longest queue first. On a terminal, WAITING is "
     "the number of waiting consumers, DEAD the number of dead letters, and OLDEST the age of the "
-    "oldest ready message. A warning appears if a limit is nearly reached. A pipe always gets all "
-    "tables, with exact numbers.",
+    "oldest ready message. BEHIND appears if messages wait for their turn in a group. A warning "
+    "appears if a limit is nearly reached. A pipe always gets all tables, with exact numbers.",
     argument("-n", dest="count", metavar="COUNT", type=kinds.taken_count, default=_SHOWN,
              help=f"maximum number of queues to show, or 'all' (default: {_SHOWN})"),
     argument("--sort", dest="order", metavar="COLUMN", choices=ORDERS, default=ORDERS[0],
@@ -97,7 +103,9 @@ def _ask(client: Client, arguments: argparse.Namespace) -> tuple[Statistics, lis
 def _readable_lines(found: Statistics, queues: list[QueueStatistics],
                     arguments: argparse.Namespace) -> list[str | bytes]:
     """Return the output for a terminal."""
-    parts = [_queue_rows(found, queues, _HOLDS, _readable)]
+    has_behind = found.all_queues.get(BEHIND) or any(queue.behind for queue in queues)
+    parts = [_queue_rows(found, queues, _HOLDS | ({BEHIND: "BEHIND"} if has_behind else {}),
+                         _readable)]
     if arguments.all or arguments.order in _HAPPENED:
         parts.append(_queue_rows(found, queues, _HAPPENED, _readable))
     if arguments.all:
@@ -194,7 +202,7 @@ def _object(found: Statistics, queues: list[QueueStatistics]) -> dict:
     tables["all_queues"] = found.all_queues
     return {"address": found.address, "version": found.version} | tables | {QUEUES: [
         text_object("queue", queue.name.encode("utf-8", "surrogateescape"))
-        | dict(list(queue._asdict().items())[1:]) for queue in queues]}
+        | queue.columns() for queue in queues]}
 
 
 def _row(row: Mapping[str, int | None]) -> dict[str, int | str | None]:

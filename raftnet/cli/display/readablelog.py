@@ -138,13 +138,15 @@ def _result_text(command: bytes, status: int, payload: bytes, readable: bool) ->
     operation = command[0] if command else 0
     if status == Status.EMPTY and operation in _MAY_FIND_NOTHING:
         return "nothing"
+    if status == Status.EMPTY and operation in (Operation.SUBSCRIBE, Operation.SCHEDULE):
+        return "no change"
     if status != Status.OK:
         return describe_result(status, payload, operation, readable)
     try:
         if operation == Operation.DEQUEUE:
             found = commands.decode_messages(payload)
             return describe_list((describe_bytes(data) for _, data in found), len(found))
-        if operation == Operation.ENQUEUE_WITH:
+        if operation in (Operation.ENQUEUE_WITH, Operation.SEND):
             twice = [str(number) for number, known
                      in queueresults.decode_enqueue_with_result(payload) if known]
             ids = describe_list(twice, len(twice))
