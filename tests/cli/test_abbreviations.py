@@ -9,7 +9,9 @@ from raftnet.zatt import settings
 from tests.cli.test_completion import all_parsers
 
 NEWER = {"--secret", "--time-limit", "--concurrency", "--max-jobs", "--setup", "--burst", "--quiet",
-         "--log-format"}
+         "--log-format", "--group", "--keep", "--group-limit", "--max-leased", "--rate",
+         "--result"}
+TOKEN = f"{'ab' * 16}:1"
 
 
 class AbbreviationTest(unittest.TestCase):
@@ -35,6 +37,8 @@ class AbbreviationTest(unittest.TestCase):
                 self.assertEqual(parsers.build_parser().parse_args(words).servers, ["h:1"])
             self.assertEqual(parsers.build_prompt_parser().parse_args(
                 ["members", option, "h:1"]).set, ["h:1"])
+        for words in (["ack", "1:1", "--r"], ["ack", "1:1", "--res"], ["configure", "-qa", "--r"]):
+            self.assertIsNotNone(parsers.build_parser().parse_args([*words, TOKEN]).resume)
         self.assertEqual(settings.parser().parse_args(["--s", "folder"]).storage, "folder")
 
 

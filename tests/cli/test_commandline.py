@@ -293,7 +293,7 @@ class CommandLineTest(CommandLineCase):
         self.assertEqual(len(out.splitlines()), 4 + 3)
         self.assertIn("ADDRESS|NODE_ID", err)
         self.assertIn("--no-wait needs --set", err)
-        self.assertIn("transfer     transfer leadership to another node", err)
+        self.assertIn("transfer       transfer leadership to another node", err)
 
     def test_prompt_goes_on_after_errors(self):
         out, err = self.run_in_process(

@@ -248,7 +248,7 @@ def ack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     if result is not None and len(arguments.receipt) > 1:
         raise MalformedError(f"--result applies to a single receipt, not {len(arguments.receipt)}; "
                              "acknowledge the messages one at a time")
-    return _tell(arguments, client.ack(arguments.receipt, result=result), "acknowledged", output)
+    return _tell(arguments, client.ack(arguments.receipt, result), "acknowledged", output)
 
 
 @COMMANDS.add(

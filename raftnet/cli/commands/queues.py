@@ -70,7 +70,8 @@ def size(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 @COMMANDS.add(
     "queues", (Section.QUEUES, 1, "list the queues"),
     "List the queues, each with its number of ready messages. A queue is listed if it has been "
-    "configured, has subscribers or contains messages (ready, delayed or leased).", local_option(),
+    "configured or contains messages (ready, delayed or leased), or if it is a topic.",
+    local_option(),
     examples=("queues", "queues --json"))
 def queues(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """List the queues that hold messages."""
