@@ -17,27 +17,31 @@ import time
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.cli.arguments import mark_literals, means_stdin
-from raftnet.cli.commands import (cluster, execute, keys, log, messages, queues, security, stats,
-                                  watch)
+from raftnet.cli.commands import (cluster, execute, keys, log, messages, queues, results, schedules,
+                                  security, stats, topics, watch)
 from raftnet.cli.exitstatus import INTERRUPTED, PIPE_CLOSED, REFUSED, WRONG_ARGUMENTS
 from raftnet.cli.lines.lineinput import read_lines
 from raftnet.cli.parsers import add_commands
+from raftnet.client.calls import schedules as schedule_calls
 from raftnet.client.calls.transactions import encode_list
 from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE, endpoint_of
 from raftnet.client.transactions import split_document
 from raftnet.client.values import receipts
-from raftnet.client.values.checks import (COUNT_MAX, check_ids, check_request_bytes, key_name,
-                                          message_data, milliseconds, queue_name, short_text)
+from raftnet.client.values.checks import (COUNT_MAX, check_ids, check_request_bytes, group_name,
+                                          key_name, message_data, milliseconds, queue_name,
+                                          short_text, to_bytes)
 from raftnet.client.values.settings import setting_value
 from raftnet.client.values.statistics import encode_question
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.redaction import hide_tokens
-from raftnet.wire import auth, commands, greeting, kvcommands, queuecommands, requests, tokens
+from raftnet.wire import auth, commands, greeting, jobs, kvcommands, queuecommands, requests, tokens
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.joining import CHANGE_REMOVE, CHANGE_SET, CHANGE_TRANSFER, encode_change
 from raftnet.wire.kvcommands import Condition, ConditionKind
+from raftnet.wire.schedules import encode_schedules
 from raftnet.wire.snapshots import PART_BYTES_MAX, encode_read_snapshot, encode_take_snapshot
+from raftnet.wire.topics import encode_subscribe, encode_subscriptions
 from raftnet.wire.watches import encode_watch
 
 PAGE_LIMIT = 1_000              # queues, keys or tokens
@@ -100,16 +104,18 @@ def _enqueue(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _enqueue_command(words: argparse.Namespace, queue: bytes, messages: list[bytes]) -> bytes:
-    if not words.priority and not words.delay and not words.ttl and words.dedup is None:
+    group, keep_ms = group_name(words.group), milliseconds(words.keep, "--keep")
+    if not (words.priority or words.delay or words.ttl or group or keep_ms) and words.dedup is None:
         return commands.encode_enqueue(queue, messages)
     dedup = None
     if words.dedup is not None:
         if len(messages) > 1 or means_stdin(words.message[0]):
             raise MalformedError("--dedup requires exactly one message, given as an argument")
         dedup = [short_text(words.dedup, "--dedup")]
-    return queuecommands.encode_enqueue_with(
-        queue, messages, words.priority, milliseconds(words.delay, "--delay"),
-        milliseconds(words.ttl, "--ttl"), dedup)
+    options = (queue, messages, words.priority, milliseconds(words.delay, "--delay"),
+               milliseconds(words.ttl, "--ttl"), dedup)
+    return (jobs.encode_send(jobs.Send(*options, group, keep_ms)) if group or keep_ms
+            else queuecommands.encode_enqueue_with(*options))
 
 
 def _dequeue(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -127,7 +133,12 @@ def _dequeue(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _ack(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _request(words, [queuecommands.encode_ack(receipts.parse_receipts(words.receipt))])
+    parsed = receipts.parse_receipts(words.receipt)
+    if words.result is None:
+        return _request(words, [queuecommands.encode_ack(parsed)])
+    if len(parsed) > 1:
+        raise MalformedError(f"--result requires exactly one receipt, not {len(parsed)}")
+    return _request(words, [jobs.encode_ack_with(parsed[0], to_bytes(words.result))])
 
 
 def _nack(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -174,6 +185,22 @@ def _redrive(words: argparse.Namespace) -> tuple[int, bytes]:
         queuecommands.encode_redrive(queue, to, limit) if words.ids is None
         else queuecommands.encode_redrive_with(
             queue, to, limit, ids=check_ids(words.ids))])
+
+
+def _subscribe(words: argparse.Namespace) -> tuple[int, bytes]:
+    return _request(words, [encode_subscribe(queue_name(words.queue), queue_name(words.topic_name),
+                                             words.action is topics.subscribe)])
+
+
+def _schedule(words: argparse.Namespace) -> tuple[int, bytes]:
+    return _request(words, [schedule_calls.schedule(
+        queue_name(words.queue), words.schedule, keys.value_given(words.value), words.every,
+        words.cron, words.zone, words.group, words.priority, words.ttl).command])
+
+
+def _unschedule(words: argparse.Namespace) -> tuple[int, bytes]:
+    return _request(words, [schedule_calls.unschedule(queue_name(words.queue),
+                                                      words.schedule).command])
 
 
 def _put(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -251,6 +278,24 @@ def _leases(words: argparse.Namespace) -> tuple[int, bytes]:
 def _inspect(words: argparse.Namespace) -> tuple[int, bytes]:
     return _read(words, queuecommands.newest_form(
         queuecommands.encode_inspect(queue_name(words.queue), words.count)))
+
+
+def _result(words: argparse.Namespace) -> tuple[int, bytes]:
+    if words.wait:
+        raise MalformedError("result --wait needs more than one frame; run it with mqclient.py")
+    return _read(words, kvcommands.encode_kv_get(jobs.job_key(queue_name(words.queue), words.id)))
+
+
+def _subscriptions(words: argparse.Namespace) -> tuple[int, bytes]:
+    """Ask for the page that starts at the topic or queue. mqclient filters its rows."""
+    first = words.topic_name or words.queue
+    return _read(words, encode_subscriptions(by_queue=bool(first and not words.topic_name),
+                                             after=(queue_name(first) if first else b"", b"")))
+
+
+def _schedules(words: argparse.Namespace) -> tuple[int, bytes]:
+    return _read(words, encode_schedules(
+        after=(queue_name(words.queue) if words.queue else b"", b"")))
 
 
 def _get(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -342,6 +387,13 @@ _ENCODERS = {
     queues.describe: _describe,
     queues.leases: _leases,
     queues.inspect: _inspect,
+    results.result: _result,
+    topics.subscribe: _subscribe,
+    topics.unsubscribe: _subscribe,
+    topics.subscriptions: _subscriptions,
+    schedules.schedule: _schedule,
+    schedules.unschedule: _unschedule,
+    schedules.schedules: _schedules,
     keys.get: _get,
     keys.put: _put,
     keys.delete: _delete_key,

@@ -14,8 +14,8 @@ from unittest import mock
 from raftnet.errors import ErrorCode, FrameError, RaftnetError
 from raftnet.raft import types
 from raftnet.raft.entry import EntryKind, encode_entry
-from raftnet.wire import (auth, commands, joining, kvcommands, queuecommands, queueresults,
-                          requests, snapshots, statistics, tokens, transactions, watches)
+from raftnet.wire import (auth, commands, joining, kvcommands, pages, queuecommands, queueresults,
+                          requests, schedules, snapshots, statistics, tokens, transactions, watches)
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.raftmessages import encode_message
@@ -89,6 +89,22 @@ NEWER_WORDS = [
     (["describe"], "READ id 1: describe_with default"),
     (["leases", "-n", "5"], "READ id 1: leases default limit 5"),
     (["inspect", "--local", "h:1"], "READ id 1: local inspect_with default limit 10"),
+    (["enqueue", "--group", "g", "m"], f'{_NONE}send default group g "m"'),
+    (["enqueue", "--keep", "1", "--priority", "2", "m"],
+     f'{_NONE}send default keep 1000 ms priority 2 "m"'),
+    (["ack", "5:7", "--result", ""], f'{_NONE}ack_with 5:7 result ""'),
+    (["result", "-q", "q", "5"], "READ id 1: kv_get q/jobs/5"),
+    (["configure", "-q", "q", "--max-leased", "4", "--rate", "5/h"],
+     f"{_NONE}configure q leased_max 4 rate_per_day 120"),
+    (["subscribe", "-q", "q", "t"], f"{_NONE}subscribe q to t"),
+    (["unsubscribe", "-q", "q", "t"], f"{_NONE}subscribe q to t remove"),
+    (["subscriptions"], "READ id 1: subscriptions limit 1000"),
+    (["subscriptions", "-q", "q"], 'READ id 1: subscriptions by queue after q "" limit 1000'),
+    (["subscriptions", "--topic", "t"], 'READ id 1: subscriptions after t "" limit 1000'),
+    (["schedule", "-q", "q", "s", "m", "--every", "1m", "--group", "g"],
+     f'{_NONE}schedule q s "every 60s" zone UTC group g "m"'),
+    (["unschedule", "-q", "q", "s"], f"{_NONE}schedule q s remove"),
+    (["schedules", "-q", "q"], 'READ id 1: schedules after q "" limit 1000'),
     (["kv", "get", "k"], "READ id 1: kv_get k"),
     (["kv", "put", "k", "v", "--ttl", "5"], f'{_NONE}kv_put k "v" ttl 5000 ms'),
     (["kv", "put", "k", "v", "--if-version", "0"], f'{_NONE}kv_put k "v" if absent'),
@@ -144,6 +160,12 @@ class Words(unittest.TestCase):
                 (["hello"], "HELLO id 1: client versions 1 to 1")]:
             with self.subTest(words=words):
                 self.assertEqual(decode(encoded(*words)), [f"0 {expected}"])
+
+    def test_bad_jobs_and_schedules_are_refused_in_one_line(self):
+        for words in (["ack", "5:7", "6:8", "--result", "x"], ["result", "5", "--wait", "1"],
+                      ["enqueue", "--group", "", "m"], ["schedule", "s", "m", "--cron", "*"]):
+            status, output, errors = run_here(encode, "--hex", *words)
+            self.assertEqual((status, output, errors.count("\n")), (1, "", 1), words)
 
     def test_a_waiting_dequeue_has_a_session_of_its_own(self):
         frames = {encoded("dequeue", "--wait", "2.5") for _ in range(2)}
@@ -362,8 +384,9 @@ class Kinds(unittest.TestCase):
             (0, queueresults.encode_describe_result(description)),
             (0, queueresults.encode_leases_result(9, [(5, 7, 30, 8, 2, b"me")])),
             (0, queueresults.encode_inspect_result(9, [(5, 0, 0, 0, b"", (event,), b"a")])),
-            (0, queueresults.encode_lease_with_result(9, [(5, 7, 1, 8, b"a"), (6, 8, 2, 0, b"")])),
-            (0, queueresults.encode_inspect_with_result(9, [(5, 0, 0, 0, b"", (), b"a", 8)])),
+            (0, queueresults.encode_lease_with_result(9, [(5, 7, 1, 8, b"a", b""),
+                                                          (6, 8, 2, 0, b"", b"")])),
+            (0, queueresults.encode_inspect_with_result(9, [(5, 0, 0, 0, b"", (), b"a", 8, b"")])),
             (0, kvcommands.encode_kv_list_result(False, [(b"k", 1, b"v")])),
             (0, kvcommands.encode_kv_get_result(7, 0, b"value")),
             (9, kvcommands.encode_kv_conflict(0, b"")),
@@ -385,6 +408,23 @@ class Kinds(unittest.TestCase):
 
 class Streams(unittest.TestCase):
     """Whole, in pieces, damaged."""
+
+    def test_listings_and_descriptions_of_each_state_version(self):
+        row = schedules.Schedule(b"q", b"s", b"every 1s", b"UTC", version=4)
+        older = queueresults.Description(True, *range(7), {1: b""} | dict.fromkeys(range(2, 11), 0))
+        newer = queueresults.DescriptionWith.of(
+            older._replace(settings=queuecommands.SETTING_DEFAULTS), 8, 9, 0, 0)
+        for payload, end in (
+                # as long as the result of a SIZE
+                (pages.encode_page(False, [pages.encode_pair((b"orders", b"log"))]),
+                 "OK (orders log)"),
+                (pages.encode_page(False, [schedules.encode_row(row)]),
+                 'OK (q s "every 1s" zone UTC version 4)'),
+                (queueresults.encode_describe_with_result(older), "expired dead_letter"),
+                (queueresults.encode_describe_with_result(newer), "behind 8 groups 9")):
+            (line,) = decode(encode_frame(Kind.REPLY, 1,
+                                          requests.encode_reply_results(1, [(0, payload)])))
+            self.assertTrue(line.endswith(end), line)
 
     def test_byte_by_byte_with_offsets(self):
         frames = [encoded("enqueue", "x" * place) for place in range(1, 4)]
