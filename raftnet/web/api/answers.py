@@ -22,6 +22,7 @@ _SAFE = "-.~!$'()*,;=:@"
 # Clients and proxies resolve the path segments . and .. before a request gets here.
 _DOT_SEGMENTS = re.compile(r"(?:^|/)\.\.?(?:/\.\.?)*(?:/|$)")
 _LONG_BYTES = 64 * 1024
+_PAGE = 1_000               # rows converted at a time
 
 
 def value(data: bytes, headers: dict[str, str]) -> Response:
@@ -74,6 +75,28 @@ def rows(found: Iterable[tuple[str, str | bytes]]) -> Response:
     return Response(200, b"".join(
         name.encode() + b"\t" + (cell if isinstance(cell, bytes) else cell.encode()) + b"\n"
         for name, cell in found), {"Content-Type": TEXT})
+
+
+async def objects(found: Sequence[Any], as_object: Callable[[Any], dict]) -> Response:
+    """Return a JSON list of any length."""
+    return await pieces(json_list(_converted(found, as_object)), JSON)
+
+
+async def table(found: Sequence[Any], cells: Callable[[Any], list[str]]) -> Response:
+    """Return any number of lines, with tabs between their cells."""
+    pages = _converted(found, lambda row: "\t".join(cells(row)) + "\n")
+    return await pieces(("".join(page).encode() async for page in pages), TEXT)
+
+
+async def _converted(found: Sequence[Any], convert: Callable[[Any], Any]) -> AsyncIterator[list]:
+    """Yield the converted items in pages, without blocking the event loop."""
+    for start in range(0, len(found), _PAGE):
+        yield await asyncio.to_thread(list, map(convert, found[start:start + _PAGE]))
+
+
+def header_text(name: bytes) -> str:
+    """Percent-encode a name to ASCII, for a header. The result can be pasted into a URL."""
+    return quote_from_bytes(name, _SAFE)
 
 
 def name_text(name: bytes, safe: str = "") -> str:

@@ -79,7 +79,7 @@ class Api:
                               "the whole body in one request (curl without -C)")
             if once.HEADER in request.headers and route.method != "GET":
                 call.client, call.has_key = self._service.once.client_of(request), True
-            if not route.takes:
+            if not route.takes or call.has_key:
                 await self._service.acks.send()
             response = await route.answer(call)
         except Problem as problem:

@@ -65,7 +65,11 @@ class Call:
     @property
     def queue(self) -> AsyncQueue:
         """Return the queue that the path names."""
-        return self.client.queue(self.names["queue"].decode("utf-8", "surrogateescape"))
+        return self.client.queue(self.name("queue"))
+
+    def name(self, part: str) -> str:
+        """Return a path parameter as a name for the library."""
+        return self.names[part].decode("utf-8", "surrogateescape")
 
     @property
     def has_body(self) -> bool:

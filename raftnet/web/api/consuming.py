@@ -6,11 +6,17 @@ arrived (delivery.py). With a key, the message is dequeued at once, and the clus
 
 from typing import Any
 
-from raftnet.client.values.checks import check_receipt_count, reason_text
+from raftnet.client.values.checks import check_receipt_count, reason_text, to_bytes
 from raftnet.client.values.receipts import parse_receipt
 from raftnet.client.values.statuses import STALE_MEANING
 from raftnet.errors import NoAnswerError
-from raftnet.report.jsonforms import leased_object, message_object, receipt_objects
+from raftnet.report.jsonforms import (
+    Object,
+    group_object,
+    leased_object,
+    message_object,
+    receipt_objects,
+)
 from raftnet.web.api import answers, cors
 from raftnet.web.api.call import Call
 from raftnet.web.api.delivery import LEASE_S, Delivery
@@ -31,16 +37,27 @@ async def take(call: Call) -> Response:
     if call.has_key:
         return _answer(call, await call.queue.dequeue_many(
             call.given.get("count", 1), call.given.get("wait", 0.0)), is_taken=True)
-    messages = await _leased(call, LEASE_S)
+    acks = call.service.acks
+    was_busy = acks.is_busy
+    messages = await _leased(call, LEASE_S, call.given.get("wait", 0.0))
+    if not messages and was_busy and await _holds_back(call):
+        await acks.settled()    # an earlier take may block the group, or fill `max-leased`
+        messages = await _leased(call, LEASE_S, 0.0)
     response = _answer(call, messages, is_taken=True)
     if messages:
-        response.told = Delivery(call.service.acks, messages).told
+        response.told = Delivery(acks, messages).told
     return response
+
+
+async def _holds_back(call: Call) -> bool:
+    """Return whether the queue has messages that an acknowledgement could make available."""
+    found = await call.queue.describe()
+    return bool(found.ready or found.behind)
 
 
 async def lease(call: Call) -> Response:
     """Lease messages and return them."""
-    messages = await _leased(call, call.given.get("seconds", LEASE_S))
+    messages = await _leased(call, call.given.get("seconds", LEASE_S), call.given.get("wait", 0.0))
     response = _answer(call, messages)
     if messages and not call.has_key:       # with a key, the client retries instead
 
@@ -51,11 +68,10 @@ async def lease(call: Call) -> Response:
     return response
 
 
-async def _leased(call: Call, lease_s: float) -> list[Any]:
+async def _leased(call: Call, lease_s: float, wait_s: float) -> list[Any]:
     given = call.given
     try:
-        return await call.queue.lease(lease_s, given.get("count", 1), given.get("wait", 0.0),
-                                      given.get("consumer"))
+        return await call.queue.lease(lease_s, given.get("count", 1), wait_s, given.get("consumer"))
     except NoAnswerError as error:
         if call.has_key or error.known:
             raise
@@ -70,20 +86,34 @@ def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response
     headers = {}
     if len(messages) == 1:
         headers["Message-Id"] = str(messages[0].id)
+        if group := _group(messages[0]):
+            headers["Group"] = answers.header_text(to_bytes(group))
     if not is_taken and len(messages) <= _TOLD:
         headers["Receipt"] = ",".join([message.receipt for message in messages])
     if call.wants_json or call.given.get("count", 1) > 1:
-        return answers.messages(messages, message_object if is_taken else leased_object, headers)
+        return answers.messages(messages, _taken_object if is_taken else leased_object, headers)
     return answers.value(messages[0].data, headers)
+
+
+def _group(message: Any) -> str | None:
+    """Return the message's group. A dequeue without a lease does not report groups."""
+    return getattr(message, "group", None)
+
+
+def _taken_object(message: Any) -> Object:
+    return message_object(message) | group_object(_group(message))
 
 
 # --- receipts: one, or several with commas between them
 
 
 async def ack(call: Call) -> Response:
-    """Acknowledge the messages."""
-    receipts = _receipts(call)
-    return _outcomes(receipts, await call.client.ack(receipts))
+    """Acknowledge the messages. A body that is not empty is the result of a job."""
+    receipts, result = _receipts(call), call.request.body or None
+    if result and len(receipts) > 1:
+        raise Problem(422, f"the body is the result of one job, but there are {len(receipts)} "
+                      "receipts: acknowledge each job separately, or send no body")
+    return _outcomes(receipts, await call.client.ack(receipts, result=result))
 
 
 async def nack(call: Call) -> Response:
@@ -137,17 +167,19 @@ _REASON = Parameter("reason", reason_text,
 ROUTES = (
     Route("POST", "/queues/{queue}/take", take, "dequeue the next message",
           {200: Answer("the message, with its id in the header `Message-Id`", ANY_BYTES | as_json(
-              listed("Message")), ("Message-Id",)), 204: "no message is ready"},
+              listed("Message")), ("Message-Id", "Group")), 204: "no message is ready"},
           (WAIT, COUNT), _KEY, takes=True),
     Route("POST", "/queues/{queue}/lease", lease,
           "lease the next message; it is redelivered unless it is acknowledged in time",
           {200: Answer("the message, with its receipt in the header `Receipt`", ANY_BYTES | as_json(
-              listed("LeasedMessage")), ("Receipt", "Message-Id")), 204: "no message is ready"},
+              listed("LeasedMessage")), ("Receipt", "Message-Id", "Group")),
+           204: "no message is ready"},
           (SECONDS, WAIT, COUNT,
            Parameter("consumer", short,
                      "name of the consumer, shown in lists of leases", SHORT)), _KEY),
-    Route("POST", "/ack/{receipts}", ack, "acknowledge leased messages, which deletes them",
-          {204: "success", 410: _STALE}, headers=_KEY),
+    Route("POST", "/ack/{receipts}", ack, "acknowledge leased messages, which deletes them; "
+          "the body is the result of a job", {204: "success", 410: _STALE}, headers=_KEY,
+          body="optional: the result of the job (any bytes), with a single receipt"),
     Route("POST", "/nack/{receipts}", nack, "return leased messages to their queue",
           {204: "success", 410: _STALE},
           (Parameter("delay", _delay, "time before the message is redelivered, or `backoff` to use "

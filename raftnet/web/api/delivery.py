@@ -11,6 +11,10 @@ commands of one connection in order. A read of a queue is not a command, so it w
 batch to complete (`settled`). It also waits for responses that were just sent: the client may have
 read one and be asking on another connection while its TCP still delays the ACK.
 
+A message that is still leased also blocks its group, and counts towards `max-leased`. So a message
+with a group is acknowledged at once, and a take that finds nothing checks for pending
+acknowledgements (`is_busy`) before it reports that.
+
 If no node answers, acks and releases are retried until one does. If that takes longer than the
 lease, a message that was taken may be delivered again, and a warning is logged.
 """
@@ -82,12 +86,19 @@ class Acks:
         self._timer: asyncio.TimerHandle | None = None      # sends `_waiting`
         self._under_way: set[asyncio.Task[None]] = set()
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether a message that a client may already have received is still leased."""
+        return bool(self.in_flight or self._waiting or self._under_way)
+
     def add(self, messages: Messages) -> None:
         """Add delivered messages to the next batch of acknowledgements."""
         if len(self._waiting) + len(messages) > _RECEIPTS_MAX:
             self._begin()
         self._waiting += messages
-        if self._timer is None:
+        if any(message.group is not None for message in messages):
+            self._begin()
+        elif self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(_JOIN_S, self._begin)
 
     def _begin(self) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 from collections.abc import Callable, Iterator
 from hashlib import sha256
+from typing import Any
 
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.aio.stream import AsyncStream
@@ -22,7 +23,17 @@ from raftnet.report.jsonforms import enqueued_object
 from raftnet.web.api import answers
 from raftnet.web.api.bodies import read_lines
 from raftnet.web.api.call import Call
-from raftnet.web.api.parameters import DELAY, PRIORITY, SHORT, TTL, flag, short
+from raftnet.web.api.parameters import (
+    DELAY,
+    GROUP,
+    PRIORITY,
+    SHORT,
+    TTL,
+    flag,
+    seconds,
+    short,
+    time,
+)
 from raftnet.web.api.problems import problem_of
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, ref
@@ -35,12 +46,15 @@ _MESSAGE_BYTES_MAX = WireConfig().message_bytes_max
 _LENGTH_BYTES = 3           # of a message in a command, beyond the line end that it replaces
 _MANY = 10_000              # ids whose text is made beside the event loop
 _FORM = "application/x-www-form-urlencoded"
+_Options = dict[str, Any]   # keyword arguments that all of the library's enqueue calls accept
 
 
 async def enqueue(call: Call) -> Response:
     """The body is a message, or with `lines` one in each line."""
     given, request = call.given, call.request
-    options = given.get("priority", 0), given.get("delay", 0.0), given.get("ttl", 0.0)
+    options = {"priority": given.get("priority", 0), "delay_s": given.get("delay", 0.0),
+               "ttl_s": given.get("ttl", 0.0), "group": given.get("group"),
+               "keep_s": given.get("keep", 0.0)}
     dedup = given.get("dedup")
     if given.get("lines"):
         return await _enqueue_lines(call, options, dedup)
@@ -59,11 +73,11 @@ async def enqueue(call: Call) -> Response:
     return await _enqueue_one(call, options, dedup)
 
 
-async def _enqueue_one(call: Call, options: tuple[int, float, float],
-                       dedup: bytes | None) -> Response:
+async def _enqueue_one(call: Call, options: _Options, dedup: bytes | None) -> Response:
     if dedup is None:
-        return _enqueued(call, [await call.queue.enqueue(call.request.body, *options)])
-    return _enqueued(call, await call.queue.enqueue_batch([call.request.body], *options, [dedup]))
+        return _enqueued(call, [await call.queue.enqueue(call.request.body, **options)])
+    return _enqueued(call, await call.queue.enqueue_batch([call.request.body], dedup=[dedup],
+                                                          **options))
 
 
 def _enqueued(call: Call, ids: list[int]) -> Response:
@@ -74,8 +88,7 @@ def _enqueued(call: Call, ids: list[int]) -> Response:
     return Response(status, "".join(f"{each}\n" for each in ids).encode(), {"Content-Type": TEXT})
 
 
-async def _enqueue_lines(call: Call, options: tuple[int, float, float],
-                         dedup: bytes | None) -> Response:
+async def _enqueue_lines(call: Call, options: _Options, dedup: bytes | None) -> Response:
     """Each by itself, in order; with a key all of them at once, as that is for one command."""
     body, queue = read_lines(call), call.queue
     _check_lines(call, body)
@@ -84,9 +97,9 @@ async def _enqueue_lines(call: Call, options: tuple[int, float, float],
         numbers = range(1, len(lines) + 1)
         its: list[str | bytes] | None = (
             None if dedup is None else [_line_id(dedup, number) for number in numbers])
-        return _enqueued(call, await queue.enqueue_batch(lines, *options, its))
+        return _enqueued(call, await queue.enqueue_batch(lines, dedup=its, **options))
     if dedup is None:
-        stream = queue.enqueue_stream(_lines(body), *options, refusals=True)
+        stream = queue.enqueue_stream(_lines(body), refusals=True, **options)
     else:
         stream = AsyncStream(call.client, _encoder(queue, options, dedup), True).ids(_lines(body))
     ids: list[int | None] = []
@@ -128,10 +141,10 @@ def _lines(body: bytes) -> Iterator[bytes]:
         start = end + 1
 
 
-def _encoder(queue: AsyncQueue, options: tuple[int, float, float],
-             dedup: bytes) -> Callable[[bytes], bytes]:
+def _encoder(queue: AsyncQueue, options: _Options, dedup: bytes) -> Callable[[bytes], bytes]:
     name, numbers = queue_name(queue.name), itertools.count(1)
-    return lambda line: encode_enqueue(name, [line], *options, [_line_id(dedup, next(numbers))])
+    return lambda line: encode_enqueue(name, [line], dedup=[_line_id(dedup, next(numbers))],
+                                       **options)
 
 
 def _line_id(dedup: bytes, number: int) -> bytes:
@@ -177,7 +190,9 @@ ROUTES = (
            200: Answer("duplicate, not enqueued: the id of the earlier message with the same "
                        "`dedup`",
                        LINES | as_json(ref("Enqueued")))},
-          (PRIORITY, DELAY, TTL,
+          (PRIORITY, DELAY, TTL, GROUP,
+           Parameter("keep", time("ttl_ms_max"), "make the message a job, and keep its result for "
+                     "this long after the job has ended", seconds("ttl_ms_max")),
            Parameter("dedup", _dedup, "deduplication id: a message with the same id is not "
                      "enqueued again within the queue's `dedup-window` (default: 5 minutes)",
                      SHORT | {"minLength": 1}),

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from raftnet import VERSION
+from raftnet.client.values.checks import U64_MAX
 from raftnet.config import WireConfig
 from raftnet.web import once
 from raftnet.web.api import rights
@@ -18,6 +19,10 @@ _NAME: Schema = {"type": "string", "minLength": 1, "maxLength": WireConfig().que
 _PARTS: dict[str, tuple[str, Schema]] = {
     "queue": ("the queue name, 1 to 255 arbitrary bytes; write a slash as %2F", _NAME),
     "key": ("the key, 1 to 255 arbitrary bytes; slashes need no escaping", _NAME),
+    "topic": ("the topic, 1 to 255 arbitrary bytes; write a slash as %2F", _NAME),
+    "name": ("the schedule's name, 1 to 255 arbitrary bytes; write a slash as %2F", _NAME),
+    "id": ("the id that the job's enqueue returned",
+           {"type": "integer", "minimum": 1, "maximum": U64_MAX}),
     "address": ("HOST:PORT of a node", {"type": "string", "maxLength": 255}),
     "receipts": ("one or more receipts (ID:DELIVERY) from a lease, separated by commas",
                  {"type": "string",
@@ -42,6 +47,7 @@ _GIVEN: dict[str, tuple[str, Schema]] = {
     "Receipt": ("the receipts for /ack, /nack, /reject and /extend, if there are at most 100",
                 {"type": "string"}),
     "Message-Id": ("", {"type": "integer"}),
+    "Group": ("the message's group, percent-encoded, if it has one", {"type": "string"}),
     "Applied-Index": ("index of the last log entry that the node had applied",
                       {"type": "integer"})}
 _SCHEMES: dict[str, Schema] = {

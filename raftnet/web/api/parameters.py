@@ -92,7 +92,16 @@ def short(text: str) -> bytes:
     return short_text(text, "too long")
 
 
+def read_name(text: str) -> str:
+    """Check that a text has 1 to 255 bytes, and return it."""
+    if not short(text):
+        raise MalformedError(f"the value is empty: pass 1 to {_TEXT_MAX} bytes, or omit the "
+                             "parameter")
+    return text
+
+
 SHORT: dict[str, Any] = {"type": "string", "maxLength": _TEXT_MAX}
+NAME: Schema = SHORT | {"minLength": 1}
 
 PRIORITY = Parameter("priority", _priority,
                      "priority from 0 to 7; higher priorities are delivered first",
@@ -101,6 +110,9 @@ DELAY = Parameter("delay", time("delay_ms_max"), "time before the message can be
                   seconds("delay_ms_max"))
 TTL = Parameter("ttl", time("ttl_ms_max"),
                 "time to live, after which the message or key expires", seconds("ttl_ms_max"))
+GROUP = Parameter("group", read_name,
+                  "the message's group; a group's messages are delivered in order", NAME)
+QUEUE = Parameter("queue", read_name, "only the rows of this queue", NAME)
 WAIT = Parameter("wait", time("wait_ms_max"),
                  "maximum time to wait for a message, or for the key to appear or change",
                  seconds("wait_ms_max"))

@@ -89,6 +89,13 @@ def _settings(document: object) -> dict[str, Any]:
                 raise MalformedError(f"{given} must be a number of milliseconds, not {value!a:.50};"
                                      f' {given[:-3]} also accepts a time with a unit, such as "5m"')
             name, value = name.removesuffix("_ms"), value / 1000
+        elif name == "rate_per_day":
+            if type(value) is not int:
+                raise MalformedError(f"{given} must be a whole number, not {value!a:.50}; rate "
+                                     'also accepts a text such as "100/m"')
+            name, value = "rate", f"{value}/d"
+        elif name == "leased_max":
+            name = "max_leased"
         if name in found:
             raise MalformedError(f'"{name}" is given twice, under two of its names')
         found[name] = "" if value is None and name == "dead_letter" else value

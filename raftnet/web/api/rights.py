@@ -23,6 +23,7 @@ HEALTH = "/healthz"         # needs no token
 RULES = {name: rule for rule, names in {
     Rule(Role.READ): (
         "GET /queues", "GET /queues/{queue}", "GET /kv/", "GET /kv/{key*}", "GET /watch",
+        "GET /queues/{queue}/jobs/{id}", "GET /subscriptions", "GET /schedules",
         "GET /openapi.json"),
     Rule(Role.READ, allows_prefix=False): (
         "GET /status", "GET /metrics", "GET /log", "GET /", "GET /page/{file}", "GET /page/stream",
@@ -34,7 +35,9 @@ RULES = {name: rule for rule, names in {
         "POST /queues/{queue}/take", "POST /queues/{queue}/lease", "POST /queues/{queue}/redrive",
         "DELETE /queues/{queue}/messages", "POST /ack/{receipts}", "POST /nack/{receipts}",
         "POST /reject/{receipts}", "POST /extend/{receipts}", "PUT /kv/{key*}", "DELETE /kv/{key*}",
-        "POST /execute"),
+        "POST /execute", "PUT /queues/{queue}/topics/{topic}",
+        "DELETE /queues/{queue}/topics/{topic}", "PUT /queues/{queue}/schedules/{name}",
+        "DELETE /queues/{queue}/schedules/{name}"),
     Rule(Role.ADMIN): (
         "PUT /cluster/members/{address}", "DELETE /cluster/members/{address}",
         "POST /cluster/leader", "POST /cluster/snapshot"),

@@ -6,6 +6,7 @@ from typing import Any
 from raftnet.client.values.checks import U64_MAX
 from raftnet.client.values.settings import NAMES, TIMES, WORDS
 from raftnet.config import MachineConfig, WireConfig
+from raftnet.input.rates import DAY_S, RATE_MAX
 from raftnet.web.api.routes import Schema
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Description, Outcome
@@ -37,7 +38,13 @@ def listed(name: str) -> dict[str, Any]:
     return {"type": "array", "items": ref(name)}
 
 
-_MESSAGE = {"id": _NUMBER, "text": _TEXT, "base64": _BASE64}
+def _texts(*names: str) -> dict[str, Schema]:
+    """Return the fields that `text_object` writes for each of the names."""
+    return {field: schema for name in names
+            for field, schema in ((name, _TEXT), (f"{name}_base64", _BASE64))}
+
+
+_MESSAGE = {"id": _NUMBER, "text": _TEXT, "base64": _BASE64} | _texts("group")
 _VALUE = {"version": _NUMBER, "value": {"type": ["string", "null"]}, "value_base64": _BASE64}
 _KEY = {"key": _TEXT, "key_base64": _BASE64} | _VALUE
 _INDEX = {"index": _NUMBER | {"description": "index of the last log entry that this read reflects"}}
@@ -67,14 +74,16 @@ _GIVEN: dict[str, Schema] = {
     "delivery_limit": _U64, "ttl": _TTL,
     "max_messages": _U64, "max_bytes": _U64,
     "overflow": _words("overflow"), "dedup_window": _TTL, "backoff": _DELAY,
-    "backoff_max": _DELAY, "expired": _words("expired")}
+    "backoff_max": _DELAY, "expired": _words("expired"), "group_limit": _U64, "max_leased": _U64,
+    "rate": {"anyOf": [{"const": 0}, {"type": "number", "minimum": 1 / DAY_S, "maximum": RATE_MAX},
+                       {"type": "string", "pattern": "^[0-9]{1,9}(/[smhd])?$"}]}}
 # The same settings under the field names of responses, which have times in milliseconds.
 _GIVEN_AS_FIELDS: dict[str, Schema] = {
     setting.name.lower(): _GIVEN[name] if setting not in TIMES else {
         "type": "number", "minimum": 0,
         "maximum": MachineConfig().ttl_ms_max if _GIVEN[name] is _TTL
         else MachineConfig().delay_ms_max}
-    for name, setting in NAMES.items()}
+    for name, setting in NAMES.items()} | {"rate_per_day": _NUMBER | {"maximum": RATE_MAX * DAY_S}}
 _SPELLINGS = (_GIVEN, {name.replace("_", "-"): schema for name, schema in _GIVEN.items()},
               _GIVEN_AS_FIELDS)
 
@@ -97,11 +106,11 @@ _OPERATIONS: list[Schema] = [
     _exactly({"enqueue": _NAME, "messages": {"type": "array", "items": _TEXT, "minItems": 1}},
              {"priority": {"type": "integer", "minimum": 0,
                            "maximum": MachineConfig().priorities - 1},
-              "delay": _DELAY, "ttl": _TTL}),
+              "delay": _DELAY, "ttl": _TTL, "group": _NAME, "keep": _TTL}),
     _exactly({"enqueue": _NAME, "json": {"type": "array", "minItems": 1}}),
     _exactly({"dequeue": _NAME}, {"count": _COUNT}),
     _exactly({"lease": _NAME, "seconds": _LEASE}, {"count": _COUNT, "consumer": _SHORT}),
-    _exactly({"ack": _RECEIPTS}),
+    _exactly({"ack": _RECEIPTS}), _exactly({"ack": _RECEIPT, "result": {}}),
     _exactly({"nack": _RECEIPTS}, {"delay": {"anyOf": [_DELAY, {"const": "backoff"}]},
                                    "reason": _TEXT}),
     _exactly({"reject": _RECEIPTS}, {"reason": _TEXT}),
@@ -132,7 +141,17 @@ COMPONENTS: dict[str, Schema] = {
     "ListedQueue": record({"queue": _TEXT, "messages": _NUMBER, "queue_base64": _BASE64},
                           ("queue", "messages")),
     "Queue": record({"queue": _TEXT} | dict.fromkeys(Description._fields, _NUMBER) | {
-        "configured": {"type": "boolean"}, "settings": ref("Settings")}),
+        "configured": {"type": "boolean"}, "settings": ref("Settings"),
+        "behind": _NUMBER | {"description": "messages that wait for their turn in a group"},
+        "groups": _NUMBER, "subscribers": _NUMBER,
+        "bound": {"type": ["string", "null"],
+                  "description": "the limit that holds back ready messages now"}}),
+    "Job": record({"id": _NUMBER, "state": {"enum": ["pending", "done"]}} | _texts("result"),
+                  ("id", "state")),
+    "Subscription": record(_texts("topic", "queue"), ("topic", "queue")),
+    "Schedule": record(_texts("queue", "name", "rule", "zone", "group") | {
+        "next": _MAYBE_NUMBER, "last": _MAYBE_NUMBER, "priority": _NUMBER, "ttl_ms": _NUMBER},
+        ("queue", "name", "rule", "zone", "next", "last")),
     "Settings": record(_SETTING, ()),
     "GivenSettings": {
         "description": "settings under the option names of `configure`, with _ or -, or under the "
@@ -162,6 +181,8 @@ COMPONENTS: dict[str, Schema] = {
             "description": "zero-based position of the condition or operation that failed"},
         "limit": _TEXT | {"description": "the name of the limit that was exceeded"},
         "version": _NUMBER | {"description": "the key's current version; 0 if it does not exist"},
+        "state": {"enum": ["failed", "unknown"], "description": "the state of a job"},
+        "reason": _TEXT | {"description": "the reason why the job failed"},
         "outcome": {"const": "unknown", "description": "the request may have been executed"},
         "ids": {"type": "array", "items": {"type": ["integer", "null"]}, "description":
                 "with ?lines, the id of each line's message, or null if the line was refused"},

@@ -6,6 +6,7 @@ from raftnet.web.api import (
     changes,
     consuming,
     enqueueing,
+    jobs,
     keys,
     lists,
     logs,
@@ -13,6 +14,8 @@ from raftnet.web.api import (
     openapi,
     operating,
     queues,
+    schedules,
+    topics,
 )
 from raftnet.web.api.call import Call
 from raftnet.web.api.routes import Answer, Route
@@ -32,8 +35,8 @@ async def describe_api(call: Call) -> Response:
 
 ROUTES: tuple[Route, ...] = (
     *enqueueing.ROUTES, *consuming.ROUTES, *queues.ROUTES, *keys.ROUTES, *lists.ROUTES,
-    *changes.ROUTES, *logs.ROUTES, *monitoring.ROUTES,
-    *operating.ROUTES,
+    *jobs.ROUTES, *topics.ROUTES, *schedules.ROUTES, *changes.ROUTES, *logs.ROUTES,
+    *monitoring.ROUTES, *operating.ROUTES,
     Route("GET", "/openapi.json", describe_api, "get the OpenAPI 3.1 description of this API",
           {200: Answer("the OpenAPI document", as_json({"type": "object"}))}),
 )

@@ -35,7 +35,7 @@ class CorsTest(ApiCase):
         _, headers, body = await self.send("POST /queues/jobs/take")
         self.assertEqual((body, headers.get(ALLOWED), headers.get("vary")), (b"a", PAGE, "Origin"))
         self.assertEqual(headers["access-control-allow-credentials"], "true")
-        self.assertLessEqual({"Receipt", "ETag", "Message-Id", "Retry-After"},
+        self.assertLessEqual({"Receipt", "ETag", "Message-Id", "Group", "Retry-After"},
                              set(headers["access-control-expose-headers"].split(", ")))
         _, headers, _ = await self.send("GET /queues", origin="")
         self.assertEqual((headers.get(ALLOWED), headers["vary"]), (None, "Origin"))

@@ -19,6 +19,9 @@ SETTINGS: dict[str, tuple[list[Any], str, Any]] = {
     "backoff": ([1.001, "1s1ms"], "backoff_ms", 1001),
     "backoff-max": ([120, "2m"], "backoff_max_ms", 120_000),
     "expired": (["drop"], "expired", "drop"),
+    "group-limit": ([3], "group_limit", 3),
+    "max-leased": ([4], "leased_max", 4),
+    "rate": ([0.5, "0.5", "30/m"], "rate_per_day", 43_200),
 }
 
 

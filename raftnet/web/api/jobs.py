@@ -1,0 +1,47 @@
+"""The route that returns the state and the result of a job."""
+
+from raftnet.client.values.checks import U64_MAX
+from raftnet.report.jsonforms import printable, text_object
+from raftnet.web.api import answers
+from raftnet.web.api.call import Call
+from raftnet.web.api.parameters import WAIT, positive
+from raftnet.web.api.routes import Answer, Route
+from raftnet.web.api.schemas import ANY_BYTES, LINES, as_json, ref
+from raftnet.web.http.messages import Problem, Response
+from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
+
+_REASON_BYTES_MAX = 4096        # in an error response; the job's key has the whole reason
+_read_id = positive(U64_MAX)
+
+
+async def get_job(call: Call) -> Response:
+    """Return the job's result. With `wait`, wait until the job has ended."""
+    job_id = _read_id(call.names["id"].decode(errors="replace"))
+    if len(call.names["queue"]) > JOB_QUEUE_BYTES_MAX:
+        raise Problem(404, f"a queue whose name has more than {JOB_QUEUE_BYTES_MAX} bytes has no "
+                      "jobs: check the name", state="unknown")
+    wait_s = call.given.get("wait", 0.0)
+    if not wait_s:
+        await call.service.acks.settled()       # the client may just have taken this job
+    state, data = await call.queue.job(job_id).outcome(wait_s)
+    job = {"id": job_id, "state": state}
+    if state == "done":
+        if call.wants_json:
+            return answers.stored(lambda: job | text_object("result", data), len(data))
+        return answers.value(data, {})
+    if state == "pending":
+        return answers.document(job, 202) if call.wants_json else answers.line(state, 202)
+    if state == "failed":
+        reason = printable(data[:_REASON_BYTES_MAX])
+        raise Problem(409, f"job {job_id} failed: {reason[:200]!r}", state=state, reason=reason)
+    raise Problem(404, f"this queue has no job {job_id}: its result has expired, or the message "
+                  "was enqueued without ?keep=", state=state)
+
+
+ROUTES = (
+    Route("GET", "/queues/{queue}/jobs/{id}", get_job, "get the result of a job",
+          {200: Answer("the job is done: its result", ANY_BYTES | as_json(ref("Job"))),
+           202: Answer("the job is pending", LINES | as_json(ref("Job"))),
+           404: "the job is unknown", 409: "the job failed, for the reason in `reason`"},
+          (WAIT._replace(text="maximum time to wait for the job to end"),)),
+)

@@ -1,0 +1,77 @@
+"""Routes that set, remove and list schedules."""
+
+from raftnet.client.calls.schedules import Schedule
+from raftnet.client.values.checks import to_bytes
+from raftnet.config import MachineConfig
+from raftnet.input.quantities import read_time
+from raftnet.report.jsonforms import Object, group_object, text_object
+from raftnet.web.api import answers
+from raftnet.web.api.call import Call
+from raftnet.web.api.parameters import GROUP, PRIORITY, QUEUE, TTL
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
+from raftnet.web.api.schemas import LINES, as_json, listed
+from raftnet.web.http.messages import Problem, Response
+
+
+async def schedule(call: Call) -> Response:
+    """Create or replace a schedule, with the request body as its message."""
+    given = call.given
+    if not call.has_body:
+        raise Problem(400, "the request has no body: send the schedule's message as in curl -X PUT "
+                      "-d report (-d '' for an empty message)")
+    has_changed = await call.queue.schedule(
+        call.name("name"), call.request.body, every_s=given.get("every"), cron=given.get("cron"),
+        zone=given.get("zone"), group=given.get("group"), priority=given.get("priority", 0),
+        ttl_s=given.get("ttl", 0.0))
+    return Response(201 if has_changed else 204)
+
+
+async def unschedule(call: Call) -> Response:
+    """Remove a schedule."""
+    if await call.queue.unschedule(call.name("name")):
+        return Response(204)
+    raise Problem(404, f"this queue has no schedule {answers.name_text(call.names['name'])}: see "
+                  "GET /schedules")
+
+
+async def list_schedules(call: Call) -> Response:
+    """List the schedules that the query selects."""
+    found = await call.client.schedules(call.given.get("queue"))
+    if call.wants_json:
+        return await answers.objects(found, _object)
+    return await answers.table(found, _cells)
+
+
+def _object(found: Schedule) -> Object:
+    texts: Object = {}
+    for field in ("queue", "name", "rule", "zone"):
+        texts |= text_object(field, to_bytes(getattr(found, field)))
+    return texts | {"next": found.next, "last": found.last, "priority": found.priority,
+                    "ttl_ms": round(found.ttl_s * 1000)} | group_object(found.group)
+
+
+def _cells(found: Schedule) -> list[str]:
+    """Return a row of the text listing. A rule and a zone may be any bytes, like the names."""
+    return [*(answers.name_text(to_bytes(name)) for name in (found.queue, found.name)),
+            *(answers.name_text(to_bytes(text), " /+") for text in (found.rule, found.zone)),
+            *(str(time_s or "-") for time_s in (found.next, found.last))]
+
+
+ROUTES = (
+    Route("PUT", "/queues/{queue}/schedules/{name}", schedule,
+          "set a schedule that enqueues the body at each tick",
+          {201: "the schedule was created or replaced", 204: "the same schedule already exists"},
+          (Parameter("every", lambda text: read_time(text, lambda _: None),
+                     "time between ticks, in whole seconds; required unless `cron` is given",
+                     {"type": "integer", "minimum": 1}),
+           Parameter("cron", str, "a cron rule with five fields, such as `30+2+*+*+mon-fri`"),
+           Parameter("zone", str, "time zone of `cron`, such as `Europe/Berlin` (default: UTC)"),
+           GROUP, PRIORITY, TTL),
+          (IDEMPOTENCY_KEY,), "the message (any bytes); `{tick}` becomes the tick's Unix time",
+          MachineConfig().schedule_message_bytes_max),
+    Route("DELETE", "/queues/{queue}/schedules/{name}", unschedule, "remove a schedule",
+          {204: "success", 404: "there is no such schedule"}, headers=(IDEMPOTENCY_KEY,)),
+    Route("GET", "/schedules", list_schedules, "list schedules, sorted by queue and name",
+          {200: Answer("one line per schedule: queue, name, rule, zone, next tick and last tick",
+                       LINES | as_json(listed("Schedule")))}, (QUEUE,)),
+)
