@@ -198,7 +198,7 @@ class Machine:
         operation = pieces[0][0]
         if operation not in _READS or OPERATION_SINCE[operation] > self.state_version:
             return UNKNOWN, b""
-        self.executor.now_ms = self.time_ms
+        self.executor.now_ms, self.executor.state_version = self.time_ms, self.state_version
         self.executor.begin_request()
         return self.executor.perform(pieces[0])
 
