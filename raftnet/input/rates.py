@@ -11,7 +11,7 @@ from raftnet.input.quantities import read_time
 DAY_S = 86_400
 RATE_FORMS = "10/s, 100/m, 5/h or 2/d"
 RATE_MAX = 1_000_000_000        # per second
-_RATE = r"(?ai)(\d+(?:\.\d*)?(?:e[+-]?\d+)?|\.\d+)(?: ?/ ?([a-z]+))?"
+_RATE = r"(?ai)(\d+(?:\.\d*)?(?:e[+-]?\d\d?)?|\.\d+)(?: ?/ ?([a-z]+))?"
 _TEXT_MAX = 40
 
 

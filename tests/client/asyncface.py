@@ -23,6 +23,7 @@ from unittest import mock
 from raftnet.client import (
     AsyncClient,
     AsyncConsumer,
+    AsyncJob,
     AsyncLeasedMessage,
     AsyncLock,
     AsyncQueue,
@@ -184,7 +185,7 @@ def _faced(found: Any) -> Any:
     """What a call gives, for a blocking caller."""
     if isinstance(found, AsyncConsumer):
         return _Consumer(found)
-    if isinstance(found, (AsyncWatching, AsyncQueue, AsyncLock, AsyncLeasedMessage)):
+    if isinstance(found, (AsyncWatching, AsyncQueue, AsyncLock, AsyncLeasedMessage, AsyncJob)):
         return Faced(found)
     if isinstance(found, AsyncIterator):
         return _iterate(found)

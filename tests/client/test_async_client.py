@@ -202,6 +202,14 @@ class CancelledTest(AsyncCase):
         self.assertEqual(self.told[0]["messages"], [(1, b"a")])
         self.assertIn("default", self.told[0]["message"])
 
+    async def test_a_message_is_not_published_again(self) -> None:
+        for name in ("default", "other"):
+            await self.client.queue(name).subscribe("default")
+        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a")
+        await self.until(lambda: self.told)
+        self.assertEqual(self.told[0]["messages"], [(1, b"a")])
+        self.assertEqual(self.cluster.messages(b"other"), [b"a"])
+
 
 def _enqueue(message: bytes) -> bytes:
     return requests.encode_request(requests.NO_SESSION, 1, 0,

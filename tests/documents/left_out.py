@@ -28,8 +28,6 @@ BLOCKS = {
     "python3 tools/count.py": "takes minutes: .ci/run has the last line",
     "zattd -c zatt.conf": "tests/zatt/test_commandlines.py does the same",
     "raftnet zatt import": "tests/zatt/test_clients.py does the same",
-    "# fanout.py": "tests/workers/test_programs.py runs it",
-    "# scheduler.py": "as fanout.py",
 }
 # `.ci/run` runs them, by longer.py.
 LONGER = ("python3 tools/exactlyonce.py", "python3 tools/simulate.py --seed ",

@@ -33,6 +33,10 @@ async def run_async(message):
     await run(message)
 
 
+async def return_async(message):
+    return run(message)
+
+
 @functools.wraps(run_async)
 def wrapped(message):
     return run_async(message)
@@ -55,6 +59,10 @@ def create_loop():
 
 def nothing(message):
     pass
+
+
+def evaluate(message, expression):
+    return eval(expression)
 
 
 def pid(message):

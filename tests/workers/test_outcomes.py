@@ -111,7 +111,7 @@ class Endings(PoolCase):
         self.queue.enqueue_batch(["first", "second"])
         self.client.timeout_s = 0.1
         self.leader.script += [SILENT_AFTER, SILENT_BEFORE]
-        self.assertEqual(asyncio.run(lease()), ["first"])
+        self.assertEqual(asyncio.run(asyncio.wait_for(lease(), LIMIT_S)), ["first"])
         self.assertEqual(self.cluster.messages(b"jobs"), [b"second"])
 
     def test_a_handler_that_blocks_delays_no_job(self):

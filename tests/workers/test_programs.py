@@ -21,6 +21,20 @@ from tools.processes import ROOT, LocalCluster, wait_until
 _PAGES = ("raftnet/docs/python.md", "raftnet/docs/workers.md")
 _LIMIT_S = 60.0
 _LINES_MAX = 20
+_COPYING = """
+import signal
+from contextlib import suppress
+
+from raftnet.client import Client, StateRefusedError
+
+with Client() as client:
+    orders = client.queue("orders").consume(lease_s=1)
+    signal.signal(signal.SIGTERM, lambda *_: orders.stop())
+    for order in orders:
+        with suppress(StateRefusedError), order:
+            client.execute([{"ack": order}, *({"enqueue": queue, "messages": [order.data]}
+                                              for queue in ("bills", "stock", "post"))])
+"""
 
 
 class ProgramsCase(unittest.TestCase):
@@ -82,19 +96,9 @@ class Programs(ProgramsCase):
         self.client = self.enterContext(Client([cluster.node().address]))
 
     def test_they_are_short(self) -> None:
-        self.assertEqual(set(self.texts), {"pool", "crawl", "fanout", "scheduler"})
+        self.assertEqual(set(self.texts), {"pool", "crawl"})
         for name, text in self.texts.items():
             self.assertLess(len(text.splitlines()), _LINES_MAX, name)
-
-    def test_they_work_and_end_in_order(self) -> None:
-        self.client.queue("orders").enqueue_batch(json=[{"to": "ada"}, {"to": "bob"}])
-        with self.program("fanout") as fanout, self.program("scheduler") as scheduler:
-            self.until_done("orders", "the orders go to three queues")
-            self.assertEqual([self.client.queue(name).size().messages
-                              for name in ("bills", "stock", "post")], [2, 2, 2])
-            self.assertIn("report", self.client.queue("jobs").dequeue(wait_s=_LIMIT_S).json())
-            for process in (fanout, scheduler):
-                self.end(process)
 
     @only_thorough
     def test_the_pool_works_and_ends_in_order(self) -> None:    # test_pool.py does, in the suite
@@ -186,8 +190,7 @@ class Survival(ProgramsCase):
         queue.configure(delivery_limit=20)
 
     def test_a_program_that_stood_still_has_lost_its_messages_and_goes_on(self) -> None:
-        text = self.texts["fanout"].replace("consume()", "consume(lease_s=1)")
-        (self.folder / "still.py").write_text(text, "utf-8")
+        (self.folder / "still.py").write_text(_COPYING, "utf-8")
         self.enqueue(1, "orders")
         with self.program("still") as still:
             self.until_done("orders", "the first order is dealt with")
@@ -203,66 +206,18 @@ class Survival(ProgramsCase):
         for name in ("bills", "stock", "post"):
             self.assertEqual(self.client.queue(name).size().messages, 51, "each once")
 
-    def test_fanout_while_it_and_the_leader_are_killed(self) -> None:
-        self.enqueue(410, "orders")
-        for first in range(410, 500, 30):
-            self.enqueue(30, "orders", first)       # the round before may have taken all
-            left = self.client.queue("orders").size().messages - 20
-            with self.program("fanout"):
-                wait_until(lambda left=left: self.client.queue("orders").size().messages < left,
-                           _LIMIT_S, "it works")
-                self.kill_leader()
-        found = self.client.queue("orders").leases()[1]
-        self.client.nack([lease[:2] for lease in found])        # or wait for 30 s
-        with self.program("fanout") as fanout:
-            self.until_done("orders", "all are dealt with")
-            self.end(fanout)
-        for name in ("bills", "stock", "post"):
-            found = [message.json()["to"] for message in self.client.queue(name).dequeue_many(999)]
-            self.assertEqual(sorted(found), sorted(f"orders {number}" for number in range(500)))
-
-    def test_schedulers_while_they_and_the_leader_are_killed(self) -> None:
-        text = self.texts["scheduler"].replace("EVERY_S = 60", "EVERY_S = 0.1")
-        for name in ("first", "second"):
-            (self.folder / f"{name}.py").write_text(text, "utf-8")
-        self.client.kv.pop("reports", None)
-        queue, due = self.client.queue("jobs"), []
-        with self.program("second") as second:
-            for _ in range(3):
-                with self.program("first"):
-                    for _ in range(10):
-                        due.append(queue.dequeue(wait_s=_LIMIT_S).json()["report"])
-                    self.kill_leader()
-            self.end(second)
-        # A delay begins when its request is applied: a report may overtake one that was held up.
-        last = float(self.client.kv["reports"])
-        while len(due) <= round((last - min(due)) / 0.1):
-            due.append(queue.dequeue(wait_s=_LIMIT_S).json()["report"])
-        for before, after in itertools.pairwise(sorted(due)):
-            self.assertAlmostEqual(after - before, 0.1, 4, "none is missing, none comes twice")
-
-    @staticmethod
-    def hears_sigterm(pid: int) -> bool:
-        """Whether it has set a handler."""
-        caught = Path(f"/proc/{pid}/status").read_text("ascii").partition("SigCgt:")[2].split()[0]
-        return bool(int(caught, 16) >> signal.SIGTERM - 1 & 1)
-
     def test_as_process_1_of_a_container(self) -> None:
         command = ["unshare", "--pid", "--fork", "--kill-child"]
         if shutil.which("unshare") is None or subprocess.run(
                 [*command, "true"], check=False, capture_output=True).returncode:
             self.skipTest("unshare --pid needs root")
-        for name in ("pool", "fanout", "scheduler"):
-            self.enqueue(1)
-            with self.subTest(name), self.program(name, *command) as process:
-                children = f"/proc/{process.pid}/task/{process.pid}/children"
-                first = int(wait_until(lambda path=children: Path(path).read_text("ascii").split(),
-                                       _LIMIT_S, "it begins")[0])
-                if name == "pool":
-                    self.until_done("jobs", "it works")
-                else:
-                    wait_until(lambda pid=first: self.hears_sigterm(pid), _LIMIT_S, "a handler")
-                self.end(process, first)
+        self.enqueue(1)
+        with self.program("pool", *command) as process:
+            children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
+            first = int(wait_until(lambda: children.read_text("ascii").split(), _LIMIT_S,
+                                   "it begins")[0])
+            self.until_done("jobs", "it works")
+            self.end(process, first)
 
 
 if __name__ == "__main__":
