@@ -134,6 +134,7 @@ class ResultsTest(unittest.TestCase):
         self.assertEqual(future.result(), 1)
 
 
+@only_thorough
 class AsyncResultsTest(asyncface.OnAsyncClient, ResultsTest):
     module = sys.modules[__name__]
 

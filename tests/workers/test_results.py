@@ -46,6 +46,7 @@ class Returned(PoolCase):
         self.burst("evaluate {1}")
         self.assertEqual([job["outcome"] for job in self.logged()], ["done"])
 
+    @only_thorough
     def test_a_burst_waits_for_a_rate_and_serves_other_queues_meanwhile(self):
         self.queue.configure(rate="1/m")
         self.queue.enqueue_batch(["queue"] * 2)
@@ -103,6 +104,7 @@ class Sending(PoolCase):
             [Outcome.DONE, Outcome.STALE, Outcome.DONE],
             [("done", b"a"), ("done", b"earlier"), ("done", b"c")]))
 
+    @only_thorough
     def test_results_that_are_too_large_together(self):
         self.assertEqual(self.settle(size=800_000)[::2], (self.DONE[0], 3))
 

@@ -23,7 +23,7 @@ from zlib import crc32
 
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.wire import frames, requests
-from raftnet.wire.operations import Operation
+from raftnet.wire.operations import Operation, Per, select
 from raftnet.wire.requests import Reply
 
 FRAME_COMMANDS_MAX = 1_000
@@ -34,7 +34,7 @@ IN_FLIGHT_FRAMES_MAX = 64
 IN_FLIGHT_BYTES_MAX = 4 * 1024 * 1024
 RESEND_S = 60.0                         # sessions expire after 600 s unused
 _REQUEST, _REPLY = int(frames.Kind.REQUEST), int(frames.Kind.REPLY)
-_COSTLY = bytes((Operation.ENQUEUE_WITH,)), bytes((Operation.SEND,))
+_COSTLY = select(lambda row: row.cost.per == Per.ENQUEUED) - {Operation.ENQUEUE}
 _LENGTH_BYTES = 4                       # before a command's operation
 
 # not executed, and worth another try: at the same node, or elsewhere
@@ -204,7 +204,7 @@ class ClientSession:
 
     def _pack(self) -> _Frame:
         waiting = self._waiting
-        is_costly = waiting[0].startswith(_COSTLY, _LENGTH_BYTES)
+        is_costly = not _COSTLY.isdisjoint(waiting[0][_LENGTH_BYTES:_LENGTH_BYTES + 1])
         most = FRAME_ENQUEUES_WITH_MAX if is_costly else FRAME_COMMANDS_MAX
         if self._waiting_bytes <= FRAME_COMMAND_BYTES_MAX and len(waiting) <= most:
             chunk, size = waiting, self._waiting_bytes
