@@ -79,10 +79,10 @@ class Output:
                                     for cell in row]) for row in rows])
 
     def table(self, titles: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
-        """Print rows. A terminal also gets the titles, and control characters are escaped there."""
+        """Print rows. A terminal also gets any titles, and control characters are escaped there."""
         if self.readable and rows:
-            rows = [titles, *(tuple(one_line(printable(_as_bytes(cell))) for cell in row)
-                              for row in rows)]
+            rows = [tuple(one_line(printable(_as_bytes(cell))) for cell in row)
+                    for row in (titles, *rows) if row]
         self.rows(rows)
 
     def changed(self, changed: bool, otherwise: str = "") -> None:

@@ -83,7 +83,7 @@ class CommandParser(RepeatWarningParser):
                 "required: " in message or "unrecognized" in message):
             message += f"{like} (to pass text that starts with -, put it after --: -- {taken[0]})"
         else:
-            message += like or typos.hint(message, [*self.prog.split()[1:], *words])
+            message += like or typos.hint(message, [*self.prog.split(" ")[1:], *words])
         if self.prog[:1] in ("", " "):      # at the prompt
             self.exit(WRONG_ARGUMENTS, f"{CLIENT_NAME}: {one_line(hide_tokens(message))}; see "
                       f"`help {self.prog.strip() or 'COMMAND'}`\n")

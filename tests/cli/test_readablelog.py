@@ -10,7 +10,16 @@ from raftnet.cli.display.replayed import Replay
 from raftnet.raft.entry import Entry, EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, QuorumRule, encode_membership
 from raftnet.report.entries import heading
-from raftnet.wire import commands, kvcommands, queuecommands, requests, tokens
+from raftnet.wire import (
+    commands,
+    jobs,
+    kvcommands,
+    queuecommands,
+    requests,
+    schedules,
+    tokens,
+    topics,
+)
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import STATE_VERSION
 from tests.cli.commandlines import CommandLineCase
@@ -51,6 +60,22 @@ class Log:
 class Lines(unittest.TestCase):
     def setUp(self) -> None:
         self.log = Log()
+
+    def test_groups_topics_and_schedules(self) -> None:
+        log = Log(readable=True)
+        log.members(A, founded=True, state_version=STATE_VERSION)
+        send = jobs.encode_send(jobs.Send(b"q", [b"m"], dedup_ids=[b"d"], group=b"g\x1b",
+                                          keep_ms=60_000))
+        subscribe = topics.encode_subscribe(b"q", b"remove")
+        first, again, *others = log.request(
+            1, send, send, subscribe, subscribe, topics.encode_subscribe(b"q", b"remove", False),
+            schedules.encode_schedule(schedules.Schedule(b"q", b"n", b"every 5s", b"UTC")),
+            schedules.encode_schedule(schedules.Schedule(b"q", b"n")))
+        self.assertRegex(first, r'^enqueue q group "g\\u001b" keep 1m [^>]*$')
+        self.assertEqual(again, f"{first} -> duplicate of message 1")
+        self.assertEqual(others, [
+            "subscribe q to remove", "subscribe q to remove -> no change",
+            "unsubscribe q from remove", 'schedule q n "every 5s" zone UTC ""', "unschedule q n"])
 
     def test_tokens(self) -> None:
         log = self.log

@@ -46,11 +46,16 @@ class Shells(CommandLineCase):
         self.see_breaks(self.shell(ZSH, "source <(raftnet completion zsh)"))
 
     def see(self, typed: Typed) -> None:
+        self.run_words("subscribe", "-q", "jobs:mail", "news:all")
+        self.run_words("schedule", "-q", "jobs:mail", "at night", "x", "--every", "1d")
         for line, word in (("raftnet deq", "dequeue"), ("raftnet help enq", "enqueue"),
                            ("python3 mqclient.py size -q jobs:m", "jobs:mail"),
                            ("python3 ~/a@b:c/mqclient.py dequeue --cons", "--consumer"),
                            *[("raftnet size -q 队", "队列"),
-                             ("~/a@b:c/raftnet deq", "dequeue")][:runs(0, 2)]):
+                             ("raftnet schedule --zone UT", "UTC"),
+                             ("raftnet unsubscribe -q jobs:mail ", "news:all"),
+                             ("raftnet unschedule -q jobs:mail ", "at night"),
+                             ("~/a@b:c/raftnet deq", "dequeue")][:runs(0, 5)]):
             with self.subTest(line):
                 self.assertEqual(self.last_word(typed, line), word)
 

@@ -51,6 +51,17 @@ def answer(node: FakeNode, *limits: Limit) -> None:
     node.handlers[Kind.STATISTICS] = statistics
 
 
+class BehindTest(CommandLineCase):
+    def test_a_terminal_and_json_show_it_but_the_piped_tables_keep_their_columns(self):
+        answer(self.leader)
+        self.run_words("enqueue", "x")
+        self.assertNotIn("BEHIND", self.run_on_terminal("stats")[1])
+        self.run_words("enqueue", "--group", "g", "a", "b", "c", "d")
+        self.assertRegex(self.run_on_terminal("stats")[1], r"BEHIND\ndefault +2 .* 3\n")
+        self.assertNotIn("BEHIND", self.run_words("stats")[1])
+        self.assertEqual(json.loads(self.run_words("stats", "--json")[1])["queues"][0]["behind"], 3)
+
+
 class StatsTest(CommandLineCase):
     """A leader that tells statistics, and a follower that is too old."""
 

@@ -32,7 +32,7 @@ operations, with their optional fields:
                                      "dedup": [ID, ...], "group", "keep": S
   {"dequeue": QUEUE}                 "count"
   {"lease": QUEUE, "seconds": S}     "count", "consumer"
-  {"ack": RECEIPT}                   "result" (for a single receipt)
+  {"ack": RECEIPT}                   "result" (any JSON; one receipt only)
   {"nack": RECEIPT}                  "delay": S or "backoff",
                                      "reason" (truncated to 255 bytes)
   {"reject": RECEIPT}                "reason"

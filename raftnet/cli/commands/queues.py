@@ -80,7 +80,7 @@ def queues(client: Client, arguments: argparse.Namespace, output: Output) -> int
     if output.as_json:
         output.document([listed_object(name, count) for name, count in found])
     else:
-        output.rows([(name, str(count)) for name, count in found])
+        output.table((), [(name, str(count)) for name, count in found])
     return DONE
 
 

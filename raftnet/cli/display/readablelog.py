@@ -4,6 +4,7 @@ Each command gets one printable line, with its result if that is known. A member
 changes. Commands that only end a client's session or advance the time are hidden.
 """
 
+import contextlib
 from collections.abc import Iterator
 
 from raftnet.cli.display.replayed import Done
@@ -11,7 +12,7 @@ from raftnet.errors import MalformedError
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.membership import Membership, decode_membership
 from raftnet.report.entries import aligned_lines, describe_member, entry_commands
-from raftnet.wire import commands, queueresults, transactions
+from raftnet.wire import commands, queueresults, schedules, topics, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import describe_command, describe_result
 from raftnet.wire.describevalues import (
@@ -120,6 +121,8 @@ def _done_text(done: Done, readable: bool) -> str:
 
 def _command_text(command: bytes, asked_at: int, readable: bool) -> str:
     waited = f", waiting since entry {asked_at}" if asked_at else ""
+    if removal := _removal_text(command):
+        return removal
     if command[:1] == bytes((Operation.DEQUEUE,)):
         try:
             queue, count, wait_ms = commands.decode_dequeue(command)
@@ -131,6 +134,20 @@ def _command_text(command: bytes, asked_at: int, readable: bool) -> str:
         return f"dequeue {describe_name(queue)}" + (f" {count}" if count > 1 else "") + waited
     name, space, rest = describe_command(command, readable).partition(" ")
     return _NAMES.get(name, name) + space + rest + waited
+
+
+def _removal_text(command: bytes) -> str:
+    """Describe a command that removes a subscription or a schedule; return "" for any other."""
+    with contextlib.suppress(MalformedError):
+        if command[:1] == bytes((Operation.SUBSCRIBE,)):
+            queue, topic, subscribed = topics.decode_subscribe(command)
+            if not subscribed:
+                return f"unsubscribe {describe_name(queue)} from {describe_name(topic)}"
+        if command[:1] == bytes((Operation.SCHEDULE,)):
+            found = schedules.decode_schedule(command)
+            if not found.rule:
+                return f"unschedule {describe_name(found.queue)} {describe_name(found.name)}"
+    return ""
 
 
 def _result_text(command: bytes, status: int, payload: bytes, readable: bool) -> str:
