@@ -75,7 +75,8 @@ def leased_object(message: Leased) -> Object:
 
 def group_object(group: str | bytes | None) -> Object:
     """Return the field `group`, or no field if there is no group."""
-    return text_object("group", to_bytes(group)) if group else {}
+    data = to_bytes(group) if isinstance(group, str) else group
+    return text_object("group", data) if data else {}
 
 
 def enqueued_object(ids: list[int], duplicates: list[int]) -> Object:

@@ -10,6 +10,7 @@ import unittest
 from unittest import mock
 
 from raftnet.cli.editing import completion
+from raftnet.client import Job
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.input.timetable import checked_rule, load_zone
 from raftnet.wire import schedules
@@ -120,6 +121,11 @@ class Results(JobsCase):
             found, out, _ = self.run_words("result", str(number), "--json")
             self.assertEqual((found, json.loads(out)), (status, {"id": number} | fields))
 
+    def test_wait(self):
+        with mock.patch.object(Job, "outcome", return_value=("pending", b"")) as outcome:
+            self.assert_one_line(3, "use a longer --wait", "result", "1", "--wait", "1m")
+        outcome.assert_called_once_with(60.0)
+
     def test_a_transaction_takes_group_keep_and_result(self):
         out = self.out("execute", json.dumps([
             {"enqueue": "default", "messages": ["a"], "group": "g", "keep": "1h"},
@@ -146,7 +152,7 @@ class Topics(JobsCase):
 
 class Schedules(JobsCase):
     def test_set_list_and_remove(self):
-        words = "schedule -q q n - --every 1m --group g --priority 3 --ttl 1h".split()
+        words = shlex.split("schedule -q q n - --every 1m --group g --priority 3 --ttl 1h")
         self.assertEqual(self.out(*words, given=b"at {tick}"), "")
         self.assertEqual(self.out(*words, "--json", given=b"at {tick}"), '{"changed": false}\n')
         self.assertEqual(self.out("schedules"), "q\tn\tevery 60s\tUTC\t-\t-\n")

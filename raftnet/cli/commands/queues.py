@@ -128,7 +128,8 @@ def leases(client: Client, arguments: argparse.Namespace, output: Output) -> int
     "inspect", (Section.QUEUES, 6, "show messages with their delivery history"),
     "Show the first ready messages of a queue in detail. Each message is printed with its id, "
     "priority, delivery count, group and original queue, followed by its delivery history. Use "
-    "this command to see why messages are in a dead-letter queue.", QUEUE, _shown_count("messages", 10),
+    "this command to see why messages are in a dead-letter queue.",
+    QUEUE, _shown_count("messages", 10),
     argument("--sent", action="store_true", help="also show when each message was enqueued"),
     _LOCAL_WITH_TIME, stray_word="queue", dead_letter_hint=(DONE, NOTHING_THERE),
     examples=("inspect -q jobs.dead",))

@@ -3,7 +3,14 @@
 import argparse
 
 from raftnet.cli import arguments as kinds
-from raftnet.cli.commands import QUEUE, Commands, Section, argument, local_option, resume_option
+from raftnet.cli.commands import (
+    QUEUE,
+    Commands,
+    Section,
+    argument,
+    local_option,
+    resume_option,
+)
 from raftnet.cli.commands.keys import value_given
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output

@@ -3,7 +3,13 @@
 import argparse
 
 from raftnet.cli import arguments as kinds
-from raftnet.cli.commands import Commands, Section, argument, local_option, resume_option
+from raftnet.cli.commands import (
+    Commands,
+    Section,
+    argument,
+    local_option,
+    resume_option,
+)
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
