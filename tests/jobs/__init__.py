@@ -1,0 +1,1 @@
+"""Groups, limits, results, topics and schedules on real nodes, under crashes and under load."""
