@@ -3,12 +3,22 @@
 import itertools
 import re
 import unittest
+from types import SimpleNamespace
 
 from raftnet.config import Config, GatewayConfig, MachineConfig, MemoryConfig
 from raftnet.errors import ErrorCode
 from raftnet.node.ports import ServerNumbers
 from raftnet.node.serving.queuepages import QUEUES_A_STEP
-from raftnet.wire import commands, kvcommands, queuecommands, queueresults, requests
+from raftnet.wire import (
+    commands,
+    jobs,
+    kvcommands,
+    queuecommands,
+    queueresults,
+    requests,
+    schedules,
+    topics,
+)
 from raftnet.wire.durations import Durations
 from raftnet.wire.frames import Kind
 from raftnet.wire.limits import DISK, MEMORY
@@ -331,6 +341,58 @@ class QueuesTest(StatisticsCase):
                                           encode_statistics(Page(1)) + b"more")
         self.assertEqual(kind, Kind.STATISTICS_REPLY)
         self.assertEqual(len(decode_statistics_reply(body + b"more").queues), 1)
+
+
+class JobsTest(StatisticsCase):
+    """Groups, topics and schedules."""
+
+    def schedule(self, queue: bytes, next_s: int = 0) -> None:
+        """Store a schedule directly, with a rule that no leader can plan."""
+        self.leader.state.machine.executor.schedules.set((queue, b"s"), schedules.Schedule(
+            queue, b"s", b"0 0 * * *", b"Nowhere/Town", version=1, next_s=next_s))
+
+    def test_messages_behind_count_as_enqueued(self):
+        self.execute(jobs.encode_send(jobs.Send(b"a", [b"x"] * 3, group=b"g")),
+                     jobs.encode_send(jobs.Send(b"b", [b"x"] * 5, group=b"g")),
+                     commands.encode_enqueue(b"c", [b"x"]))
+        self.execute(queuecommands.encode_lease(b"b", 60_000))
+        told = self.ask(Page(9, order="behind"))
+        self.assertEqual([(queue.name, queue.ready, queue.behind, queue.enqueued)
+                          for queue in told.queues],
+                         [("b", 0, 4, 5), ("a", 1, 2, 3), ("c", 1, 0, 1)])
+        self.assertEqual((told.all_queues["behind"], told.all_queues["enqueued"]), (6, 9))
+        self.assertEqual(len(told.queues[0]), 23, "programs unpack this tuple")
+
+    def test_the_age_of_a_message_includes_its_wait_for_the_group(self):
+        self.execute(jobs.encode_send(jobs.Send(b"q", [b"x"] * 2, group=b"g")))
+        for _ in range(50):
+            self.nodes.step()
+        self.execute(commands.encode_dequeue(b"q"))
+        self.assertGreaterEqual(self.ask(Page(1)).queues[0].oldest_ready_ms, 50 * STEP_MS)
+
+    def test_topics_subscribers_and_scheduled_queues_are_listed_once(self):
+        self.execute(*[topics.encode_subscribe(queue, topic, True) for queue, topic in (
+            (b"both", b"topic"), (b"empty", b"topic"), (b"emptied", b"topic"), (b"full", b"topic"),
+            (b"empty", b"topic2"))])
+        self.execute(commands.encode_enqueue(b"full", [b"x"]),
+                     commands.encode_enqueue(b"emptied", [b"x"]),
+                     commands.encode_dequeue(b"emptied"))
+        self.schedule(b"both")
+        self.schedule(b"timed")
+        told = self.ask(Page(9))
+        self.assertEqual([(queue.name, queue.enqueued) for queue in told.queues], [
+            ("both", 0), ("emptied", 1), ("empty", 0), ("full", 1), ("timed", 0), ("topic", 0),
+            ("topic2", 0)])
+        self.assertEqual((told.all_queues["queues"], told.numbers["subscriptions"],
+                          told.numbers["schedules"]), (7, 5, 2))
+        self.assertEqual([queue.name for queue in self.ask(Page(9, True)).queues], ["full"])
+
+    def test_the_most_overdue_schedule(self):
+        self.leader.state.calendar = SimpleNamespace(now_s=lambda: 1_000.5, zone=lambda name: None)
+        for queue, next_s, late_ms in ((b"unplanned", 0, 0), (b"early", 2_000, 0),
+                                       (b"latest", 900, 100_500), (b"late", 990, 100_500)):
+            self.schedule(queue, next_s)
+            self.assertEqual(self.ask().numbers["schedule_late_ms"], late_ms, queue)
 
 
 class ManyTest(StatisticsCase):

@@ -19,9 +19,10 @@ DEAD = 'raftnet_queue_dead_lettered_total{queue="q",reason="ttl"}'
 SYNCS = 'raftnet_disk_sync_duration_seconds_bucket{node="a",le="%s"}'
 
 
-def consumed(queue: str, delivered: str) -> dict[str, str]:
+def consumed(queue: str, delivered: str, waiting: int = 0) -> dict[str, str]:
     """Return the series of a queue that always has a ready message."""
     return {f'raftnet_queue_messages{{queue="{queue}",state="ready"}}': "1x30",
+            f'raftnet_queue_waiting_consumers{{queue="{queue}"}}': f"{waiting}x30",
             f'raftnet_queue_delivered_total{{queue="{queue}"}}': delivered}
 
 
@@ -45,10 +46,12 @@ CASES = {
     "MemberSilent": ([peer(1)], [peer(0)]),
     "LeaderChangesOften": ([{"raftnet_raft_leader_changes_total": "0+1x30"}],
                            [{"raftnet_raft_leader_changes_total": "8x25 9x4"}]),
-    "QueueGrows": ([{'raftnet_queue_messages{state="ready"}': "0+200x30"}],
+    "QueueGrows": ([{'raftnet_queue_messages{state="ready"}': "0+200x30"},
+                    {'raftnet_queue_messages{state="behind"}': "0+200x30"}],
                    [{'raftnet_queue_messages{state="ready"}': "9000x30"}]),
     "NoConsumers": ([consumed("q", "0x30"), consumed("undead", "0x30")],
-                    [consumed("q", "0+1x30"), consumed("q.dead", "0x30")]),
+                    [consumed("q", "0+1x30"), consumed("q.dead", "0x30"),
+                     consumed("q", "0x30", waiting=2)]),
     "OldestMessageTooOld": (
         [{'raftnet_queue_oldest_ready_age_seconds{queue="q"}': "0+60x30"}],
         [{'raftnet_queue_oldest_ready_age_seconds{queue="q"}': "5x30"},
@@ -56,6 +59,8 @@ CASES = {
     "DeadLetters": (
         [{DEAD: "0x25 1x4"}, {DEAD: "_x26 1x4"}, {DEAD: "_x30 1"}, {DEAD: "_x24 1 2x5"}],
         [{DEAD: "0x30"}, {DEAD: "_x26 0x4"}, {DEAD: "0x5 1x24"}, {DEAD: "4x9 _x15 4x5"}]),
+    "ScheduleLate": ([{"raftnet_schedule_late_seconds": "0x28 30 90"}],
+                     [{"raftnet_schedule_late_seconds": "0x29 3"}]),
     "MemoryShort": ([memory(80)], [memory(70)]),
     "MemoryFull": ([{"raftnet_memory_full": "0x29 1"}], [{"raftnet_memory_full": "0x30"}]),
     "DiskFullSoon": ([{"raftnet_disk_free_bytes": "1000-1x30"}, {"raftnet_disk_full": "1x30"}],

@@ -129,6 +129,34 @@ class RisingTest(unittest.TestCase):
         self.assertEqual((shown["new"][0], rest[0]), (3, 0))
 
 
+class JobsTest(unittest.TestCase):
+    """Messages behind their groups, and late schedules."""
+
+    def lines(self, nodes, rows, text):
+        return [line for line in "".join(_pieces(Scrape(nodes, rows, {}))).splitlines()
+                if text in line and line[0] != "#"]
+
+    def test_messages_behind_by_queue_and_of_the_rest(self) -> None:
+        named = {"q": QueueStatistics.of("q", {"behind": 3})}
+        rows = _rows(Rising(), told_by("x"), named, {"queues": 2, "behind": 10})
+        self.assertEqual(self.lines([], rows, "behind"),
+                         ['raftnet_queue_messages{queue="q",state="behind"} 3',
+                          'raftnet_queue_messages{queue="",state="behind"} 7'])
+
+    def test_only_the_leader_reports_a_late_schedule(self) -> None:
+        nodes = [Statistics(address, "1", [Table(NUMBERS, ("value",), [
+            (b"is_leader", (leads,)), (b"schedule_late_ms", (61_500,))])])
+            for address, leads in (("a", 0), ("b", 1))]
+        self.assertEqual(self.lines(nodes, [], "schedule"),
+                         ['raftnet_schedule_late_seconds{node="b"} 61.5'])
+
+    def test_an_older_leader_has_no_samples(self) -> None:
+        leader = Statistics("a", "1", [Table(NUMBERS, ("value",), [(b"is_leader", (1,))])])
+        rows = _rows(Rising(), leader, {"q": QueueStatistics("q", 1)}, {"queues": 1, "ready": 1})
+        self.assertEqual(self.lines([leader], rows, "behind"), [])
+        self.assertEqual(self.lines([leader], rows, "schedule"), [])
+
+
 class ManualTest(unittest.TestCase):
     """monitoring.md says what is so."""
 

@@ -85,6 +85,8 @@ class Figures:
             "reads_answered": self._reads.answered,
             "queues": len(executor.queues.by_name), "last_message_id": executor.next_message_id - 1,
             "last_delivery": executor.leases.next_delivery - 1, "key_changes": executor.kv.version,
+            "subscriptions": len(executor.topics.by_topic),
+            "schedules": len(executor.schedules.by_key),
             "log_bytes": status.log_bytes, "disk_full": int(status.disk_full),
             "memory_full": int(self._memory.use.full), "schedule_late_ms": self._schedule_late_ms()}
         if self._ask_server is not None:

@@ -15,7 +15,8 @@ from raftnet.web.observer.observer import Observer
 from raftnet.wire.statistics import QueueStatistics, Statistics
 
 _LINES_A_PIECE = 2_000
-_HELD = ("ready", "leased", "delayed", "held_bytes", "waiting")     # also summed for the rest
+# These gauges are also summed for the rest.
+_HELD = ("ready", "leased", "delayed", "behind", "held_bytes", "waiting")
 
 
 class Scraper:
@@ -48,14 +49,14 @@ def _rows(rising: Rising, leader: Statistics, named: Mapping[str, QueueStatistic
           sums: Mapping[str, int | None]) -> list[tuple[str, QueueStatistics]]:
     counters, rest_counters = rising.take(leader, named, sums)
     rows = [(pairs(queue=label_of(name.encode("utf-8", "surrogateescape"))),
-             queue._replace(**dict(zip(COUNTED, counters[name], strict=True))))  # type: ignore
+             queue.of(name, queue.columns() | dict(zip(COUNTED, counters[name], strict=True))))
             for name, queue in named.items()]
     held = [max(0, (sums.get(column) or 0)
                 - sum(getattr(queue, column) or 0 for queue in named.values()))
             for column in _HELD]
     if (sums.get("queues") or 0) > len(named) or any(held) or any(rest_counters):
         rest = dict(zip((*_HELD, *COUNTED), (*held, *rest_counters), strict=True))
-        rows.append((pairs(queue=""), QueueStatistics("", **rest)))
+        rows.append((pairs(queue=""), QueueStatistics.of("", rest)))
     return rows
 
 

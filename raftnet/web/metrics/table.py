@@ -92,6 +92,14 @@ def _node(name: str, kind: str, number: str, text: str) -> Metric:
     return Metric(f"raftnet_{name}", kind, {"node": ()}, text, samples)
 
 
+def _schedule_late(scrape: Scrape) -> Iterator[Sample]:
+    """Yield the leader's value only: a follower that lags has not seen the newest ticks."""
+    for node in scrape.nodes:
+        numbers = node.numbers
+        if numbers.get("is_leader") and "schedule_late_ms" in numbers:
+            yield pairs(node=node.address), numbers["schedule_late_ms"] / _MS
+
+
 def _peer(name: str, number: Callable[[PeerStatistics], Number | None], text: str) -> Metric:
     def samples(scrape: Scrape) -> Iterator[Sample]:
         for node in scrape.nodes:
@@ -154,7 +162,7 @@ def _process(name: str, look: Callable[[], int | None], text: str) -> Metric:
 
 
 METRICS = (
-    _queue("messages", GAUGE, {"ready": "ready", "leased": "leased", "delayed": "delayed"},
+    _queue("messages", GAUGE, {state: state for state in ("ready", "leased", "delayed", "behind")},
            "Number of messages in the queue.", "state"),
     _queue("message_bytes", GAUGE, "held_bytes", "Total size of the messages in the queue."),
     _queue("waiting_consumers", GAUGE, "waiting", "Number of consumers waiting for a message."),
@@ -173,6 +181,9 @@ METRICS = (
            "Messages that became dead letters; a reject counts as delivery_limit."),
     _queue("dropped_total", COUNTER, _by_reason("dropped", "ttl", "purge"),
            "Messages discarded because they expired or were purged."),
+    Metric("raftnet_schedule_late_seconds", GAUGE, {"node": ()},
+           "Time by which the most overdue schedule is late, or 0; reported by the leader only.",
+           _schedule_late),
     _node("raft_is_leader", GAUGE, "is_leader", "1 if the node is the leader."),
     _node("raft_has_leader", GAUGE, "has_leader", "1 if the node knows the current leader."),
     _node("raft_leader_changes_total", COUNTER, "leader_changes",
