@@ -11,6 +11,7 @@ from raftnet.client.values.receipts import format_receipt
 from raftnet.errors import MalformedError
 from raftnet.report.jsonforms import Object, default_dead_letter, printable
 from raftnet.report.textrows import setting_rows
+from raftnet.web.page.jobs import jobs_object
 from raftnet.web.page.rings import ALL, POINTS, STEPS, Point
 from raftnet.web.page.stream import Stream
 from raftnet.wire.queuecommands import Setting
@@ -20,7 +21,7 @@ from raftnet.wire.statistics import QueueStatistics
 _SHOWN = 20                 # messages shown per queue
 _LEASES = 50
 _TEXT_MAX = 600             # characters in the preview of a message
-_COLUMNS = ("ready", "leased", "delayed", "waiting", "dead_letters")
+_COLUMNS = ("ready", "leased", "delayed", "behind", "waiting", "dead_letters")
 _REASONS: dict[int, str] = {
     Reason.LEASE_EXPIRED: "The lease expired.",
     Reason.NACKED: "The consumer returned the message (nack).",
@@ -47,7 +48,7 @@ async def list_queues(stream: Stream, limit: int, order: str, find: str, backlog
     queues = [_row(stream, queue) for queue in found["queues"]]
     last = found["queues"][-1] if len(queues) >= limit else None
     return {"time": found["time"], "count": found["all_queues"].get("queues") or 0,
-            "queues": queues,
+            "behind": found["all_queues"].get("behind") or 0, "queues": queues,
             "more": last and f"{last.get(order) or 0}/{path_of(_name(last))}"}
 
 
@@ -136,7 +137,10 @@ async def one_queue(stream: Stream, client: AsyncClient, name: bytes) -> Object:
     rates = _rates(stream, counted) if counted else {"enqueued": 0.0, "acknowledged": 0.0}
     dead = (None if dead_name in (b"", name)
             else await _dead_letters(stream, client, dead_name, leader))
-    return {
+    told = stream.report and stream.report.leader
+    jobs = await jobs_object(client, text, description, leader, told.numbers if told else {},
+                             clock.now - (clock.time(now_ms) or clock.now))
+    return jobs | {
         "name": printable(name), "path": path_of(name), "now": clock.now,
         "configured": description.configured, "ready": description.ready,
         "leased": description.leased, "delayed": description.delayed,
@@ -168,6 +172,7 @@ def _message(message: Inspected, clock: _Clock) -> Object:
             "cut": len(text) > _TEXT_MAX, "priority": message.priority,
             "deliveries": message.deliveries, "sent": clock.time(message.sent_ms),
             "expires": clock.time(message.expires_ms),
+            "group": printable(message.group) if message.group else None,
             "origin": printable(message.origin) if message.origin else None,
             "reason": _reason(last) if last else None,
             "consumer": printable(last.consumer) if last and last.consumer else None}

@@ -42,6 +42,10 @@ _HEADLINES = {
     "removed_runs": "{} was removed but is still running.",
     "not_taken_in": "{} is running but has not joined a cluster.",
     "no_member": "{} is not a member of the cluster.",
+    "schedule_late": "A schedule is late.",
+    "schedule_unknown_zone": "The leader does not know a schedule's time zone.",
+    "schedule_bad_rule": "The leader cannot read a schedule's rule.",
+    "schedule_too_far_ahead": "A schedule is planned too far ahead.",
     "tolerates_nothing": "If one more node fails, the cluster stops.",
     "not_reached_from_here": "The web process cannot reach {}.",
     "server_unknown": "{} is in the server list but is not a member.",
@@ -59,13 +63,16 @@ def finding_object(finding: Finding) -> dict:
     command or null."""
     level = _NOW if finding.wrong else _WELL if finding.kind == "all_well" else _SOON
     headline = _HEADLINES.get(finding.kind, "{}")
+    sentence = finding.text[:1].upper() + finding.text[1:] + "."
     if "{}" in headline:
         headline = (headline.replace("{}", finding.address)
                     if finding.kind in _HEADLINES and finding.address
-                    else finding.text[:1].upper() + finding.text[1:] + ".")
-    advice = _ADVICE.get(finding.kind, finding.advice)
+                    else sentence)
+    steps = _steps(_ADVICE.get(finding.kind, finding.advice))
+    if finding.kind.startswith("schedule_"):        # only the text names the schedule
+        steps.insert(0, (sentence, None))
     return {"kind": finding.kind, "level": level, "headline": headline, "text": finding.text,
-            "steps": _steps(advice)}
+            "steps": steps}
 
 
 def _steps(advice: str) -> list[tuple[str, str | None]]:

@@ -97,6 +97,38 @@ class PageTest(unittest.TestCase):
         page.sees("The queue was purged.")
         self.assertEqual(client.queue("bills").size().messages, 0)
 
+    def test_groups_and_limits_appear_only_where_they_are_used(self):
+        queue, page = self.whole.client.queue("grouped"), self.page
+        queue.enqueue("plain")
+        self.go("queues/grouped")
+        page.sees("plain")
+        self.assertNotRegex(page.text, "behind|groups|Limits|Subscribers|Topics|Schedules")
+        queue.configure(max_leased=1)
+        queue.enqueue_many(["1", "2", "3"], group=MARKUP)
+        queue.lease(3_600)
+        page.sees("Limits: max-leased 1. The max-leased limit is holding back ready messages.")
+        page.sees("2 messages are behind")
+        page.sees(MARKUP)
+        page.click("text=Purge messages")
+        page.sees("3 messages will be deleted.")
+        page.click("text=Cancel")
+        self.go("queues")
+        page.click("text=Behind")
+        page.wait("document.querySelector('.queues tbody .behind').innerText === '2'")
+
+    def test_from_a_topic_to_a_subscriber_with_a_late_schedule(self):
+        queue, page = self.whole.client.queue(f"subscriber {MARKUP}"), self.page
+        queue.subscribe("news")
+        queue.configure(max_messages=1)
+        queue.schedule(MARKUP, "x", every_s=1)
+        self.addCleanup(queue.unschedule, MARKUP)
+        self.go("queues/news")
+        page.sees("This is a topic")
+        page.click(".links a")
+        page.wait("document.querySelector('.links a')?.innerText === 'news'")
+        page.sees("every 1s")
+        page.sees(" s late)", 60)
+
     def test_odd_names(self):
         client, page = self.whole.client, self.page
         for name in ("a/b.dead", "two\nlines", "🎉 \udcff", "ü" * 127 + "x"):

@@ -5,10 +5,17 @@ import re
 import time
 import unittest
 from html.parser import HTMLParser
+from unittest import mock
 from urllib.parse import quote
 
+from raftnet.client import Schedule
 from raftnet.localcluster.processes import wait_until
+from raftnet.report.clusterview import Finding
 from raftnet.web.page import files
+from raftnet.web.page.jobs import jobs_object
+from raftnet.web.page.sentences import finding_object
+from raftnet.wire.queuecommands import Setting
+from raftnet.wire.queueresults import Bound, Description, DescriptionWith
 from tests.support import forks
 from tests.web.page.whole import Whole
 
@@ -43,6 +50,44 @@ class FilesTest(unittest.TestCase):
                 self.assertNotRegex(text, r"innerHTML|insertAdjacent|document\.write|eval\(", name)
                 self.assertNotRegex(text, r"https?://(?!www\.w3\.org/2000/svg)", name)
         self.assertEqual(used, set(names) - {files.INDEX})
+
+
+class JobsTest(unittest.IsolatedAsyncioTestCase):
+    """A queue's subscriptions and schedules, with a fake client."""
+
+    PLAIN = Description(False, 0, 0, 0, 0, 0, 0, 0, {})
+
+    async def test_nothing_is_listed_if_the_cluster_has_none_or_is_too_old(self):
+        for numbers in ({}, {"subscriptions": 0, "schedules": 0}):
+            client = mock.AsyncMock()
+            found = await jobs_object(client, "q", self.PLAIN, "a:1", numbers)
+            self.assertEqual(client.mock_calls, [])
+            self.assertEqual((found["limits"], found["schedules"]["count"]), ([], 0))
+
+    async def test_a_late_schedule_is_shown_among_many_if_the_leader_agrees(self):
+        client = mock.AsyncMock()
+        client.schedules.return_value = [
+            *(Schedule("q", f"{n:03}", "every 1s", "UTC", 2**40, None) for n in range(150)),
+            Schedule("q", "stuck", "every 1s", "UTC", 1_000, None)]
+        for late_ms, marked in ((90_000, {"stuck": 90}), (2_000, {})):
+            found = (await jobs_object(client, "q", self.PLAIN, "a:1", {
+                "schedules": 151, "schedule_late_ms": late_ms}))["schedules"]
+            self.assertEqual((found["count"], len(found["first"])), (151, 100))
+            self.assertEqual({each["name"]: each["late"] for each in found["first"]
+                              if each["late"]}, marked)
+
+    async def test_a_rate_no_longer_binds_after_an_idle_interval(self):
+        hourly = DescriptionWith.of(self.PLAIN._replace(settings={Setting.RATE_PER_DAY: 24}),
+                                    0, 0, 0, Bound.RATE)
+        for idle_s, bound in ((3_000, "rate"), (3_700, None)):
+            found = await jobs_object(mock.AsyncMock(), "q", hourly, "a:1", {}, idle_s)
+            self.assertEqual(found["bound"], bound)
+
+    def test_the_headline_of_a_late_schedule_does_not_count_the_seconds(self):
+        found = finding_object(Finding("schedule_late", "the schedule `a` is 70 s late", "Wait",
+                                       address="a:1"))
+        self.assertEqual((found["headline"], found["steps"]), (
+            "A schedule is late.", [("The schedule `a` is 70 s late.", None), ("Wait.", None)]))
 
 
 class QuestionsTest(unittest.TestCase):
@@ -97,13 +142,45 @@ class QuestionsTest(unittest.TestCase):
         self.assertEqual(self.get("page/queues/tuned")["settings"], {
             "dead-letter": "tuned.dead (default)", "delivery-limit": "20", "ttl": "1h30m",
             "max-messages": "5", "max-bytes": "64M", "overflow": "refuse", "dedup-window": "5m",
-            "backoff": "250ms", "backoff-max": "10m", "expired": "dead-letter"})
+            "backoff": "250ms", "backoff-max": "10m", "expired": "dead-letter",
+            "group-limit": "1", "max-leased": "0", "rate": "0"})
         queue.configure(ttl=3_600)
         line = "configure tuned ttl 1h"
         wait_until(lambda: any(line in entry["lines"] for entry in self.get("page/log")["entries"]),
                    30, "the log view shows the command")
         self.assertIn("configure tuned ttl_ms 3600000",
                       [each["command"] for each in self.get("log")])
+
+    def test_groups_and_limits(self):
+        queue = self.whole.client.queue("grouped")
+        queue.configure(max_leased=1, rate="6000/m")
+        queue.enqueue_many(["1", "2", "3"], group=ODD)
+        queue.enqueue("4", group="other")
+        self.assertIsNone(self.get("page/queues/grouped")["bound"])
+        queue.lease(3_600)
+        found = self.get("page/queues/grouped")
+        self.assertEqual([found[field] for field in ("behind", "groups", "limits", "bound")],
+                         [2, 2, ["max-leased 1", "rate 100/s"], "max-leased"])
+        self.assertEqual([each["group"] for each in found["messages"]], ["other"])
+        page = self.get("page/queues?order=behind&limit=1")
+        self.assertEqual((page["behind"], page["queues"][0]["behind"], page["more"]),
+                         (2, 2, "2/grouped"))
+        following = self.get("page/queues?order=behind&after=2/grouped")["queues"]
+        self.assertNotIn("grouped", [each["name"] for each in following])
+
+    def test_topics_and_schedules(self):
+        client, name = self.whole.client, "x/<i> \udcff"
+        link = {"name": "x/<i> \\xff", "path": "x%2F%3Ci%3E%20%FF"}
+        client.queue(name).subscribe("news")
+        client.queue("timed").schedule(name, "x", cron="0 0 29 2 *")
+        planned = wait_until(lambda: client.schedules("timed")[0].next, 30, "a tick is planned")
+        self.assertEqual(self.get("page/queues/news")["subscribers"], {"count": 1, "first": [link]})
+        self.assertEqual(self.get(f"page/queues/{link['path']}")["topics"]["first"],
+                         [{"name": "news", "path": "news"}])
+        self.assertEqual(self.get("page/queues/timed")["schedules"]["first"], [
+            {"name": link["name"], "rule": "0 0 29 2 *", "zone": "UTC", "last": None,
+             "next": planned, "late": None}])
+        self.assertEqual(self.get("page/queues?find=timed")["count"], 1)
 
     def test_a_long_message(self):
         (number,) = self.whole.client.queue("long").enqueue_many(["é" * 5_000])

@@ -3,6 +3,7 @@
 
 import {h} from "./dom.js";
 import {act, command, feed, get, outdated, say, sure} from "./ask.js";
+import {limits, schedules, subscriptions} from "./jobs.js";
 import {pastPlots, spans} from "./plot.js";
 import {
   count,
@@ -20,17 +21,23 @@ const FIGURES = [
   ["ready", "ready"],
   ["leased", "leased"],
   ["delayed", "delayed"],
+  ["behind", "behind"],
+  ["groups", "groups"],
   ["waiting", "waiting consumers"],
   ["in", "in/s"],
   ["out", "out/s"],
   ["dead_letters", "dead letters"],
 ];
 
-function figures(data) {
+const GROUPED = ["behind", "groups"];
+
+const purgeable = ({ready, delayed, behind}) => ready + delayed + behind;
+
+function figures(data, hasGroups) {
   return h(
     "dl",
     {class: "figures"},
-    FIGURES.map(([key, title]) =>
+    FIGURES.filter(([key]) => hasGroups || !GROUPED.includes(key)).map(([key, title]) =>
       h(
         "div",
         {key},
@@ -45,6 +52,7 @@ export function open([path], redraw) {
   const api = `queues/${path}`;
   const whole = new Map(); // the texts that were asked for in full, by message
   let span = 900;
+  let hasGroups = false; // stays true, so that the figures do not jump
   const data = feed(`page/${api}`, redraw);
   const past = feed(`page/${api}/plot?span=${span}`, redraw);
 
@@ -96,6 +104,7 @@ export function open([path], redraw) {
           ]
             .filter(Boolean)
             .join(" · "),
+          message.group && [" · group ", name(message.group)],
           message.consumer && [" · last consumer ", name(message.consumer)],
         ),
       ),
@@ -136,7 +145,7 @@ export function open([path], redraw) {
     );
 
   function messages(found, canAct) {
-    const {messages: first, ready} = found;
+    const {messages: first, ready, behind} = found;
     return h(
       "section",
       {},
@@ -150,6 +159,13 @@ export function open([path], redraw) {
         : h("p", {class: "empty"}, "No messages are ready."),
       ready > first.length &&
         h("p", {class: "more"}, `and ${number(ready - first.length)} more`),
+      behind > 0 &&
+        h(
+          "p",
+          {class: "more"},
+          `${count(behind, "message is", "messages are")} behind: ` +
+            "waiting for earlier messages of the same group.",
+        ),
     );
   }
 
@@ -276,7 +292,7 @@ export function open([path], redraw) {
         name: found.name,
         button: "Purge",
         text:
-          `${count(found.ready + found.delayed, "message")} will be deleted. ` +
+          `${count(purgeable(found), "message")} will be deleted. ` +
           "Leased messages are kept.",
       }))
     )
@@ -312,7 +328,7 @@ export function open([path], redraw) {
           "button",
           {
             class: "danger",
-            disabled: !canAct || !(found.ready + found.delayed),
+            disabled: !canAct || !purgeable(found),
             onclick: () => purge(found),
           },
           "Purge messages",
@@ -333,7 +349,7 @@ export function open([path], redraw) {
       h(
         "p",
         {class: "about"},
-        "For delivery-limit, ttl, max-messages and max-bytes, 0 means unlimited.",
+        "For delivery-limit, group-limit, ttl, rate and the max- settings, 0 means unlimited.",
       ),
       h(
         "dl",
@@ -388,9 +404,12 @@ export function open([path], redraw) {
           : found && outdated(moment, found.now),
       ];
       if (!found) return [heading, !data.error && h("p", {class: "empty"}, "Loading …")];
+      hasGroups ||= found.groups > 0;
       return [
         heading,
-        figures(found),
+        figures(found, hasGroups),
+        limits(found),
+        subscriptions(found),
         sending(canAct),
         h(
           "div",
@@ -399,6 +418,7 @@ export function open([path], redraw) {
           (found.dead || found.leases.length > 0) &&
             h("div", {}, deadLetters(found, canAct), leases(found, moment.time)),
         ),
+        schedules(found),
         plots(),
         settings(found),
         danger(found, canAct),

@@ -9,6 +9,7 @@ const COLUMNS = [
   ["ready", "Ready"],
   ["leased", "Leased"],
   ["delayed", "Delayed"],
+  ["behind", "Behind"],
   ["waiting", "Waiting"],
   ["in", "In/s"],
   ["out", "Out/s"],
@@ -19,6 +20,7 @@ const UNSORTED = ["", "in", "out"];
 const HINTS = {
   waiting: "Consumers waiting for a message",
   leased: "In flight: delivered but not yet acknowledged",
+  behind: "Waiting for earlier messages of the same group",
 };
 
 function cell(queue, column, title) {
@@ -33,12 +35,12 @@ function cell(queue, column, title) {
   return h("td", {class: `${column} ${value ? "" : "none"}`, "data-label": label}, shown);
 }
 
-const row = queue =>
+const row = (queue, columns) =>
   h(
     "tr",
     {key: queue.path},
     h("th", {scope: "row"}, h("a", {href: `#/queues/${queue.path}`}, name(queue.name))),
-    COLUMNS.map(([column, title]) => cell(queue, column, title)),
+    columns.map(([column, title]) => cell(queue, column, title)),
   );
 
 // While pointer or focus is among the rows, they keep their places.
@@ -54,6 +56,7 @@ export function queueTable(redraw, limit, heading) {
   let find = "",
     order = "ready",
     backlog = false,
+    hasBehind = false, // stays true, so that the columns do not jump
     table = null,
     pages = [""];
   const url = () =>
@@ -95,7 +98,9 @@ export function queueTable(redraw, limit, heading) {
     );
   }
 
-  function rows({queues}) {
+  function rows({queues, behind}) {
+    hasBehind ||= behind > 0;
+    const columns = COLUMNS.filter(([column]) => hasBehind || column !== "behind");
     return h(
       "table",
       {
@@ -124,10 +129,10 @@ export function queueTable(redraw, limit, heading) {
               "Queue",
             ),
           ),
-          COLUMNS.map(head),
+          columns.map(head),
         ),
       ),
-      h("tbody", {}, steady(queues, table).map(row)),
+      h("tbody", {}, steady(queues, table).map(queue => row(queue, columns))),
     );
   }
 
@@ -209,7 +214,7 @@ export function queueTable(redraw, limit, heading) {
                   backlog = event.target.checked;
                 }),
             }),
-            "Only with a backlog",
+            "Only with ready messages",
           ),
           list.data && h("span", {class: "total"}, count(list.data.count, "queue")),
         ),

@@ -19,11 +19,12 @@ export function rate(value) {
 
 export const clock = seconds => new Date(seconds * 1000).toLocaleTimeString("en-GB");
 
-// With the day, where it is another one.
+// Includes the day and the year only if they differ from today's.
 export function moment(seconds) {
   const time = new Date(seconds * 1000);
   const isToday = time.toDateString() === new Date().toDateString();
-  const day = time.toLocaleDateString("en-GB", {day: "numeric", month: "short"});
+  const year = time.getFullYear() === new Date().getFullYear() ? undefined : "numeric";
+  const day = time.toLocaleDateString("en-GB", {day: "numeric", month: "short", year});
   return isToday ? clock(seconds) : `${day}, ${clock(seconds)}`;
 }
 
