@@ -26,9 +26,13 @@ from raftnet.cli.exitstatus import PIPE_CLOSED
 from raftnet.errors import MalformedError
 from tools.simulation.cluster import DURATION_MS, SimulatedCluster
 from tools.simulation.invariants import InvariantError
+from tools.simulation.jobinvariants import FEATURES
 from tools.simulation.network import NetworkProfile
 
 _SIZES = (3, 5, 3, 5, 7)        # drawn by the seed, where --nodes does not say
+# One seed in 32 does not use groups, limits, results, topics or schedules. These seeds also cover
+# clusters without workers, and include those that .ci/run replays because they once failed.
+_PLAIN_EVERY, _PLAIN_REMAINDER = 32, 2
 _PROGRESS_S = 2.0
 _LAST_EVENTS = 40
 _DESCRIPTION = """\
@@ -36,6 +40,7 @@ Run the real node code on a simulated network, disk and clock, inject faults,
 and check that the cluster behaves correctly. Each seed simulates one cluster.
 
 The faults include crashes, power losses, paused processes and clock drift;
+wall clocks that jump, and time zones that differ between nodes or are missing;
 cut and slow links; slow, hung, full and failing disks; membership changes;
 wiped, damaged and restored data directories; followers that fall so far behind
 that they need a snapshot; and interrupted snapshot transfers.
@@ -75,8 +80,8 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--clients", type=int, default=3, metavar="N", help="number of clients "
                         "(default: 3)")
     parser.add_argument("--workers", type=int, metavar="N", help="number of additional clients "
-                        "that use leases, retries, keys and transactions (default: depends on the "
-                        "seed)")
+                        "that use leases, retries, keys, transactions, groups, limits, results, "
+                        "topics and schedules (default: depends on the seed)")
     parser.add_argument("--profile", metavar="WORDS", help="network profile in tc netem syntax, "
                         'such as "delay 1000ms 50ms reorder 8%% corrupt 5%% duplicate 2%% loss '
                         '5%%" (default: depends on the seed)')
@@ -110,6 +115,8 @@ class Campaign:
         self.elections = 0
         self.entries = 0
         self.faults: Counter[str] = Counter()
+        self.used: Counter[str] = Counter()
+        self.used_all = 0           # runs that used each of the FEATURES
         self.stuck = 0              # runs that left no quorum of whole nodes: liveness not asked
 
     def run(self, seed: int) -> None:
@@ -120,7 +127,8 @@ class Campaign:
         count = arguments.nodes or _SIZES[seed % len(_SIZES)]
         cluster = SimulatedCluster(seed, count, arguments.clients, network=network,
                                    echo=print if arguments.verbose else None,
-                                   workers=arguments.workers)
+                                   workers=arguments.workers,
+                                   with_jobs=seed % _PLAIN_EVERY != _PLAIN_REMAINDER)
         violation = ""
         try:
             cluster.run(int(arguments.seconds * 1000), arguments.steps)
@@ -136,6 +144,8 @@ class Campaign:
         self.elections += cluster.invariants.elections
         self.entries += cluster.invariants.highest_commit
         self.faults.update(cluster.faults.counts)
+        self.used.update(cluster.job_invariants.used)
+        self.used_all += all(cluster.job_invariants.used[name] for name in FEATURES)
         self.stuck += cluster.is_stuck
         if violation:
             self.failed.append(seed)
@@ -151,6 +161,7 @@ class Campaign:
     def _tell_course(self, cluster: SimulatedCluster) -> None:
         network = cluster.profile.network
         print(f"  faults: {_counted(cluster.faults.counts) or 'none'}")
+        print(f"  used: {_counted(cluster.job_invariants.used) or 'only plain queues and keys'}")
         print(f"  network: delay {network.delay_ms} ms +- {network.jitter_ms} ms at the end of the "
               f"run; frames: {_counted(cluster.network.counts)}")
 
@@ -181,6 +192,8 @@ class Campaign:
         print(f"{self.done} seeds in {seconds:.0f} s: {hours:.2f} simulated hours, "
               f"{self.events} events, {self.elections} elections, {self.entries} entries; "
               f"faults: {_counted(self.faults)}")
+        print(f"{self.used_all} seeds used all of groups, limits, results, topics and schedules; "
+              f"in all: {_counted(self.used) or 'none'}")
         verdict = (f"{len(self.failed)} FAILED: {' '.join(map(str, self.failed))}" if self.failed
                    else "no violation")
         if self.stuck:

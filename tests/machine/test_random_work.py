@@ -9,7 +9,7 @@ import unittest
 from collections import Counter
 
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.machine.machine import Applied
+from raftnet.machine.machine import Applied, Machine
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.raft.entry import Entry, EntryKind, encode_entry
 from raftnet.wire import commands, queuecommands, requests
@@ -22,6 +22,7 @@ from tests.machine.histories import NEVER_MS, HistoryCase, Seen, Work
 from tests.machine.jobhistories import JobHistoryCase
 from tests.machine.test_state import copy_of
 from tests.thorough import runs
+from tools.simulation.jobinvariants import JobInvariants
 from tools.simulation.reference import Reference
 from tools.simulation.referencequeues import Message
 
@@ -201,22 +202,32 @@ class RandomWorkTest(HistoryCase):
 
 
 class RandomJobsTest(JobHistoryCase, RandomWorkTest):
-    """The same with groups, limits, results, topics and schedules. A third machine is loaded from a
-    snapshot at random points, and must continue like the first."""
+    """The same with groups, limits, results, topics and schedules, and their invariants. Another
+    machine is loaded from a snapshot at random points, and must continue like the first."""
 
     seeds = runs(1, 30)
 
     def begin(self, seed: int, result_bytes_max: int = 4_000) -> Work:
         self.loaded, self.loading = None, random.Random(f"loading {seed}")
+        self.invariants = None
         return super().begin(seed, result_bytes_max)
 
     def after_entry(self, entry: Entry, applied: Applied) -> None:
+        if self.invariants is None:
+            machine = Machine(self.model.state.config, WireConfig(
+                result_bytes_max=self.model.state.result_bytes_max,
+                message_bytes_max=self.model.state.message_bytes_max))
+            machine.state_version = STATE_VERSION
+            self.invariants = JobInvariants(machine)
+        self.assertEqual(self.invariants.apply(entry), applied)
         if self.loaded is not None:
             self.assertEqual(self.loaded.apply(entry), applied)
         if self.loading.random() < 0.05:
             if self.loaded is not None:
                 self.assertEqual(list(encode_state(self.loaded)), list(encode_state(self.machine)))
             self.loaded = copy_of(self.machine)
+            describe = queuecommands.newest_form(queuecommands.encode_describe(b"a"))
+            self.assertEqual(self.loaded.read(describe), self.model.read(describe))
 
     def test_a_removed_rate_does_not_change_the_order_in_which_queues_are_served(self):
         self.begin(0)

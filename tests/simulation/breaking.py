@@ -47,6 +47,7 @@ class Variant:
     limits: dict[str, int] = field(default_factory=dict)
     workers: int = 0                        # without them the replicated state stays at version 1
     with_endings: bool = False              # the workers also send RELEASE and REJECT
+    with_jobs: bool = False                 # and use groups, limits, results, topics, schedules
 
     @contextmanager
     def applied(self) -> Iterator[None]:
@@ -67,7 +68,8 @@ class Variant:
                 network, every_ms, kinds = self.profile
                 profile = Profile(NetworkProfile(**network), every_ms, kinds)
             cluster = SimulatedCluster(seed, self.nodes, profile=profile, workers=self.workers,
-                                       with_tokens=False, with_endings=self.with_endings)
+                                       with_tokens=False, with_endings=self.with_endings,
+                                       with_jobs=self.with_jobs)
             try:
                 cluster.run(run_ms)
             except AssertionError as error:

@@ -14,6 +14,7 @@ from raftnet.wire.operations import Operation
 from tests.thorough import only_thorough
 from tools.simulation.cluster import Profile, SimulatedCluster
 from tools.simulation.faults import KINDS
+from tools.simulation.jobinvariants import FEATURES
 from tools.simulation.network import NetworkProfile
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -61,15 +62,21 @@ class ClusterTest(unittest.TestCase):
         self.assertEqual(cluster.invariants.elections, 1)
         self.assertGreater(len(cluster.clients[0].acknowledged), 50)
 
+    def test_a_short_run_uses_groups_limits_results_topics_and_schedules(self):
+        cluster = SimulatedCluster(1, clients=1, profile=self.quiet, workers=1, with_jobs=True)
+        cluster.run(4_000)
+        self.assertEqual([name for name in FEATURES if not cluster.job_invariants.used[name]], [])
+
     @only_thorough
     def test_workers_and_watchers_do_everything(self):
         operations = {int(operation) for operation in Operation
-                      if operation not in (Operation.CANCEL, Operation.TIME)}
+                      if operation not in (Operation.CANCEL, Operation.TIME, Operation.TICK)}
         statuses = {Status.OK, Status.EMPTY, Status.FULL, Status.CONFLICT, Status.IN_USE,
                     Status.ABORTED, Status.LIMIT}
         events = 0
-        for seed in range(16, 24):
-            cluster = SimulatedCluster(seed, clients=1, profile=self.quiet, workers=4)
+        for seed in range(16, 28):
+            cluster = SimulatedCluster(seed, clients=1, profile=self.quiet, workers=4,
+                                       with_jobs=seed > 19)
             cluster.run(3_000)
             history = cluster.work_history
             operations -= {command[4] for command, _ in history._asked.values()}
@@ -86,7 +93,7 @@ class ClusterTest(unittest.TestCase):
         """Twice here, where the hash seed is a random one, and by other interpreters."""
         courses = []
         for _ in range(2):
-            cluster = SimulatedCluster(18, 3, workers=1)
+            cluster = SimulatedCluster(18, 3, workers=1, with_jobs=True)
             cluster.run(3_000)
             courses.append(f"{cluster.scheduler.happened} events, {cluster.trace.hash:08x}")
         for hash_seed in ("0", "4242"):

@@ -12,8 +12,9 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from raftnet.machine.machine import Machine
 from raftnet.node.state import Start
-from raftnet.raft.entry import Entry
+from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.membership import Membership
 from raftnet.raft.types import Job
 from raftnet.storage.store import Store
@@ -25,7 +26,9 @@ from tools.simulation.disk import SimulatedDisk
 from tools.simulation.events import Scheduler
 from tools.simulation.faults import Faults
 from tools.simulation.invariants import InvariantError, Invariants
-from tools.simulation.limits import draw_config, draw_slices, draw_work_limits
+from tools.simulation.jobinvariants import JobInvariants
+from tools.simulation.jobworkers import JobWorker
+from tools.simulation.limits import draw_config, draw_job_limits, draw_slices, draw_work_limits
 from tools.simulation.memberfaults import MOVE_ALL, MOVE_ALL_PERCENT
 from tools.simulation.network import NetworkProfile, SimulatedNetwork
 from tools.simulation.node import SimulatedNode
@@ -49,8 +52,9 @@ SLOW_NETWORKS = (
     "delay 100ms 20ms loss 30%",
     "delay 20ms 5ms reorder 30% corrupt 2% duplicate 20% loss 10%")
 _SLOW_PERCENT = 12          # of the seeds
-_WORKLESS_PERCENT = 50      # of the seeds have plain clients only
+_WORKLESS_PERCENT = 50      # of the seeds without jobs have plain clients only
 _WORKERS_MAX = 4
+_JOB_WORKERS = (1, 2, 2, 3)
 _WATCHERS_MAX = 3
 _TELL_MS = 5_000             # a watcher is told everything so soon
 _STORED_PERCENT = 50        # of them have one or another of the faults around snapshots and files
@@ -70,13 +74,15 @@ class Profile:
 class SimulatedCluster:
     """A cluster of `count` founders, some clients and some workers, from one seed.
 
-    `workers` None: drawn too.
+    `workers` None: drawn too. `with_jobs`: the workers also use groups, limits, results, topics and
+    schedules, and wall clocks jump.
     """
 
     def __init__(self, seed: int, count: int = 3, clients: int = 3, profile: Profile | None = None,
                  network: NetworkProfile | None = None,
                  echo: Callable[[str], None] | None = None, workers: int | None = None,
-                 with_tokens: bool = True, with_endings: bool | None = None):
+                 with_tokens: bool = True, with_endings: bool | None = None,
+                 with_jobs: bool = False):
         self.seed = seed
         # Workers also change the table of tokens. With the other seeds, recorded runs stay equal.
         self.has_tokens = with_tokens and seed % 4 == 3
@@ -86,9 +92,13 @@ class SimulatedCluster:
         self.chosen = random.Random(f"snapshots {seed}")    # other draws stay as they are
         self.config = draw_config(seed)
         draw_slices(self.config, seed)
-        workers = self._draw_workers() if workers is None else workers
+        workers = self._draw_workers(with_jobs) if workers is None else workers
+        self.has_jobs = with_jobs and workers > 0
+        if self.has_jobs:
+            draw_job_limits(self.config, seed)
         if workers:
             draw_work_limits(self.config, seed)
+        self.job_invariants = JobInvariants(Machine(self.config.machine, self.config.wire))
         self.work_history = WorkHistory(self.config.machine)
         self.trace = Trace(echo)
         self.profile = profile or self._draw_profile()
@@ -112,13 +122,16 @@ class SimulatedCluster:
         for address in addresses:
             self.add(Start(address, founders=list(addresses)))
         self.clients = [SimulatedClient(self, number) for number in range(clients)]
-        self.workers = [SimulatedWorker(self, number) for number in range(workers)]
+        worker = JobWorker if self.has_jobs else SimulatedWorker
+        self.workers = [worker(self, number) for number in range(workers)]
         self.watchers = [SimulatedWatcher(self, number)
                          for number in range(self._draw_watchers() if workers else 0)]
         self.operators: list[SimulatedOperator] = []
 
-    def _draw_workers(self) -> int:
+    def _draw_workers(self, with_jobs: bool) -> int:
         chosen = random.Random(f"workers {self.seed}")      # the other draws stay as they are
+        if with_jobs:
+            return chosen.choice(_JOB_WORKERS)
         return 0 if chosen.randrange(100) < _WORKLESS_PERCENT else chosen.randint(1, _WORKERS_MAX)
 
     def _draw_profile(self) -> Profile:
@@ -279,6 +292,10 @@ class SimulatedCluster:
 
     def _committed(self, entry: Entry) -> None:
         self.work_history.committed(entry, self.scheduler.now_ms)
+        if self.has_jobs:
+            is_batch = entry.kind == EntryKind.BATCH
+            leader = self.invariants.leader_of(entry.term).calendar if is_batch else None
+            self.job_invariants.apply(entry, self.scheduler.now_ms, leader)
 
     def check(self, node: SimulatedNode) -> None:
         """After every event."""

@@ -67,6 +67,10 @@ class Invariants:
         self.highest_commit = 0
         self.elections = 0
 
+    def leader_of(self, term: int):
+        """Return the node that was the leader in that term."""
+        return self._leaders[term]
+
     # --- disks and lives
 
     def forget_life(self, node) -> None:

@@ -28,6 +28,13 @@ def draw_work_limits(config: Config, seed: int) -> None:
     gateway.watch_progress_entries = chosen.choice((5, 500))
 
 
+def draw_job_limits(config: Config, seed: int) -> None:
+    """Draw the limits of a cluster that uses groups, limits, results, topics and schedules."""
+    chosen = random.Random(f"job limits {seed}")
+    if chosen.randrange(100) >= _LARGE_PERCENT:
+        config.machine.served_per_command_max = chosen.randint(1, 3)
+
+
 def draw_slices(config: Config, seed: int) -> None:
     """How many entries, each of which takes a millisecond, a node applies in a turn; from how much
     work on it applies them beside its loop, and a request lets others go first."""

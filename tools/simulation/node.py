@@ -18,6 +18,7 @@ from raftnet.storage.store import Store
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind, encode_frame
 from tools.simulation.background import SimulatedBackground
+from tools.simulation.calendars import SimulatedCalendar
 from tools.simulation.connections import Connections, Link
 from tools.simulation.disk import SimulatedDisk
 from tools.simulation.diskwork import DiskProfile, DiskWork
@@ -63,6 +64,7 @@ class SimulatedNode:
         self.paused = False             # SIGSTOP: time passes, nothing is done
         self.replica: Replica | None = None
         self.clock_permille = 1000      # how fast its monotonic clock runs
+        self.calendar = SimulatedCalendar(cluster, start.address)
         self._began_ms = 0
         self._turn_due = False          # something came: a turn follows in the same moment
         self._stopping = False          # SIGTERM came
@@ -140,7 +142,8 @@ class SimulatedNode:
                                SilentActions(), self.connections, self._work,
                                lambda: next(applied) / 1000,
                                SimulatedBackground(f"{self.address} {self.life}", self.scheduler,
-                                                   self.later, self.turn_soon))
+                                                   self.later, self.turn_soon),
+                               calendar=self.calendar)
         self.connections.dial_all()
         self.pump()
 

@@ -79,6 +79,7 @@ class Reference:
         (command,) = commands.split_commands(command, 0)
         if self._operation(command) not in _READS:
             return int(Status.UNKNOWN), b""
+        self.state.state_version = self.version
         self.state.begin_request()
         return self._perform(command)
 

@@ -1,12 +1,12 @@
 """Settling: the second phase of a simulation. Everything heals; what must come of it, in time.
 
 Rules: every node runs and is reached. Then a leader is there, every client and every operator is
-answered, all members whose data is whole are equal, emptied and healed nodes are members again and
-no two members share an address, logs are cut, learners are voters unless they stay learners, a
-target that can be reached is reached, and whoever was removed knows it. Last, a follower that was
-cut off for a while, and removed nodes that begin anew, cost the settled leader nothing. Where no
-quorum of whole nodes is left none of this can be asked for; SimulatedCluster.can_decide says how
-that comes about.
+answered, due schedules tick, all members whose data is whole are equal, emptied and healed nodes
+are members again and no two members share an address, logs are cut, learners are voters unless they
+stay learners, a target that can be reached is reached, and whoever was removed knows it. Last, a
+follower that was cut off for a while, and removed nodes that begin anew, cost the settled leader
+nothing. Where no quorum of whole nodes is left none of this can be asked for;
+SimulatedCluster.can_decide says how that comes about.
 
 What only a person can do is done here too: a node that asks somebody who belongs no more, or that
 founded a cluster of itself where no member was, is emptied and told whom to ask.
@@ -52,8 +52,9 @@ class Settling:
         cluster = self._cluster
         self._heal()
         try:
-            self._await(lambda: "" if all(c.idle for c in cluster.callers) else
-                        "a client is still waiting for a reply")
+            self._await(self._who_is_waiting)
+            if cluster.has_jobs:
+                self._end_schedules()
             self._drain()
             self._await(self._what_is_missing)
             self._check_states()
@@ -88,6 +89,26 @@ class Settling:
             caller.stopping = True
         for operator in cluster.operators:
             operator.give_up()
+
+    def _who_is_waiting(self) -> str:
+        is_idle = all(caller.idle for caller in self._cluster.callers)
+        return "" if is_idle else "a client is still waiting for a reply"
+
+    def _end_schedules(self) -> None:
+        """Wait until the leader has tried each due schedule, and then remove all schedules."""
+        ticks, since_ms = self._cluster.job_invariants.ticks, self._scheduler.now_ms
+
+        def what_is_missing() -> str:
+            leader = self._leader()
+            if leader is None:
+                return "there is no single leader"
+            overdue = ticks.overdue(leader.calendar, since_ms)
+            return f"the leader does not tick {overdue}" if overdue else ""
+
+        self._await(what_is_missing)
+        while ticks.plans:
+            self._cluster.workers[0].unschedule(list(ticks.plans))
+            self._await(self._who_is_waiting)
 
     def _drain(self) -> None:
         drainer = self._cluster.clients[0]

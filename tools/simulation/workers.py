@@ -42,14 +42,15 @@ _WORK = (("enqueue", 10), ("enqueue_with", 16), ("dequeue", 3), ("lease", 22), (
          ("delete_queue", 2), ("put", 8), ("get", 3), ("delete", 3), ("cas", 6), ("list_keys", 2),
          ("look", 4), ("nonsense", 1), ("WAIT", 10), ("MOVE", 14), ("TRANSACT", 8), ("LIST", 4),
          ("READ", 14))
-_WORDS = tuple(word for word, share in _WORK for _ in range(share))
 _TOKEN_PERCENT = 12         # in a cluster with tokens
 _ENDING_PERCENT = 60        # of the nacks are a RELEASE or REJECT, in a cluster that has these
-_SINGLE_WORDS = tuple(word for word in _WORDS if word.islower())
 
 
 class SimulatedWorker(Caller):
     """One worker with one session at a time (a wait has its own)."""
+
+    WORDS = tuple(word for word, share in _WORK for _ in range(share))
+    SINGLE_WORDS = tuple(word for word in WORDS if word.islower())
 
     def __init__(self, cluster, number: int):
         self._has_tokens = cluster.has_tokens
@@ -74,7 +75,7 @@ class SimulatedWorker(Caller):
         if chance(5):
             self._begin_session()
             self._unanswered.clear()
-        word = self._pick(_WORDS)
+        word = self._pick(self.WORDS)
         if self._has_tokens and chance(_TOKEN_PERCENT):
             self._submit(self._token_command())
             self._send()
@@ -94,7 +95,7 @@ class SimulatedWorker(Caller):
             for _ in range(scheduler.randint(2, 3) if chance(_PIPELINE_PERCENT) else 1):
                 for _ in range(scheduler.randint(1, 3) if chance(30) else 1):
                     self._submit(self._command(word))
-                    word = self._pick(_SINGLE_WORDS)
+                    word = self._pick(self.SINGLE_WORDS)
                 self._send()
         if chance(_DEATH_PERCENT):
             progress = self._progress
@@ -298,12 +299,12 @@ class SimulatedWorker(Caller):
     # --- lists and transactions
 
     def _list(self) -> bytes:
-        return commands.encode_execute([self._command(self._pick(_SINGLE_WORDS))
+        return commands.encode_execute([self._command(self._pick(self.SINGLE_WORDS))
                                         for _ in range(self.scheduler.randint(1, 4))])
 
     def _transact(self) -> bytes:
         return encode_transact(self._conditions(), [
-            self._command(self._pick(_SINGLE_WORDS))
+            self._command(self._pick(self.SINGLE_WORDS))
             for _ in range(self.scheduler.randint(1, 4))])
 
     def _conditions(self) -> list:
@@ -326,7 +327,8 @@ class SimulatedWorker(Caller):
         parts = [queuecommands.encode_ack(self._held()), self._enqueue_with(),
                  kvcommands.encode_kv_put(SUM, b"%d" % count, 0, condition)]
         if self.scheduler.chance(30):
-            parts.insert(self.scheduler.randint(0, 3), self._command(self._pick(_SINGLE_WORDS)))
+            parts.insert(self.scheduler.randint(0, 3),
+                         self._command(self._pick(self.SINGLE_WORDS)))
         conditions = [KeyCondition(SUM, condition)] if self.scheduler.chance(40) else []
         if self.scheduler.chance(30):
             conditions += self._conditions()

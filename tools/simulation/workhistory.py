@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError
 from raftnet.raft.entry import Entry
-from raftnet.wire import commands, kvcommands, queuecommands, queueresults
+from raftnet.wire import commands, kvcommands, queuecommands, queueresults, schedules, topics
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import describe_command, describe_result
 from raftnet.wire.operations import Operation
@@ -100,7 +100,8 @@ class WorkHistory:
             self.read(name, command, True, answer, None, now_ms)
 
     def _questions(self, machine) -> list[bytes]:
-        asked = [commands.encode_queues(), kvcommands.encode_kv_list()]
+        asked = [commands.encode_queues(), kvcommands.encode_kv_list(),
+                 topics.encode_subscriptions(), schedules.encode_schedules()]
         status, payload = machine.read(asked[0])
         assert status == Status.OK, status
         names = {name for name, _ in commands.decode_queue_list(payload)}
