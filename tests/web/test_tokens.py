@@ -133,14 +133,30 @@ class Routes(unittest.TestCase):
                 ("GET", "/watch?key=out.k", None), ("GET", "/watch?queue=out.q", None),
                 ("GET", "/watch?key=out.k&after=1", None), ("GET", "/watch?prefix=out.", None),
                 ("POST", "/queues/out.q?lines", "a\nb\n"),
+                ("POST", "/queues/out.q?group=g", "x"), ("GET", "/queues/out.q/jobs/1", None),
+                ("PUT", "/queues/in.q/topics/out.t", None),
+                ("PUT", "/queues/out.q/topics/in.t", None),
+                ("PUT", "/queues/out.q/schedules/s?every=1", "x"),
                 ("POST", "/execute", '[{"delete": "out.k"}]')):
             self.assertEqual(WEB.ask(token, method, path, body).status, 403, path)
-        for path in ("/queues", "/kv/"):
+        WEB.root.queue("out.q").subscribe("out.t")
+        WEB.root.queue("out.q").schedule("s", "hidden", cron="0 0 29 2 *")
+        for path in ("/queues", "/kv/", "/subscriptions", "/subscriptions?topic=out.t",
+                     "/schedules", "/schedules?queue=out.q"):
             self.assertEqual(WEB.ask(token, "GET", path)[:2], (200, b""))
         with WEB.send(token, "GET", "/watch?prefix=").getresponse() as stream:
             WEB.root.kv_put("out.k", "still hidden")
             WEB.root.kv_put("in.k", "seen")
             self.assertIn(b"seen", next(line for line in stream if line.startswith(b"data")))
+
+    def test_a_token_with_a_prefix_lists_its_own_subscriptions_and_schedules(self):
+        token = WEB.token("listing", "write", "mine.")
+        for path, body, listing in (("topics/mine.t", None, "/subscriptions"),
+                                    ("schedules/s?cron=0+0+29+2+*", "x", "/schedules")):
+            self.assertEqual(WEB.ask(token, "PUT", f"/queues/mine.q/{path}", body).status, 201)
+            for query in ("", "?queue=mine.q"):
+                answer = WEB.ask(token, "GET", listing + query, accept="application/json")
+                self.assertEqual([row["queue"] for row in answer.json], ["mine.q"])
 
     def test_the_prefix_applies_to_reject(self):
         token = WEB.token("rejecting", "write", "own.")

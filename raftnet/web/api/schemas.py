@@ -8,6 +8,7 @@ from raftnet.client.values.settings import NAMES, TIMES, WORDS
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.input.rates import DAY_S, RATE_MAX
 from raftnet.web.api.routes import Schema
+from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Description, Outcome
 
@@ -102,11 +103,14 @@ def _exactly(needed: Mapping[str, Schema], more: Mapping[str, Schema] | None = N
     return record({**needed, **(more or {})}, tuple(needed)) | {"additionalProperties": False}
 
 
+_MESSAGES: Schema = {"type": "array", "items": _TEXT, "minItems": 1}
+_ENQUEUE_OPTIONS: dict[str, Schema] = {
+    "priority": {"type": "integer", "minimum": 0, "maximum": MachineConfig().priorities - 1},
+    "delay": _DELAY, "ttl": _TTL, "group": {**_NAME, "type": ["string", "null"]}}
 _OPERATIONS: list[Schema] = [
-    _exactly({"enqueue": _NAME, "messages": {"type": "array", "items": _TEXT, "minItems": 1}},
-             {"priority": {"type": "integer", "minimum": 0,
-                           "maximum": MachineConfig().priorities - 1},
-              "delay": _DELAY, "ttl": _TTL, "group": _NAME, "keep": _TTL}),
+    _exactly({"enqueue": _NAME, "messages": _MESSAGES}, _ENQUEUE_OPTIONS),
+    _exactly({"enqueue": {**_NAME, "maxLength": JOB_QUEUE_BYTES_MAX}, "messages": _MESSAGES,
+              "keep": _TTL}, _ENQUEUE_OPTIONS),
     _exactly({"enqueue": _NAME, "json": {"type": "array", "minItems": 1}}),
     _exactly({"dequeue": _NAME}, {"count": _COUNT}),
     _exactly({"lease": _NAME, "seconds": _LEASE}, {"count": _COUNT, "consumer": _SHORT}),
