@@ -68,14 +68,14 @@ class Lines(unittest.TestCase):
                                           keep_ms=60_000))
         subscribe = topics.encode_subscribe(b"q", b"remove")
         first, again, *others = log.request(
-            1, send, send, subscribe, subscribe, topics.encode_subscribe(b"q", b"remove", False),
+            1, send, send, subscribe, topics.encode_subscribe(b"q", b"remove", False),
             schedules.encode_schedule(schedules.Schedule(b"q", b"n", b"every 5s", b"UTC")),
             schedules.encode_schedule(schedules.Schedule(b"q", b"n")))
         self.assertRegex(first, r'^enqueue q group "g\\u001b" keep 1m [^>]*$')
         self.assertEqual(again, f"{first} -> duplicate of message 1")
         self.assertEqual(others, [
-            "subscribe q to remove", "subscribe q to remove -> no change",
-            "unsubscribe q from remove", 'schedule q n "every 5s" zone UTC ""', "unschedule q n"])
+            "subscribe q to remove", "unsubscribe q from remove",
+            'schedule q n "every 5s" zone UTC ""', "unschedule q n"])
 
     def test_tokens(self) -> None:
         log = self.log

@@ -155,8 +155,6 @@ def _result_text(command: bytes, status: int, payload: bytes, readable: bool) ->
     operation = command[0] if command else 0
     if status == Status.EMPTY and operation in _MAY_FIND_NOTHING:
         return "nothing"
-    if status == Status.EMPTY and operation in (Operation.SUBSCRIBE, Operation.SCHEDULE):
-        return "no change"
     if status != Status.OK:
         return describe_result(status, payload, operation, readable)
     try:
