@@ -12,6 +12,7 @@ from raftnet.wire import commands, jobs, queuecommands, schedules, topics, trans
 from raftnet.wire.requests import NO_SESSION, encode_request
 from tests.machine.driver import A, B
 from tests.machine.histories import HistoryCase
+from tests.machine.jobhistories import JobHistoryCase
 from tests.thorough import only_thorough
 from tools.decoding.messagelife import MessageLife
 from tools.decoding.messagespot import find
@@ -331,6 +332,15 @@ class RandomTest(LifeCase):
         self.assertLess(seen.pop("unknown", 0), 3)
         self.assertEqual(set(seen), set(self.STEPS))
         self.assertGreater(min(seen.values()), 2, seen)
+
+
+class RandomJobsTest(JobHistoryCase, RandomTest):
+    """The same with groups, topics and schedules."""
+
+    STEPS = RandomTest.STEPS | {
+        "waits": (("ready", "delayed"), "behind"),
+        **{event: ((*before, "behind"), after) for event, (before, after)
+           in RandomTest.STEPS.items() if event in ("ready", "dead", "purged", "gone")}}
 
 
 if __name__ == "__main__":
