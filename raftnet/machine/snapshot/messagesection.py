@@ -93,9 +93,9 @@ class MessageLoader:
         self._places = SortedSet()            # of the queue's messages that were loaded here
         self._highest: dict[int, int] = {}      # the highest leased place by priority
         # Places of the plain messages of the priority that ready ones are loaded into: some that
-        # may lie around the last one's, and those behind.
+        # may lie around the last one's, and the later ones.
         self._run: list[int] = []
-        self._behind: Iterator[int] = iter(())
+        self._later: Iterator[int] = iter(())
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
         """One message; the offset behind it."""
@@ -255,7 +255,7 @@ class MessageLoader:
         self._keep(place)
         if self._order[:2] != (_READY, priority):
             level = self._level(priority)
-            self._run, self._behind = [0], iter(level.ids if level is not None else ())
+            self._run, self._later = [0], iter(level.ids if level is not None else ())
         self._pass_plain(place)
         if place < self._highest.get(priority, 0) and not maybe_delivered:
             raise MalformedError("invalid snapshot: an undelivered message comes before a "
@@ -266,7 +266,7 @@ class MessageLoader:
         """None of the plain ones of its priority has that place, which is behind the last one's."""
         run = self._run
         while run and run[-1] < place:
-            run = self._run = list(islice(self._behind, _RUN_PLACES))
+            run = self._run = list(islice(self._later, _RUN_PLACES))
         at = bisect_left(run, place)
         if at < len(run) and run[at] == place:
             raise MalformedError("invalid snapshot: two messages have the same position")
