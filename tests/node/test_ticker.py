@@ -1,6 +1,7 @@
 """The leader's ticks, and what `why` says about stuck schedules, on nodes without sockets."""
 
 import gc
+import itertools
 from datetime import UTC, timedelta, timezone
 from unittest import mock
 
@@ -183,6 +184,21 @@ class TestTicks(TickerCase):
         self.steps(count // 50)
         self.assertEqual(self.ticks(), [60] * count)
 
+    def test_a_turn_ends_when_its_time_is_up(self):
+        self.schedule(b"every 60s", names=[b"a", b"b", b"c"])
+        replica = self.leader.replica
+        slow = ticker.Ticker(replica.state, replica.gateway, replica.memory,
+                             itertools.count().__next__)
+        self.jump(60)
+        slow.tick()
+        self.assertEqual((self.proposed.call_count, slow.due_ms), (3 + 1, replica.state.now_ms))
+
+    def test_replaced_schedules_are_forgotten(self):
+        for days in range(1, 9):
+            self.schedule(b"every %ds" % (days * DAY))
+        self.wait(1)
+        self.assertLessEqual(len(self.leader.replica.leadership._ticker._waiting), 2)
+
     def test_a_client_cannot_tick(self):
         self.schedule(b"every 60s")
         version = self.leader.state.machine.executor.schedules.by_key[b"q", b"s"].version
@@ -224,6 +240,17 @@ class TestStuckSchedules(TickerCase):
         self.wait(5)
         self.assertEqual(self.ticks(), [HOUR])
 
+    def test_a_retry_waits_for_a_clock_that_has_jumped_back(self):
+        self.schedule(b"every 60s")
+        self.leader.memory_bytes = MEMORY
+        self.wait(61)
+        self.leader.memory_bytes = 1
+        self.jump(-20)
+        self.wait(18)
+        self.assertEqual(self.ticks(), [])
+        self.wait(1)
+        self.assertEqual(self.ticks(), [60])
+
     def test_a_full_disk_keeps_the_tick_due(self):
         self.schedule(b"every 3600s")
         self.leader.replica.set_disk_full(True)
@@ -261,6 +288,13 @@ class TestStuckSchedules(TickerCase):
         self.schedule(b"")
         self.schedule(b"0 6 * * *")
         self.wait(1)
+        self.assertEqual(self.findings(), [])
+
+    def test_a_plan_by_other_zone_data_is_not_too_far_ahead(self):
+        self.calendar.zones["Some/Zone"] = UTC
+        self.schedule(b"0 6 * * *", b"Some/Zone")
+        self.calendar.zones["Some/Zone"] = timezone(timedelta(hours=1))
+        self.wait(11)
         self.assertEqual(self.findings(), [])
 
     def test_absurd_clocks_and_plans_neither_crash_nor_spin(self):
