@@ -217,8 +217,8 @@ class Machine:
             self.time_ms = executor.now_ms = stamp_ms
             executor.state_version = version = self.state_version
             executor.sent_ms = stamp_ms if version >= _SENT_SINCE else 0
-            # What has ended may be due for nothing. Unless it sets `may_be_due`, the short way below
-            # makes nothing that is ever due but a session's use, which comes later.
+            # What has ended may be due for nothing. Unless it sets `may_be_due`, the short way
+            # below makes nothing that is ever due but a session's use, which comes later.
             looks = stamp_ms >= self._due_ms
             if looks:
                 self._expire(applied)

@@ -60,14 +60,15 @@ class ResultsTest(JobCase):
             self.assertEqual(self.value(), value)
 
     def test_repeated_single_dequeues_report_their_changes_and_deadlines(self):
-        self.send(b"1", b"2", b"3", keep_ms=10)
+        for keep_ms in (900, 800, 10):
+            self.send(b"work", keep_ms=keep_ms)
         for first in (1, 2, 3):
             applied = self.apply(requests.encode_request(A, first, 0,
-                                                         [commands.encode_dequeue(b"q")]),
-                                 at=100 * first)
-            self.assertEqual(applied.changes[-1][1::2], (b"q/jobs/%d" % first, b"done"))
-        self.clock(310)
-        self.assertEqual(len(self.machine.executor.kv.by_key), 0)
+                                                         [commands.encode_dequeue(b"q")]))
+            self.assertEqual([change[1::2] for change in applied.changes],
+                             [(b"q/jobs/%d" % first, b"done")])
+        self.clock(10)
+        self.assertEqual(len(self.machine.executor.kv.by_key), 2)
 
     def test_nothing_is_written_for_a_stale_receipt_a_deleted_key_or_a_plain_message(self):
         self.submit()

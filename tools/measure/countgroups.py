@@ -51,7 +51,7 @@ class _Backlog:
             for set_hook in (sys.settrace, sys.setprofile, threading.settrace,
                              threading.setprofile):
                 set_hook(None)      # type: ignore[arg-type]
-        ((status, payload),) = requests.decode_reply(reply or b"").results or ()
+        ((status, payload),) = requests.decode_reply(reply or b"").results or []
         if status != commands.Status.OK:
             raise RaftnetError(f"a counted command failed: {commands.Status(status).name}")
         return payload, 0 if counter is None else counter.take("")[0]
