@@ -26,6 +26,7 @@ from raftnet.wire.operations import LISTS, Operation, select
 _UNSEEN = select(lambda row: row.hidden)
 _NAMES = {operation.name.lower(): operation.row.display_name for operation in Operation}
 _MAY_FIND_NOTHING = select(lambda row: row.may_miss)
+_ENQUEUES = select(lambda row: row.display_name == "enqueue")
 # The phrases of piped output, which scripts may read, and their replacements on a terminal.
 _PLAIN = {
     "a leader begins term {}": "a new leader starts term {}",
@@ -157,11 +158,13 @@ def _result_text(command: bytes, status: int, payload: bytes, readable: bool) ->
         return "nothing"
     if status != Status.OK:
         return describe_result(status, payload, operation, readable)
+    if operation == Operation.ENQUEUE:
+        return ""
     try:
         if operation == Operation.DEQUEUE:
             found = commands.decode_messages(payload)
             return describe_list((describe_bytes(data) for _, data in found), len(found))
-        if operation in (Operation.ENQUEUE_WITH, Operation.SEND):
+        if operation in _ENQUEUES:
             twice = [str(number) for number, known
                      in queueresults.decode_enqueue_with_result(payload) if known]
             ids = describe_list(twice, len(twice))
@@ -170,8 +173,6 @@ def _result_text(command: bytes, status: int, payload: bytes, readable: bool) ->
             return _results_text(command, payload, readable)
     except MalformedError as error:
         return f"malformed: {error}"
-    if operation == Operation.ENQUEUE:
-        return ""
     return describe_result(status, payload, operation, readable).removeprefix("OK").strip()
 
 

@@ -223,7 +223,7 @@ def _values(action: argparse.Action, place: Place, word: str,
         return [(before + comma + address, True) for address in names.nodes()]
     if takes == _TOKENS:
         return [(name, True) for name in names.tokens()]
-    found = names.keys(word) if takes == _KEYS else names.queues(word)       # any queue may be a topic
+    found = names.keys(word) if takes == _KEYS else names.queues(word)    # topics are queues
     # If the list is cut off, adding the word itself stops the shell from inserting a common prefix.
     more = [(word, False)] if len(found) >= NAMES_MAX else []
     return more + [(name, True) for name in found]
