@@ -5,6 +5,7 @@ the message is delivered again under another number, and the old receipt is refu
 """
 
 import contextlib
+import operator
 import os
 import socket
 import time
@@ -24,6 +25,7 @@ from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome
 
 CONSUMER_BYTES_MAX = 255
+_tags_of = operator.attrgetter("group", "keep_ms")
 
 
 class _Taken(Message):
@@ -271,11 +273,12 @@ def read_leased(status: int, payload: bytes, client: object = None,
     messages = [kind(leased.id, leased.message, leased.delivery, leased.deliveries,
                      now - (now_ms - leased.sent_ms) / 1000 if leased.sent_ms else None)
                 for leased in found]
-    for message, leased in zip(messages, found):
+    for message in messages:
         message.client, message.lease_s, message.queue = client, lease_s, queue
-        message._keep_ms = None if now_ms is None else leased.keep_ms
-        if leased.group:
-            message.group = leased.group.decode("utf-8", "surrogateescape")
+    if now_ms is None or any(map(any, map(_tags_of, found))):       # most messages have none
+        for message, leased in zip(messages, found):
+            message.group = leased.group.decode("utf-8", "surrogateescape") or None
+            message._keep_ms = None if now_ms is None else leased.keep_ms
     return messages
 
 
