@@ -77,6 +77,7 @@ class Groups(QueueCase):
             answer = await self.post(f"{self.path}/{verb}", accept=JSON)
             self.assertFalse("Group" in answer.headers or "group" in answer.json[0])
 
+    @only_thorough
     async def test_bad_options_store_nothing(self):
         for query, text in (("group=", "group: "), ("group=" + "g" * 256, "255"),
                             ("keep=soon", "keep: "), ("keep=-1", "keep: ")):
@@ -150,7 +151,7 @@ class Results(QueueCase):
         return f"{self.path}/jobs/{job}", (await self.post(f"{self.path}/lease")).headers["Receipt"]
 
     async def test_a_result_is_served_like_the_value_of_a_key(self):
-        for result in (b"<script>1</script>", b"a\nb\xff", b"", b"x" * RESULT_BYTES_MAX):
+        for result in (b"<script>1</script>", b"a\nb\xff", b"", b"x" * 70_000):
             job, receipt = await self.leased_job()
             self.assertEqual((await self.get(f"{job}?wait=1ms"))[:2], (202, b"pending\n"))
             self.assertEqual((await self.post(f"/ack/{receipt}", result)).status, 204)
@@ -172,12 +173,15 @@ class Results(QueueCase):
         await self.post("/execute", f'[{{"ack": "{receipt}", "result": [1.5, "é"]}}]')
         self.assertEqual((await self.get(job)).body.replace(b" ", b""), '[1.5,"é"]'.encode())
 
+    @only_thorough
     async def test_refused_results_leave_the_job_pending(self):
         job, receipt = await self.leased_job()
         await self.assert_refused("POST", f"/ack/{receipt},1:1", "x", "one job", 422)
         await self.assert_refused("POST", f"/ack/{receipt}", b"x" * (RESULT_BYTES_MAX + 1),
                                   "too large", 413)
         self.assertEqual((await self.get(job, accept=JSON)).json["state"], "pending")
+        await self.post(f"/ack/{receipt}", b"x" * RESULT_BYTES_MAX)
+        self.assertEqual(len((await self.get(job)).body), RESULT_BYTES_MAX)
 
     async def test_failed_and_unknown_jobs(self):
         job, receipt = await self.leased_job()
@@ -232,10 +236,12 @@ class Topics(QueueCase):
         found = (await self.get(f"/subscriptions?topic={QUOTED}", accept=JSON)).json
         self.assertEqual([row["queue"] for row in found], [f"{self.name}b"])
 
+    @only_thorough
     async def test_a_queue_with_messages_cannot_become_a_topic(self):
         await self.post(self.path, "a")
         await self.assert_refused("PUT", f"/queues/other/topics/{self.quoted}", None, "itself", 409)
 
+    @only_thorough
     async def test_a_listing_of_several_pages(self):
         names = [f"{self.name}-{number}" for number in range(7)]
         await asyncio.gather(*[self.client.queue(name).subscribe(self.name) for name in names])
