@@ -206,9 +206,9 @@ class CancelledTest(AsyncCase):
         for name in ("default", "other"):
             await self.client.queue(name).subscribe("default")
         await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a")
-        await self.until(lambda: self.told)
-        self.assertEqual(self.told[0]["messages"], [(1, b"a")])
-        self.assertEqual(self.cluster.messages(b"other"), [b"a"])
+        await self.client.close()
+        self.assertEqual((self.left(), self.cluster.messages(b"other"), self.told),
+                         (["a"], [b"a"], []))
 
 
 def _enqueue(message: bytes) -> bytes:

@@ -3,15 +3,17 @@ returned to their queue.
 
 A leased message keeps its position, and uses no attempt. A dequeued one is enqueued as a new
 message with the highest priority, so that it is delivered next again. It loses its group, and is no
-job any more. It is not returned to a topic, whose other subscribers would get it twice.
+job any more.
 """
+
+import os
 
 from raftnet.client.calls import enqueues, leases
 from raftnet.client.calls.steps import OPERATION_AT, Command, Steps
 from raftnet.client.values.receipts import read_leased
 from raftnet.client.values.statuses import is_too_old
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.errors import RaftnetError, RefusedError
+from raftnet.errors import RefusedError
 from raftnet.wire import commands, queuecommands, queueresults
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation, select
@@ -19,6 +21,7 @@ from raftnet.wire.operations import Operation, select
 _TAKING = select(lambda row: row.takes)
 _FIRST = MachineConfig().priorities - 1
 _PIECE_BYTES = WireConfig().message_bytes_max       # a request has room for twice this
+_PIECE_COUNT = MachineConfig().redrive_count_max
 _REASON = "the call that leased it was cancelled"
 
 
@@ -54,18 +57,16 @@ def give_back(taken: Command, payload: bytes) -> Steps[None]:
         yield from leases.release([message.receipt for message in found], 0.0, _REASON)
         return
     queue, _, _ = commands.decode_dequeue(taken.command[OPERATION_AT:])
-    if (yield from _is_topic(queue)):
-        raise RaftnetError("the queue is a topic, so its other subscribers would get them twice; "
-                           "use a lease instead")
+    put_first = _move_in if (yield from _is_topic(queue)) else _put_first
     piece: list[str | bytes] = []
     size = 0
     for _, message in commands.decode_messages(payload):
-        if piece and size + len(message) > _PIECE_BYTES:
-            yield _put_first(queue, piece)
+        if len(piece) == _PIECE_COUNT or piece and size + len(message) > _PIECE_BYTES:
+            yield put_first(queue, piece)
             piece, size = [], 0
         piece.append(message)
         size += len(message)
-    yield _put_first(queue, piece)
+    yield put_first(queue, piece)
 
 
 def _is_topic(queue: bytes) -> Steps[bool]:
@@ -81,3 +82,12 @@ def _is_topic(queue: bytes) -> Steps[bool]:
 
 def _put_first(queue: bytes, messages: list[str | bytes]) -> Command:
     return Command(enqueues.encode_enqueue(queue, messages, _FIRST), lambda status, _: status)
+
+
+def _move_in(topic: bytes, messages: list[str | bytes]) -> Command:
+    """Return messages to a topic's own queue. An enqueue would publish them again, so one
+    transaction puts them into a temporary queue and redrives them from there."""
+    temporary = topic[:200] + b"/" + os.urandom(16).hex().encode()      # within a token's prefix
+    return Command(commands.encode_execute([
+        enqueues.encode_enqueue(temporary, messages, _FIRST),
+        queuecommands.encode_redrive(temporary, topic, len(messages))]), lambda status, _: status)
