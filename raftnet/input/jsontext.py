@@ -56,7 +56,7 @@ def _with_options(value: object) -> object:
     if isinstance(value, list):
         return list(map(_with_options, value))
     if isinstance(value, dict):
-        for name in value.keys() - {"json"}:
+        for name in value.keys() - {"json", "result"}:
             value[name] = _with_options(value[name])
     return value
 

@@ -29,6 +29,11 @@ class NumbersTest(unittest.TestCase):
                     encode_list([{"put": "k", "value": number}, {"put": "k", "value": nested},
                                  {"enqueue": "q", "messages": [number, nested]}])[0])
 
+    def test_a_result_keeps_its_numbers(self):
+        for number in NUMBERS:
+            self.assertEqual(command(f'[{{"ack": "1:1", "result": {number}}}]'),
+                             encode_list([{"ack": "1:1", "result": number.encode()}])[0])
+
     def test_options_may_be_written_as_fractions(self):
         self.assertEqual(
             command('{"when": [{"kv": "k", "version": 2.0}], "do": [{"dequeue": "q", "count": 1e1},'
