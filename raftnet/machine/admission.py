@@ -1,5 +1,5 @@
-"""Messages with a group or a keep time, as they enter and leave a queue (protocol.md, Groups and
-Results).
+"""Messages with a group or a keep time, as they enter and leave a queue (protocol.md, Groups;
+protocol.md, Results).
 
 Every path into a queue calls `enter` for a message with tags, and every path out of it calls
 `leave`. They keep the groups in order and write the keys of jobs, in the same entry and with the

@@ -1,4 +1,4 @@
-"""Deliveries from queues with limits, groups or jobs (protocol.md, Limits).
+"""Deliveries from queues with limits, groups or jobs (protocol.md, Delivery limits).
 
 `permitted` says how many messages a queue may give now, for leases and plain dequeues alike. So
 such a queue can have both ready messages and waiters. `Limits.due` then says when to serve them.

@@ -165,8 +165,9 @@ class Operation(IntEnum):
     SEND = Row(38, 4, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
     ACK_WITH = Row(39, 4, "ack", Cost(Per.COMMAND), Memory.STORES,
                    _on(Field.RESULT, Field.RECEIPTS))
-    SUBSCRIBE = Row(40, 4, "subscribe", Cost(Per.COMMAND), Memory.NONE, _on(Field.NAME, Field.NAME))
-    SCHEDULE = Row(41, 4, "schedule", Cost(Per.COMMAND), Memory.PLANS, _NAMED)
+    SUBSCRIBE = Row(40, 4, "subscribe", Cost(Per.COMMAND), Memory.NONE, _on(Field.NAME, Field.NAME),
+                    may_miss=True)
+    SCHEDULE = Row(41, 4, "schedule", Cost(Per.COMMAND), Memory.PLANS, _NAMED, may_miss=True)
     SUBSCRIPTIONS = Row(42, 4, "subscriptions", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX),
                         reads=True)
     SCHEDULES = Row(43, 4, "schedules", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX),
