@@ -13,6 +13,9 @@ from tools.simulation.workers import SimulatedWorker
 
 TOPIC = b"news"
 _SUBSCRIBERS = (b"jobs", b"mail")
+# In some seeds a subscriber is a topic from the start. It must not forward its copies.
+_CHAIN = ((b"graves", TOPIC), (b"graves", b"graves"), (b"mail", b"graves"))
+_CHAIN_EVERY = 4
 _GROUPS = (b"", b"g", b"g", b"g", b"h", b"h", b"i")
 _PER_SECOND = 86_400
 _LIMITS = {Setting.GROUP_LIMIT: (1, 1, 1, 1, 2, 3, 0), Setting.LEASED_MAX: (0, 0, 0, 2, 5, 9),
@@ -35,8 +38,11 @@ class JobWorker(SimulatedWorker):
         if self._has_begun or self.stopping:
             super()._next()
             return
+        subscriptions = [(queue, TOPIC) for queue in _SUBSCRIBERS]
+        if self.cluster.seed % _CHAIN_EVERY == 0:
+            subscriptions += _CHAIN
         self._request([
-            *(topics.encode_subscribe(queue, TOPIC) for queue in _SUBSCRIBERS),
+            *(topics.encode_subscribe(*pair) for pair in subscriptions),
             queuecommands.encode_configure(b"mail", {Setting.RATE_PER_DAY: 3 * _PER_SECOND}),
             schedules.encode_schedule(self._definition(TOPIC, b"first", b"every 2s")),
             jobs.encode_send(jobs.Send(b"mail", self._messages(), group=b"g", keep_ms=5_000)),
@@ -90,7 +96,6 @@ class JobWorker(SimulatedWorker):
         if chance(75):
             queue = self._pick((*_SUBSCRIBERS, b"graves"))
             return topics.encode_subscribe(queue, TOPIC, chance(75))
-        # A subscriber that is a topic itself must not forward its copies.
         return topics.encode_subscribe(self._pick((b"mail", b"mail", b"graves")), b"mail",
                                        chance(60))
 
