@@ -12,8 +12,10 @@ from raftnet.machine.machine import Applied, Machine
 from raftnet.machine.settings import Settings, defaults_of
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.wire import commands, jobs, queuecommands, queueresults, schedules, topics
+from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Setting
+from raftnet.wire.queueresults import Event
 from raftnet.wire.watches import EventType
 from tools.simulation.calendars import SimulatedCalendar
 from tools.simulation.observations import (
@@ -51,7 +53,7 @@ class JobInvariants:
         self._inside: dict[Group, set[int]] = {}
         # The messages that have joined and were not delivered yet, in order. A message that has
         # left and come back has another history.
-        self._lines: dict[Group, list[tuple[int, tuple[object, ...]]]] = {}
+        self._lines: dict[Group, list[tuple[int, tuple[Event, ...]]]] = {}
         self._rated_ms: dict[bytes, list[int]] = {}         # deliveries under the current rate
         self._last_delivery_ms: dict[bytes, int] = {}
         self._subscribers: dict[bytes, set[bytes]] = defaultdict(set)
@@ -106,7 +108,7 @@ class JobInvariants:
                 message = self.ticks.ticked(tick, now_ms, leader).message
                 bodies = [message.replace(b"{tick}", b"%d" % tick.next_s)] if tick.next_s else []
                 self.used[TICKS] += len(bodies)
-            elif one.command[0] == Operation.TICK:
+            elif one.command[0] == Operation.TICK and one.status != Status.EMPTY:
                 self.ticks.refused(schedules.decode_tick(one.command), now_ms)
             elif one.did(Operation.ENQUEUE):
                 bodies = commands.decode_enqueue(one.command)[1]

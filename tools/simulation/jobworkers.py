@@ -13,9 +13,12 @@ from tools.simulation.workers import SimulatedWorker
 
 TOPIC = b"news"
 _SUBSCRIBERS = (b"jobs", b"mail")
-# In some seeds a subscriber is a topic from the start. It must not forward its copies.
-_CHAIN = ((b"graves", TOPIC), (b"graves", b"graves"), (b"mail", b"graves"))
-_CHAIN_EVERY = 4
+# By seed, the start of situations that random commands seldom reach: a subscriber that is a topic
+# itself and must not forward its copies, and a busy queue with few leases.
+_OPENINGS: tuple[list[bytes], ...] = (
+    [topics.encode_subscribe(b"graves", TOPIC), topics.encode_subscribe(b"graves", b"graves"),
+     topics.encode_subscribe(b"mail", b"graves")], [],
+    [queuecommands.encode_configure(b"jobs", {Setting.LEASED_MAX: 3})], [])
 _GROUPS = (b"", b"g", b"g", b"g", b"h", b"h", b"i")
 _PER_SECOND = 86_400
 _LIMITS = {Setting.GROUP_LIMIT: (1, 1, 1, 1, 2, 3, 0), Setting.LEASED_MAX: (0, 0, 0, 2, 5, 9),
@@ -38,11 +41,9 @@ class JobWorker(SimulatedWorker):
         if self._has_begun or self.stopping:
             super()._next()
             return
-        subscriptions = [(queue, TOPIC) for queue in _SUBSCRIBERS]
-        if self.cluster.seed % _CHAIN_EVERY == 0:
-            subscriptions += _CHAIN
         self._request([
-            *(topics.encode_subscribe(*pair) for pair in subscriptions),
+            *(topics.encode_subscribe(queue, TOPIC) for queue in _SUBSCRIBERS),
+            *_OPENINGS[self.cluster.seed % len(_OPENINGS)],
             queuecommands.encode_configure(b"mail", {Setting.RATE_PER_DAY: 3 * _PER_SECOND}),
             schedules.encode_schedule(self._definition(TOPIC, b"first", b"every 2s")),
             jobs.encode_send(jobs.Send(b"mail", self._messages(), group=b"g", keep_ms=5_000)),

@@ -38,7 +38,7 @@ class TickInvariants:
                 version=index, last_s=before.schedule.last_s if before else 0), now_ms)
 
     def refused(self, tick: Tick, now_ms: int) -> None:
-        """Record a TICK that had no effect."""
+        """Record a TICK whose enqueue was refused."""
         if plan := self.plans.get((tick.queue, tick.name)):
             plan.tried_ms = now_ms
 
