@@ -21,7 +21,7 @@ from tests.machine.driver import A, B, C, contents_of
 from tests.machine.histories import NEVER_MS, HistoryCase, Seen, Work
 from tests.machine.jobhistories import JobHistoryCase
 from tests.machine.test_state import copy_of
-from tests.thorough import runs
+from tests.thorough import only_thorough, runs
 from tools.simulation.jobinvariants import JobInvariants
 from tools.simulation.reference import Reference
 from tools.simulation.referencequeues import Message
@@ -206,6 +206,11 @@ class RandomJobsTest(JobHistoryCase, RandomWorkTest):
     machine is loaded from a snapshot at random points, and must continue like the first."""
 
     seeds = runs(1, 30)
+    test_every_event_has_its_place_in_the_history = None        # the base class shows that
+
+    @only_thorough
+    def test_aborted_lists_leave_no_trace(self):
+        super().test_aborted_lists_leave_no_trace()
 
     def begin(self, seed: int, result_bytes_max: int = 4_000) -> Work:
         self.loaded, self.loading = None, random.Random(f"loading {seed}")

@@ -148,9 +148,9 @@ def _too_early(real):
 
 
 def _all_the_same(real):
-    def _add(enqueues, name, queue, messages, priority, delay_ms, ttl_ms):
-        real(enqueues, name, queue, messages, 0, delay_ms, ttl_ms)
-    return _add
+    def add(enqueues, name, queue, messages, options):
+        real(enqueues, name, queue, messages, (0, *options[1:]))
+    return add
 
 
 def _twice_as_long(real):
@@ -286,7 +286,7 @@ VARIANTS = [
     _work("ready too early", "a delay is half as long as was asked for",
           lambda: [wrapped(Deliveries, "delay", _too_early)]),
     _work("priorities ignored", "a message is enqueued with the ordinary priority",
-          lambda: [wrapped(Enqueues, "_add", _all_the_same)]),
+          lambda: [wrapped(Enqueues, "add", _all_the_same)]),
     _work("deduplication for too long", "an id is known for twice its window",
           lambda: [wrapped(Enqueues, "_remember", _twice_as_long)]),
     _work("maximum of the ready alone", "leased and delayed messages do not count, nor do bytes",
