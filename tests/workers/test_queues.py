@@ -48,6 +48,19 @@ class SeveralQueues(PoolCase):
         self.client.queue("go").enqueue("")
         self.assertCountEqual([self.next_seen(), self.next_seen()], "ab")
 
+    def test_a_surplus_stays_if_returning_it_would_waste_its_queues_rate(self):
+        self.client.queue("a").configure(rate="1/h")
+        self.start_pool(queues=["jobs", "a", "b"])
+        self.until(lambda: len(self.cluster.waits()) == 3, "the pool waits")
+        self.queue.enqueue("wait")
+        self.next_seen()
+        for name in "ab":
+            self.client.queue(name).enqueue("queue")
+        self.until(lambda: self.client.queue("b").size().messages, "the other surplus goes back")
+        self.assertEqual(self.client.queue("a").describe().leased, 1)
+        self.client.queue("go").enqueue("")
+        self.assertCountEqual([self.next_seen(), self.next_seen()], "ab")
+
 
 class Burst(PoolCase):
     def test_it_runs_the_jobs_that_its_jobs_enqueue(self):

@@ -3,7 +3,8 @@
 Rules: a request for a queue that has messages does not wait, and reserves its share of the room. A
 queue that was found empty gets a waiting request instead, so an idle pool sends nothing and starts
 a job at once. Waiting requests of different queues count on the same room. If several are answered
-together, the surplus runs next, or else goes back to its queue without using up an attempt.
+together, the surplus runs next, or else goes back to its queue without using up an attempt. It
+stays if its queue has a rate, because a delivery that is released still counts against that.
 
 A burst waits only at a queue whose limits hold ready messages back.
 """
@@ -13,6 +14,8 @@ import math
 from collections import deque
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
+from functools import partial
+from itertools import islice
 from typing import Any
 
 from raftnet.client.calls import leases
@@ -26,6 +29,7 @@ from raftnet.client.values.statuses import is_too_old
 from raftnet.client.workers.cluster import Cluster
 from raftnet.config import MachineConfig
 from raftnet.errors import RaftnetError, RefusedError
+from raftnet.wire.queuecommands import Setting
 
 Spawn = Callable[[Coroutine[Any, Any, None]], "asyncio.Task[None]"]
 SURPLUS_S = 0.2             # how long a message that the pool has no room for is kept
@@ -43,6 +47,7 @@ class _Source:
     # If it was found empty: how many messages the pool had finished with when it asked.
     empty_after: int | None = None
     is_held_back: bool = False      # in a burst: it gave nothing, but had ready messages
+    has_rate: bool = False          # found out since its last lease, because of a surplus
 
 
 class Intake:
@@ -143,6 +148,7 @@ class Intake:
             finally:
                 account(-1)
             source.empty_after = None if found else finished
+            source.has_rate = False
             for message in found:
                 self.leases.add(message)
             self._held += len(found)
@@ -156,7 +162,8 @@ class Intake:
     # --- messages that the pool has no room for
 
     def _watch_surplus(self) -> None:
-        has_surplus = self._can_release and bool(self.ready) and self._held > self._capacity
+        has_surplus = self._can_release and self._held > self._capacity and any(
+            not self._sources[message.queue].has_rate for message in self.ready)
         if has_surplus and self._surplus_timer is None:
             self._surplus_timer = asyncio.get_running_loop().call_later(SURPLUS_S, self._shed)
         elif not has_surplus and self._surplus_timer is not None:
@@ -165,23 +172,38 @@ class Intake:
 
     def _shed(self) -> None:
         self._surplus_timer = None
-        count = min(len(self.ready), self._held - self._capacity, _COUNT_MAX)
-        if count > 0:
-            self._held, self._reserved = self._held - count, self._reserved + count
-            self._spawn(self._release([self.ready.pop() for _ in range(count)]))
+        surplus = list(islice(
+            (each for each in reversed(self.ready) if not self._sources[each.queue].has_rate),
+            max(0, min(self._held - self._capacity, _COUNT_MAX))))
+        if surplus:
+            deliveries = {message.delivery for message in surplus}
+            self.ready = deque(each for each in self.ready if each.delivery not in deliveries)
+            self._held, self._reserved = self._held - len(surplus), self._reserved + len(surplus)
+            self._spawn(self._release(surplus))
 
-    async def _release(self, messages: list[LeasedMessage]) -> None:
+    async def _release(self, surplus: list[LeasedMessage]) -> None:
+        for source in {self._sources[message.queue] for message in surplus}:
+            found = await self._cluster.perform(partial(describe, queue=source.name, local=None))
+            source.has_rate = bool(found.settings.get(Setting.RATE_PER_DAY))
+        leaving = [message for message in surplus if not self._sources[message.queue].has_rate]
+        kept = [message for message in surplus if self._sources[message.queue].has_rate]
+        self._keep(kept)
         try:
-            await self._cluster.perform(lambda _: leases.release_command(messages))
+            if leaving:
+                await self._cluster.perform(lambda _: leases.release_command(leaving))
         except RefusedError as error:
             if not is_too_old(error):
                 raise
             self._can_release = False       # a nack would use up an attempt, so they stay here
-            self._held += len(messages)
-            self.ready += reversed(messages)
-        self._reserved -= len(messages)
-        for message in messages:
+            self._keep(leaving)
+        else:
+            self._reserved -= len(leaving)
+        for message in leaving:
             self._sources[message.queue].empty_after = None
+
+    def _keep(self, surplus: list[LeasedMessage]) -> None:
+        self._held, self._reserved = self._held + len(surplus), self._reserved - len(surplus)
+        self.ready += reversed(surplus)
 
     # --- extending
 
