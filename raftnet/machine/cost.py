@@ -114,7 +114,7 @@ def of_runs(runs: Runs, executor: Executor) -> int | None:
 class _Counter:
     """Counts the commands of one request, in order."""
 
-    __slots__ = ("_added", "_enough", "_executor", "is_plain", "work")
+    __slots__ = ("_added", "_enough", "_executor", "_subscribed", "is_plain", "work")
 
     def __init__(self, executor: Executor, enough: int):
         self.work = 0
@@ -122,6 +122,7 @@ class _Counter:
         self._executor = executor
         self._enough = enough
         self._added = 0             # messages that these commands bring: others may take them
+        self._subscribed = 0        # subscriptions that these commands may add
 
     def add(self, data: bytes, offset: int, end: int, is_list: bool = False) -> None:
         """The commands from there on, each with its length before it."""
@@ -158,7 +159,10 @@ class _Counter:
     # --- the work of the command from `start` to `end`, by the unit of its cost
 
     def add_receipts(self, cost: Cost, data: bytes, start: int, end: int) -> None:
-        self.work += cost.weight * ((end - start) // _RECEIPT_BYTES)
+        # The last receipt speaks for all: consumers seldom mix queues in one command.
+        lease = self._executor.leases.by_delivery.get(int.from_bytes(data[end - 8:end]))
+        each = cost.weight + (_TAGGED if lease is not None and lease.message.tags else 0)
+        self.work += each * ((end - start) // _RECEIPT_BYTES)
 
     def add_counted(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         behind = start + 2 + data[start + 1]
@@ -194,6 +198,20 @@ class _Counter:
                      + executor.schedules.keys.size)
         self.work += _LISTED * min(_u32(data, end - 4)[0], there_are)
 
+    def add_filtered(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        self.add_listed(cost, data, start, end)
+        if data[start + 1]:         # the length of the prefix
+            self.work += 2 * _PASSED * self._executor.topics.by_topic.size
+
+    def add_subscribed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        self._subscribed = min(self._subscribed + 1, self._executor.config.subscribers_max)
+
+    def add_freed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        queue = self._executor.queues.by_name.get(data[start + 2:start + 2 + data[start + 1]])
+        if queue is not None and queue.waiters:
+            ready = queue.ready()
+            self.work += SERVED * min(ready, len(queue.waiters)) + (_KNOWN + _TAGGED) * ready
+
     def add_enqueued(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         operation = data[start]
         behind = start + 2 + data[start + 1]
@@ -204,6 +222,8 @@ class _Counter:
             behind += _SEND_BYTES + data[behind]
         count = min(_u32(data, behind)[0], (end - behind) // _LENGTH_BYTES)
         self._added += count
+        if self._subscribed:
+            self.work += self._subscribed * (_COPY + (_KNOWN + _TAGGED) * count)
         if operation == _ENQUEUE and (queue is None or queue.ordinary):
             self.work += _PLAIN * count
             return
@@ -252,5 +272,6 @@ _BY_UNIT = {
     Per.RECEIPT: _Counter.add_receipts, Per.READY: _Counter.add_counted,
     Per.HELD: _Counter.add_counted, Per.MOVED: _Counter.add_moved,
     Per.SCANNED: _Counter.add_scanned, Per.LISTED: _Counter.add_listed,
-    Per.TICKED: _Counter.add_ticked}
+    Per.FILTERED: _Counter.add_filtered, Per.SUBSCRIBED: _Counter.add_subscribed,
+    Per.FREED: _Counter.add_freed, Per.TICKED: _Counter.add_ticked}
 _COUNTING = {row.number: (count, row.cost) for row in ROWS if (count := _BY_UNIT[row.cost.per])}

@@ -22,14 +22,13 @@ class Groups:
     def __len__(self) -> int:
         return self.inside.size
 
-    def count(self, group: bytes, change: int) -> int:
-        """Change the number of messages inside a group, and return the new number."""
+    def count(self, group: bytes, change: int) -> None:
+        """Change the number of messages inside a group."""
         number = self.inside.get(group, 0) + change
         if number:
             self.inside[group] = number
         else:
             del self.inside[group]
-        return number
 
     def first_behind(self, group: bytes) -> Message | None:
         """Return the message of the group that has waited longest, or None."""

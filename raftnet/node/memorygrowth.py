@@ -16,6 +16,7 @@ from raftnet.wire import (
     kvcommands,
     queuecommands,
     schedules,
+    topics,
     transactions,
 )
 from raftnet.wire.fields import take_name
@@ -79,6 +80,12 @@ def _planned(command: bytes, machine: Machine) -> tuple[int, int]:
             0 if before is None else len(before.message) + _ITEM_BYTES)
 
 
+def _linked(command: bytes, machine: Machine) -> tuple[int, int]:
+    name, topic, subscribed = topics.decode_subscribe(command)
+    queue = machine.executor.queues.by_name.get(topic)
+    return len(command) if subscribed and not (queue and name in queue.subscribers) else 0, 0
+
+
 def _held(key: bytes, machine: Machine) -> int:
     item = machine.executor.kv.by_key.get(key)
     return 0 if item is None else len(key) + len(item.value) + _ITEM_BYTES
@@ -101,5 +108,5 @@ def _listed(command: bytes, machine: Machine) -> tuple[int, int]:
 # An effect that is missing here fails the import.
 _BY_EFFECT = {Memory.NONE: None, Memory.ADDS: _enqueued, Memory.ACKS: _acknowledged,
               Memory.PUTS: _put, Memory.DELETES: _deleted, Memory.STORES: _stored,
-              Memory.PLANS: _planned}
+              Memory.PLANS: _planned, Memory.LINKS: _linked}
 _WEIGHTS = {row.number: _listed if row.is_list else _BY_EFFECT[row.memory] for row in ROWS}

@@ -19,7 +19,7 @@ _SMALL_BYTES = 1024         # the largest command that may use the reserve
 _KEY_BYTES, _MESSAGE_BYTES, _QUEUE_BYTES = 400, 100, 2_000
 _TAGGED_BYTES = 800         # a message in a group, or a job with its key
 _ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
-_WRITES = _ENQUEUES | select(lambda row: row.memory in (Memory.PUTS, Memory.STORES, Memory.PLANS))
+_WRITES = select(lambda row: row.memory not in (Memory.NONE, Memory.ACKS, Memory.DELETES))
 
 
 class Reserve:

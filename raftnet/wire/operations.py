@@ -29,6 +29,9 @@ class Per(Enum):
     MOVED = auto()      # each dead letter that may be moved, up to the limit that ends the command
     SCANNED = auto()    # like MOVED, and each message that REDRIVE_WITH may skip
     LISTED = auto()     # each row of a listing, up to the limit that ends the command
+    FILTERED = auto()   # like LISTED, and each subscription that a prefix may hide
+    SUBSCRIBED = auto()     # a copy of each message that the request enqueues afterwards
+    FREED = auto()      # each message that a queue's limits have kept from its waiters
     TICKED = auto()     # each copy of a schedule's message
 
 
@@ -49,6 +52,7 @@ class Memory(Enum):
     STORES = auto()     # like ACKS, and stores the result of a job
     PUTS = auto()       # like ADDS, and frees the old value of its key
     PLANS = auto()      # stores a schedule, and frees the one that it replaces
+    LINKS = auto()      # stores a subscription if it is new
     DELETES = auto()    # frees the value of its key
 
 
@@ -128,7 +132,7 @@ class Operation(IntEnum):
                _on(Field.U64, Field.TEXT, Field.RECEIPTS))
     EXTEND = Row(12, 2, "extend", Cost(Per.RECEIPT, 100), Memory.NONE,
                  _on(Field.U64, Field.RECEIPTS))
-    CONFIGURE = Row(13, 2, "configure", Cost(Per.COMMAND), Memory.NONE,
+    CONFIGURE = Row(13, 2, "configure", Cost(Per.FREED), Memory.NONE,
                     _on(Field.NAME, Field.SETTINGS))
     DELETE_QUEUE = Row(14, 2, "delete", Cost(Per.COMMAND), Memory.NONE, _NAMED)
     PURGE = Row(15, 2, "purge", Cost(Per.HELD, 50, 60), Memory.NONE, _NAMED)
@@ -165,11 +169,11 @@ class Operation(IntEnum):
     SEND = Row(38, 4, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
     ACK_WITH = Row(39, 4, "ack", Cost(Per.COMMAND), Memory.STORES,
                    _on(Field.RESULT, Field.RECEIPTS))
-    SUBSCRIBE = Row(40, 4, "subscribe", Cost(Per.COMMAND), Memory.NONE, _on(Field.NAME, Field.NAME),
-                    may_miss=True)
+    SUBSCRIBE = Row(40, 4, "subscribe", Cost(Per.SUBSCRIBED), Memory.LINKS,
+                    _on(Field.NAME, Field.NAME), may_miss=True)
     SCHEDULE = Row(41, 4, "schedule", Cost(Per.COMMAND), Memory.PLANS, _NAMED, may_miss=True)
-    SUBSCRIPTIONS = Row(42, 4, "subscriptions", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX),
-                        reads=True)
+    SUBSCRIPTIONS = Row(42, 4, "subscriptions", Cost(Per.FILTERED), Memory.NONE,
+                        _on(Field.PREFIX), reads=True)
     SCHEDULES = Row(43, 4, "schedules", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX),
                     reads=True)
     TICK = Row(44, 4, "tick", Cost(Per.TICKED), Memory.NONE, Rule(Role.ROOT))

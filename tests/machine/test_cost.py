@@ -8,7 +8,15 @@ from types import FrameType
 from typing import Any
 
 from raftnet.machine import cost
-from raftnet.wire import commands, kvcommands, queuecommands, requests, transactions
+from raftnet.wire import (
+    commands,
+    jobs,
+    kvcommands,
+    queuecommands,
+    requests,
+    topics,
+    transactions,
+)
 from raftnet.wire.operations import STATE_VERSION, Operation
 from raftnet.wire.queuecommands import Overflow, Setting
 from tests.machine.driver import MachineCase
@@ -193,6 +201,32 @@ class TestCount(WorkCase):
         self.apply(*[requests.encode_request(b"%016d" % number, 1, 0, [wait])
                      for number in range(1, 200)])
         self.assert_counted(commands.encode_enqueue(b"w", [b"m"] * 200))
+
+    def test_groups_and_jobs(self) -> None:
+        self.assert_counted(*[jobs.encode_send(jobs.Send(b"g", [b"m"] * 5, group=b"%d" % number,
+                                                         keep_ms=9)) for number in range(50)])
+        self.assert_counted(queuecommands.encode_lease(b"g", 10**6, 25))
+        self.assert_counted(queuecommands.encode_ack([
+            (lease.message.id, delivery) for delivery, lease in
+            self.machine.executor.leases.by_delivery.items()]))
+        self.assert_counted(commands.encode_dequeue(b"g", 150))
+        self.assert_counted(queuecommands.encode_purge(b"g", 100))
+
+    def test_topics(self) -> None:
+        subscribe = [topics.encode_subscribe(b"s%d" % number, b"t") for number in range(20)]
+        publish = queuecommands.encode_enqueue_with(b"t", [b""] * 50, ttl_ms=9)
+        self.assert_counted(*subscribe, publish)
+        self.assert_counted(publish)
+        self.assert_counted(commands.encode_enqueue(b"t", [b""]))
+        self.apply(body_of(*[topics.encode_subscribe(b"s", b"%d" % n) for n in range(300)]))
+        self.assert_counted(topics.encode_subscriptions(b"s", by_queue=True, limit=1))
+
+    def test_a_limit_that_is_lifted(self) -> None:
+        self.apply(body_of(queuecommands.encode_configure(b"q", {Setting.LEASED_MAX: 1})), *[
+            requests.encode_request(b"%016d" % number, 1, 0,
+                                    [queuecommands.encode_lease(b"q", 10**6, 50, 1_000)])
+            for number in range(1, 10)])
+        self.assert_counted(queuecommands.encode_configure(b"q", {Setting.LEASED_MAX: 0}))
 
     def test_small_dequeues_that_differ(self) -> None:
         self.assert_counted(*[commands.encode_dequeue(b"q", 1 + n % 2) for n in range(500)])

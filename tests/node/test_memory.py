@@ -3,7 +3,15 @@ on."""
 
 from raftnet.config import Config, MemoryConfig
 from raftnet.errors import ErrorCode
-from raftnet.wire import commands, jobs, kvcommands, queuecommands, requests, schedules
+from raftnet.wire import (
+    commands,
+    jobs,
+    kvcommands,
+    queuecommands,
+    requests,
+    schedules,
+    topics,
+)
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 from raftnet.wire.memory import MemoryUse, decode_memory_reply
@@ -135,6 +143,14 @@ class RefusalTest(MemoryCase):
                       schedules.encode_schedule(daily._replace(rule=b"0 1 * * *")),
                       schedules.encode_schedule(schedules.Schedule(b"b", b"daily"))):
             self.assertEqual(self.execute(piece)[0][0], Status.OK)
+
+    def test_only_a_new_subscription_is_refused(self):
+        self.use(10)
+        self.execute(topics.encode_subscribe(b"b", b"t"))
+        self.use(100)
+        self.assert_full(topics.encode_subscribe(b"c", b"t"))
+        self.assertEqual([self.execute(topics.encode_subscribe(b"b", b"t", subscribed))[0][0]
+                          for subscribed in (True, False)], [Status.EMPTY, Status.OK])
 
     def test_a_repeated_request_gets_its_answer(self):
         self.use(10)
