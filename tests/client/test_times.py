@@ -102,7 +102,8 @@ class TimesTest(unittest.TestCase):
     def test_settings_by_name(self):
         given = {"dead_letter": "failed", "delivery_limit": 5, "ttl": 3600, "max_messages": 9,
                  "max_bytes": 1024, "overflow": "dead-letter", "dedup_window": 300,
-                 "backoff": 0.25, "backoff_max": 600, "expired": "drop"}
+                 "backoff": 0.25, "backoff_max": 600, "expired": "drop", "group_limit": 2,
+                 "max_leased": 3, "rate": 0.5}
         self.queue.configure(**given | {"ttl": timedelta(hours=1), "backoff": "250ms"})
         settings = self.queue.describe().settings
         self.assertEqual({name: settings[name] for name in given}, given)

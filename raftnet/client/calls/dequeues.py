@@ -126,7 +126,7 @@ def pieces(caller: CallerState, queue: bytes, take_some: Take, count: int | None
         size_found = sum([len(message.data) + _COUNTED_BYTES for message in found])
         # The reply had room for more. But the next of a group is ready once the caller has acked.
         if len(found) < asked and size_found < _FULL_BYTES and not any(
-                getattr(message, "group", None) for message in found):
+                message.group for message in found):
             return
         left -= len(found)
         wait_s = 0.0

@@ -6,7 +6,7 @@ message with the highest priority, so that it is delivered next again. It loses 
 job any more.
 """
 
-import os
+from functools import partial
 
 from raftnet.client.calls import enqueues, leases
 from raftnet.client.calls.steps import OPERATION_AT, Command, Steps
@@ -57,10 +57,11 @@ def give_back(taken: Command, payload: bytes) -> Steps[None]:
         yield from leases.release([message.receipt for message in found], 0.0, _REASON)
         return
     queue, _, _ = commands.decode_dequeue(taken.command[OPERATION_AT:])
-    put_first = _move_in if (yield from _is_topic(queue)) else _put_first
+    messages = commands.decode_messages(payload)
+    put_first = partial(_move_in, messages[0][0]) if (yield from _is_topic(queue)) else _put_first
     piece: list[str | bytes] = []
     size = 0
-    for _, message in commands.decode_messages(payload):
+    for _, message in messages:
         if len(piece) == _PIECE_COUNT or piece and size + len(message) > _PIECE_BYTES:
             yield put_first(queue, piece)
             piece, size = [], 0
@@ -84,10 +85,10 @@ def _put_first(queue: bytes, messages: list[str | bytes]) -> Command:
     return Command(enqueues.encode_enqueue(queue, messages, _FIRST), lambda status, _: status)
 
 
-def _move_in(topic: bytes, messages: list[str | bytes]) -> Command:
+def _move_in(first_id: int, topic: bytes, messages: list[str | bytes]) -> Command:
     """Return messages to a topic's own queue. An enqueue would publish them again, so one
     transaction puts them into a temporary queue and redrives them from there."""
-    temporary = topic[:200] + b"/" + os.urandom(16).hex().encode()      # within a token's prefix
+    temporary = b"%b/returned-%d" % (topic[:200], first_id)     # within a token's prefix
     return Command(commands.encode_execute([
         enqueues.encode_enqueue(temporary, messages, _FIRST),
         queuecommands.encode_redrive(temporary, topic, len(messages))]), lambda status, _: status)

@@ -10,10 +10,11 @@ from raftnet.wire.commands import Status
 
 @dataclass(slots=True)
 class Message:
-    """One message of a queue."""
+    """One message of a queue. Only a lease reports `group`; after a dequeue it is always None."""
 
     id: int
     data: bytes
+    group = None
 
     @property
     def text(self) -> str:

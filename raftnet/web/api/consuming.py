@@ -86,7 +86,7 @@ def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response
     headers = {}
     if len(messages) == 1:
         headers["Message-Id"] = str(messages[0].id)
-        if group := _group(messages[0]):
+        if group := messages[0].group:
             headers["Group"] = answers.header_text(to_bytes(group))
     if not is_taken and len(messages) <= _TOLD:
         headers["Receipt"] = ",".join([message.receipt for message in messages])
@@ -95,13 +95,8 @@ def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response
     return answers.value(messages[0].data, headers)
 
 
-def _group(message: Any) -> str | None:
-    """Return the message's group. A dequeue without a lease does not report groups."""
-    return getattr(message, "group", None)
-
-
 def _taken_object(message: Any) -> Object:
-    return message_object(message) | group_object(_group(message))
+    return message_object(message) | group_object(message.group)
 
 
 # --- receipts: one, or several with commas between them

@@ -5,6 +5,7 @@ import itertools
 from collections.abc import Callable, Iterator
 from hashlib import sha256
 from typing import Any
+from urllib.parse import unquote_to_bytes
 
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.aio.stream import AsyncStream
@@ -53,7 +54,7 @@ async def enqueue(call: Call) -> Response:
     """The body is a message, or with `lines` one in each line."""
     given, request = call.given, call.request
     options = {"priority": given.get("priority", 0), "delay_s": given.get("delay", 0.0),
-               "ttl_s": given.get("ttl", 0.0), "group": given.get("group"),
+               "ttl_s": given.get("ttl", 0.0), "group": _group(call),
                "keep_s": given.get("keep", 0.0)}
     dedup = given.get("dedup")
     if given.get("lines"):
@@ -71,6 +72,12 @@ async def enqueue(call: Call) -> Response:
             raise
     await acks.settled()        # the queue may be full of a message that was just taken
     return await _enqueue_one(call, options, dedup)
+
+
+def _group(call: Call) -> str | bytes | None:
+    """Return the group from the query, or else from the header that deliveries have too."""
+    header = call.request.headers.get("group", "")
+    return call.given.get("group") or unquote_to_bytes(header.encode("latin-1")) or None
 
 
 async def _enqueue_one(call: Call, options: _Options, dedup: bytes | None) -> Response:
@@ -200,5 +207,5 @@ ROUTES = (
                      {"type": "boolean"}, LINES_BYTES_MAX),
            Parameter("raw", flag, "with `lines`: keep every byte between two line feeds",
                      {"type": "boolean"})),
-          headers=(IDEMPOTENCY_KEY,), body="the message (any bytes)"),
+          headers=(IDEMPOTENCY_KEY, "Group"), body="the message (any bytes)"),
 )

@@ -36,6 +36,8 @@ _HEADERS: dict[str, tuple[str, Schema]] = {
              {"type": "string", "pattern": rf"^({_TAG}(, ?{_TAG})*|\*)$"}),
     _MATCH_READ: ("return the value only if it has one of these versions", {"type": "string"}),
     _NONE: ("return the value only if its version differs from this one", {"type": "string"}),
+    "Group": ("the message's group, percent-encoded; used if the query has no `group`",
+              {"type": "string", "maxLength": WireConfig().queue_name_bytes_max}),
     _ONLY_NEW: ("set the key only if it does not exist", {"const": "*"}),
     IDEMPOTENCY_KEY: ("a request that is retried with the same key is executed only once",
                       {"type": "string", "maxLength": once.KEY_CHARACTERS_MAX,

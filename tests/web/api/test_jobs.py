@@ -64,6 +64,11 @@ class Groups(QueueCase):
             self.assertEqual((answer.body, answer.headers["Group"]), (b"%d" % number, "g"))
             self.assertEqual((await self.get(f"{self.path}/jobs/{job}"))[:2], (200, b""))
 
+    async def test_an_enqueue_accepts_the_header_of_a_delivery(self):
+        await self.post(self.path, "a", group=QUOTED)
+        answer = await self.post(f"{self.path}/take")
+        self.assertEqual(unquote_to_bytes(answer.headers["Group"]), AWKWARD)
+
     async def test_any_group_is_plain_ascii_in_the_header_and_exact_in_json(self):
         for verb in ("take", "lease"):
             await self.post(f"{self.path}?group={QUOTED}", "a")
