@@ -77,8 +77,8 @@ def _parser() -> argparse.ArgumentParser:
                         "%(default)s)")
     parser.add_argument("--nodes", type=int, metavar="N", help="number of initial members, 1 to 9 "
                         "(default: 3, 5 or 7, depending on the seed)")
-    parser.add_argument("--clients", type=int, default=3, metavar="N", help="number of clients "
-                        "(default: 3)")
+    parser.add_argument("--clients", type=int, metavar="N", help="number of clients that use "
+                        "plain queues (default: 2 or 3, depending on the seed)")
     parser.add_argument("--workers", type=int, metavar="N", help="number of additional clients "
                         "that use leases, retries, keys, transactions, groups, limits, results, "
                         "topics and schedules (default: depends on the seed)")
@@ -125,10 +125,11 @@ class Campaign:
         network = self._network and NetworkProfile(**{
             name: getattr(self._network, name) for name in NetworkProfile.__slots__})
         count = arguments.nodes or _SIZES[seed % len(_SIZES)]
-        cluster = SimulatedCluster(seed, count, arguments.clients, network=network,
+        with_jobs = seed % _PLAIN_EVERY != _PLAIN_REMAINDER and arguments.workers != 0
+        clients = arguments.clients or (2 if with_jobs else 3)      # jobs bring more workers
+        cluster = SimulatedCluster(seed, count, clients, network=network,
                                    echo=print if arguments.verbose else None,
-                                   workers=arguments.workers,
-                                   with_jobs=seed % _PLAIN_EVERY != _PLAIN_REMAINDER)
+                                   workers=arguments.workers, with_jobs=with_jobs)
         violation = ""
         try:
             cluster.run(int(arguments.seconds * 1000), arguments.steps)
@@ -219,13 +220,11 @@ def _counted(counts: dict[str, int]) -> str:
 def _options(arguments: argparse.Namespace) -> list[str]:
     """What must be said again for the same course."""
     words = []
-    for name in ("steps", "nodes", "workers"):
+    for name in ("steps", "nodes", "clients", "workers"):
         if getattr(arguments, name) is not None:
             words.append(f"--{name} {getattr(arguments, name)}")
     if arguments.seconds != DURATION_MS / 1000:
         words.append(f"--seconds {arguments.seconds}")
-    if arguments.clients != 3:
-        words.append(f"--clients {arguments.clients}")
     if arguments.profile:
         words.append(f"--profile '{arguments.profile}'")
     return words
@@ -235,7 +234,8 @@ def main() -> int:
     """Exit 0 without a violation, 1 with one, 2 for wrong arguments, 141 for a closed pipe."""
     parser = _parser()
     arguments = parser.parse_args()
-    if arguments.seeds < 1 or arguments.clients < 1 or arguments.seconds <= 0:
+    if (arguments.seeds < 1 or arguments.seconds <= 0
+            or arguments.clients is not None and arguments.clients < 1):
         parser.error("--seeds, --clients and --seconds must be above 0")
     if arguments.nodes is not None and not 1 <= arguments.nodes <= 9:
         parser.error(f"--nodes must be 1 to 9, not {arguments.nodes}")

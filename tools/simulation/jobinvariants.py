@@ -22,7 +22,6 @@ from tools.simulation.observations import (
     BEHIND,
     DELAYED,
     LEASED,
-    READY,
     Executed,
     Held,
     Requests,
@@ -68,7 +67,7 @@ class JobInvariants:
         if entry.kind != EntryKind.BATCH:
             return applied
         executed = list(self._requests.executed(entry, applied))
-        held = held_by(self._machine)
+        held = held_by(self._machine, self._next_id)
         given = [(one.name, *row) for one in executed for row in one.delivered()]
         # The limits of these queues may have had any value during the entry.
         changed = {one.name for one in executed
@@ -205,7 +204,7 @@ class JobInvariants:
                 self.used[LIMITED] += count * settings.has_limit
                 if name not in changed:
                     self._check_rate(name, settings.rate_per_day, [now_ms] * count)
-                    leased = sum(other.queue == name and other.state == LEASED for other in held)
+                    leased = _leased(held, name)
                     if 0 < settings.leased_max < leased:
                         self._fail("a queue stays within max-leased", f"{name!r} leases {leased}")
             elif one.did(Operation.DELETE_QUEUE) or one.did(Operation.CONFIGURE) and (
@@ -229,8 +228,8 @@ class JobInvariants:
         executor = self._machine.executor
         for name in {wait.queue for wait in executor.waits.pending.values()}:
             settings = self._settings(name)
-            states = Counter(one.state for one in held if one.queue == name)
-            if not states[READY] or 0 < settings.leased_max <= states[LEASED]:
+            if not executor.queues.by_name[name].ready() or (
+                    0 < settings.leased_max <= _leased(held, name)):
                 continue
             pause_ms = settings.rate_per_day and -(-_DAY_MS // settings.rate_per_day)
             latest_ms = max(self._machine.time_ms, self._last_delivery_ms.get(name, 0) + pause_ms)
@@ -261,3 +260,7 @@ class JobInvariants:
         if wrong := (in_queues ^ pending) - self._touched_keys:
             self._fail("a key is pending while its job is in the queue",
                        f"{min(wrong)!r} is {'' if min(wrong) in pending else 'not '}pending")
+
+
+def _leased(held: list[Held], name: bytes) -> int:
+    return sum(one.queue == name and one.state == LEASED for one in held)

@@ -82,11 +82,13 @@ def _flattened(pieces: list[bytes], results: Any) -> Iterator[Executed]:
                                   commands.decode_execute_result(payload))
 
 
-def held_by(machine: Machine) -> list[Held]:
-    """Return all messages of a machine. It reads the containers, and none of their counters."""
+def held_by(machine: Machine, new_from: int) -> list[Held]:
+    """Return the messages of a machine, from its containers and not its counters. To save time,
+    plain ready messages with an id below `new_from` are left out."""
     held: list[Held] = []
     for name, queue in machine.executor.queues.by_name.items():
-        held += [Held(name, READY, queue.message_of(item)) for item in queue.items()]
+        held += [Held(name, READY, queue.message_of(item)) for item in queue.items()
+                 if item[0] >= new_from or not isinstance(item[1], bytes)]
         held += [Held(name, DELAYED, message) for _, _, message in queue.delayed or ()]
         if queue.groups is not None:
             held += [Held(name, BEHIND, message) for _, _, message in queue.groups.behind]
