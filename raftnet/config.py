@@ -75,7 +75,7 @@ class MachineConfig:
     redrive_count_max: int = 1_000          # messages of one REDRIVE
     shown_count_max: int = 1_000            # leases or messages of one LEASES or INSPECT
     list_count_max: int = 10_000            # keys of one KV_LIST
-    served_per_command_max: int = 1_000     # messages for waiters of a queue with groups or limits
+    served_per_entry_max: int = 1_000       # messages for waiters of queues with groups or limits
     subscribers_max: int = 100              # of one topic
     subscriptions_max: int = 100_000
     copies_per_request_max: int = 1_000_000     # of messages that are enqueued to topics

@@ -163,8 +163,10 @@ class Enqueues:
 
     # --- room
 
-    def make_room(self, name: bytes, queue: Queue, messages: list[bytes]) -> Result | None:
-        """Let the messages fit into the queue's maxima; the refusal where they do not."""
+    def make_room(self, name: bytes, queue: Queue, messages: list[bytes],
+                  is_alone: bool = False) -> Result | None:
+        """Let the messages fit into the queue's maxima, or return the refusal. `is_alone` says that
+        the open journal belongs to this enqueue, and not to a transaction."""
         settings = queue.settings
         messages_max, bytes_max = settings.messages_max, settings.bytes_max
         if not messages_max and not bytes_max:
@@ -179,16 +181,16 @@ class Enqueues:
                 or messages_max and away + count > messages_max
                 or bytes_max and queue.away_bytes + size > bytes_max):
             return FULL, full
-        return self._bury_oldest(name, queue, dead, count, size)
+        return self._bury_oldest(name, queue, dead, count, size, is_alone)
 
     def _bury_oldest(self, name: bytes, queue: Queue, dead: bytes, count: int,
-                     size: int) -> Result | None:
+                     size: int, is_alone: bool) -> Result | None:
         """Until so many more messages of that size fit, which they would without the ready ones; or
         until the work is done that they are worth."""
         executor, config = self._executor, self._config
         own = count + size // config.overflow_extra_bytes
         allowed = min(own + config.overflow_extra_max, executor.moves)
-        if executor.journal is None:
+        if executor.journal is None or is_alone:
             allowed = max(allowed, own)     # done once, and no more than the command has bytes
         for _ in range(allowed):
             item = queue.take_oldest()

@@ -198,7 +198,7 @@ class Executor:
             return self.text(LIMIT, b"wait_ms_max")
         queue = self.queues.by_name.get(name)
         is_ready = queue is not None and queue.ready()
-        if is_ready and (queue.ordinary or not queue.waiters and permitted(queue, now_ms)):
+        if is_ready and (queue.ordinary or permitted(queue, now_ms)):
             result, self.room = self.fetch(name, queue, count, self.room, lease_ms, consumer,
                                            tells_sent)
             self.settle_touched()
@@ -456,7 +456,7 @@ class Executor:
     def _serve(self, name: bytes, queue: Queue) -> None:
         """Give the messages to those who wait, in order of asking, each up to its count."""
         if queue.groups or queue.settings is not None and queue.settings.has_limit:
-            self.limits.serve(name, queue, self.config.served_per_command_max)
+            self.limits.serve(name, queue)
         else:
             while queue.waiters is not None and queue.ready():
                 wait = queue.first_waiter()

@@ -61,14 +61,14 @@ def _interval_ns(rate_per_day: int) -> int:
 class Limits:
     """Takes messages and serves waiters within the limits, for all queues of an executor."""
 
-    __slots__ = ("_executor", "_paused", "due")
+    __slots__ = ("_executor", "_index", "_left", "due")
 
     def __init__(self, executor: Any) -> None:
         self._executor = executor
         self.due = DueQueues(executor.queues.by_name, first_wake)
         executor.queues.due += (self.due,)
-        # Queues that have served enough in one entry, with its index. Later entries ignore it.
-        self._paused: dict[bytes, int] = {}
+        self._left = 0      # how many more messages may go to waiters
+        self._index = 0     # in the entry with this index
 
     def take(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
              consumer: bytes, tells_sent: bool) -> tuple[Result, int, int]:
@@ -120,24 +120,26 @@ class Limits:
         executor.may_be_due = True
         return (OK, commands.encode_messages(found)), room, len(found)
 
-    def serve(self, name: bytes, queue: Queue, most: int) -> int:
-        """Serve waiters in order until the queue has given `most` messages, and return how many it
-        gave. The remaining waiters are served by a later entry."""
-        executor, given = self._executor, 0
-        if self._paused.get(name) != executor.index:
-            while queue.waiters is not None and queue.ready() and permitted(queue, executor.now_ms):
-                if given >= most:
-                    self._paused[name] = executor.index
-                    break
-                wait = queue.first_waiter()
-                queue.remove_waiter(wait)
-                executor.waits.end(wait)
-                result, _, count = self.take(name, queue, wait.count, executor.result_bytes_max,
-                                             wait.lease_ms, wait.consumer, wait.tells_sent)
-                executor.ended.append((wait, *result))
-                given += count or 1
+    def serve(self, name: bytes, queue: Queue) -> None:
+        """Serve the queue's waiters in order. One ack can free a whole group for them, so the work
+        of an entry is bounded, and later entries serve the rest."""
+        executor = self._executor
+        while (queue.waiters is not None and queue.ready() and permitted(queue, executor.now_ms)
+               and self._may_serve()):
+            wait = queue.first_waiter()
+            queue.remove_waiter(wait)
+            executor.waits.end(wait)
+            result, _, count = self.take(name, queue, wait.count, executor.result_bytes_max,
+                                         wait.lease_ms, wait.consumer, wait.tells_sent)
+            executor.ended.append((wait, *result))
+            self._left -= count or 1        # a refusal is work too
         self.note(name, queue)
-        return given
+
+    def _may_serve(self) -> bool:
+        executor = self._executor
+        if self._index != executor.index:
+            self._index, self._left = executor.index, executor.config.served_per_entry_max
+        return self._left > 0
 
     def note(self, name: bytes, queue: Queue) -> None:
         """Record when the queue can serve its next waiter, if that is known."""
@@ -145,12 +147,10 @@ class Limits:
             self.due.note(name, *wake)
 
     def wake(self) -> None:
-        """Serve the waiters whose time has come. All queues together give as much as one may."""
+        """Serve the waiters whose time has come."""
         executor = self._executor
-        self._paused.clear()
-        left = executor.config.served_per_command_max
-        while left > 0:
+        while self._may_serve():
             first: Any = self.due.earliest()
             if first is None or first[0] > executor.now_ms:
                 break
-            left -= self.serve(first[2], executor.queues.by_name[first[2]], left)
+            self.serve(first[2], executor.queues.by_name[first[2]])

@@ -100,17 +100,17 @@ class Topics:
                 queue.settings.has_maximum for _, queue in queues if queue.settings is not None):
             return self._copy(queues, messages, options)
         counters = transactions.begin(executor)
-        outcome = self._copy(queues, messages, options)
+        outcome = self._copy(queues, messages, options, is_alone=True)
         transactions.end(executor, counters, undo=not isinstance(outcome, int))
         return outcome
 
     def _copy(self, queues: list[tuple[bytes, Queue]], messages: list[bytes],
-              options: Options) -> Result | int:
+              options: Options, is_alone: bool = False) -> Result | int:
         executor, first_id = self._executor, 0
         enqueues = executor.enqueues
         for name, queue in queues:
             if queue.settings is not None:
-                refusal = enqueues.make_room(name, queue, messages)
+                refusal = enqueues.make_room(name, queue, messages, is_alone)
                 if refusal is not None:
                     status, maximum = refusal
                     return (executor.text(FULL, b"%b of subscriber %b" % (maximum, name))

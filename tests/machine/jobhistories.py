@@ -15,7 +15,7 @@ from tests.machine.histories import LIMITS, QUEUES, HistoryCase, Work
 
 TOPIC = b"t"
 JOB_LIMITS = LIMITS | {
-    "served_per_command_max": 2, "subscribers_max": 3, "subscriptions_max": 5, "keys_max": 14,
+    "served_per_entry_max": 2, "subscribers_max": 3, "subscriptions_max": 5, "keys_max": 14,
     "copies_per_request_max": 9, "schedules_max": 3, "schedule_message_bytes_max": 25,
     "listings_per_request_max": 2}
 _NAMES = (b"a", b"a", b"b", b"b", b"c", TOPIC, *QUEUES)

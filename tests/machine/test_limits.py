@@ -75,7 +75,7 @@ class RateTest(JobCase):
 class ManyWaitersTest(JobCase):
 
     def test_later_entries_serve_the_rest_in_order(self):
-        self.start(served_per_command_max=4)
+        self.start(served_per_entry_max=4)
         self.send(*[b"m"] * 20, group=b"g")
         (first,) = self.lease()
         for number in range(10):
@@ -87,12 +87,21 @@ class ManyWaitersTest(JobCase):
         self.assertEqual([self.served(), self.served()], [[4, 5, 6, 7], [8, 9]])
         self.assertGreater(self.machine.next_deadline_ms(), 0)
 
-    def test_a_new_waiter_does_not_pass_those_that_are_due(self):
-        self.start(served_per_command_max=1)
+    def test_all_queues_share_the_bound_also_when_leases_expire(self):
+        self.start(served_per_entry_max=4)
+        for number in range(3):
+            self.send(*[b"m"] * 9, queue=b"%d" % number, group=b"g")
+            self.lease(queue=b"%d" % number)
+            self.wait(number, commands.encode_dequeue(b"%d" % number, 9, 1_000))
+        self.assertEqual([self.served(at=100) for _ in range(3)], [[0], [1], [2]])
+
+    def test_a_new_dequeue_does_not_lengthen_a_line_that_is_due(self):
+        """A line that never ends would use up the bound of every entry."""
+        self.start(served_per_entry_max=1)
         self.send(*[b"m"] * 9, group=b"g")
         (first,) = self.lease()
         for number in range(4):
             self.wait(number)
         self.ack(first)
-        self.wait(4)
-        self.assertEqual([self.served() for _ in range(3)], [[2], [3], [4]])
+        self.assertIsNotNone(self.ask(b"s" * 16, 1, commands.encode_dequeue(b"q", 1, 1_000)))
+        self.assertEqual([self.served() for _ in range(3)], [[2], [3], []])

@@ -73,7 +73,7 @@ class RoundTripTest(JobsCase):
         self.assert_same_answers(commands.encode_dequeue(b"q", 9), send(b"t", b"m", group=b"g"))
 
     def test_waiters_that_one_entry_did_not_reach(self):
-        self.start(served_per_command_max=1)
+        self.start(served_per_entry_max=1)
         for session in (A, B):
             self.ask(session, 1, commands.encode_dequeue(b"q", 1, 5_000))
         self.do(send(b"q", b"1", b"2", group=b"g"))

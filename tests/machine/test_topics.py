@@ -48,6 +48,15 @@ class PublishTest(JobCase):
             self.fine(command)
         self.assertEqual([self.details(name).dedup_ids for name in (b"t", b"a")], [1, 0])
 
+    def test_subscribers_that_overflow_never_hold_up_the_publisher(self):
+        self.start(purge_count_max=3)
+        for name in (b"a", b"b"):
+            self.subscribe(name)
+            self.configure(name, messages_max=2, overflow=Overflow.DEAD_LETTER)
+        results = self.do(*[commands.encode_enqueue(b"t", [b"%d" % n]) for n in range(9)])
+        self.assertEqual([status for status, _ in results], [Status.OK] * 9)
+        self.assertEqual([self.ready(name) for name in (b"a", b"b")], ["7 8"] * 2)
+
     def test_copies_and_redriven_messages_are_not_forwarded(self):
         self.subscribe(b"t", b"a")
         self.subscribe(b"t")

@@ -78,10 +78,10 @@ _NEVER_UNDONE = SimpleNamespace(
 
 
 def _forwarded(real):
-    def _copy(self, queues, *rest):
+    def _copy(self, queues, *rest, **options):
         make = self._executor.queues.make
         return real(self, [(target, make(target)) for name, queue in queues
-                           for target in queue.subscribers or (name,)], *rest)
+                           for target in queue.subscribers or (name,)], *rest, **options)
     return _copy
 
 

@@ -32,7 +32,7 @@ def draw_job_limits(config: Config, seed: int) -> None:
     """Draw the limits of a cluster that uses groups, limits, results, topics and schedules."""
     chosen = random.Random(f"job limits {seed}")
     if chosen.randrange(100) >= _LARGE_PERCENT:
-        config.machine.served_per_command_max = chosen.randint(1, 3)
+        config.machine.served_per_entry_max = chosen.randint(1, 3)
 
 
 def draw_slices(config: Config, seed: int) -> None:

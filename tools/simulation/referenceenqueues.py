@@ -94,7 +94,7 @@ class ReferenceEnqueues(ReferenceQueues):
             return self.text(*over_limit(b"copies_per_request_max"))
         self.copies -= len(send.messages) * len(subscribers)
         self.touched += subscribers
-        before, was_in_list, self.in_list = self.copy(), self.in_list, True
+        before = self.copy()
         first_ids: list[int] = []
         for name in subscribers:
             ids = self._store_in(name, send)
@@ -103,7 +103,6 @@ class ReferenceEnqueues(ReferenceQueues):
                 status, text = ids
                 return self.text(status, text and text + b" of subscriber " + name)
             first_ids = first_ids or ids
-        self.in_list = was_in_list
         return first_ids
 
     def _store_in(self, name: bytes, send: Send) -> list[int] | Result:

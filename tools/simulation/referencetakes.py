@@ -1,6 +1,8 @@
 """The reference model of dequeues, leases, waits, and the limits that hold them back. It shares no
 code with raftnet/machine."""
 
+from collections import Counter
+
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire import commands, queuecommands, queueresults
 from raftnet.wire.operations import Operation
@@ -36,7 +38,7 @@ class ReferenceTakes(ReferenceQueues):
 
     def __init__(self, config: MachineConfig, wire: WireConfig) -> None:
         super().__init__(config, wire)
-        self._paused: dict[bytes, int] = {}     # by queue, the entry in which it served enough
+        self._served = Counter[int]()       # by entry: the messages that count against its bound
 
     def prepare_take(self, command: bytes) -> Prepared:
         """Prepare a DEQUEUE, LEASE or LEASE_WITH that may not wait."""
@@ -60,7 +62,7 @@ class ReferenceTakes(ReferenceQueues):
             return self.text(status, action) if isinstance(action, bytes) else action()
         if text := self._why_invalid(command, wait, wait_ms):
             return self.text(*over_limit(text))
-        if self.may_give(wait.queue) and not self.waiting(wait.queue):
+        if self.may_give(wait.queue):
             return self._fetch(wait, wait.count)[0]
         if len(self.waits) >= self.config.waiters_max:
             return self.text(*over_limit(b"waiters_max"))
@@ -175,8 +177,7 @@ class ReferenceTakes(ReferenceQueues):
                 continue
             if (self.groups(name) or self.setting(name, Setting.LEASED_MAX)
                     or self.setting(name, Setting.RATE_PER_DAY)):
-                if self._paused.get(name) != self.index:
-                    self._serve_some(name, self.config.served_per_command_max)
+                self._serve_some(name)
             else:
                 while self.waiting(name) and self.may_give(name):
                     self._serve_first(name)
@@ -184,23 +185,17 @@ class ReferenceTakes(ReferenceQueues):
         self.settle()
 
     def wake(self) -> None:
-        """Serve the waiters whose time has come. All queues share the bound of one command."""
-        self._paused.clear()
-        left = self.config.served_per_command_max
+        """Serve the waiters whose time has come."""
         for time_ms, name in self.wake_times():
-            if time_ms <= self.now_ms and left > 0:
-                left -= self._serve_some(name, left)
+            if time_ms <= self.now_ms:
+                self._serve_some(name)
         self.serve()
 
-    def _serve_some(self, name: bytes, most: int) -> int:
-        """Serve waiters until the queue has given `most` messages. Returns how many it gave."""
-        given = 0
-        while self.waiting(name) and self.may_give(name):
-            if given >= most:
-                self._paused[name] = self.index
-                break
-            given += self._serve_first(name) or 1       # a refusal is work too
-        return given
+    def _serve_some(self, name: bytes) -> None:
+        """Serve waiters until all queues together have given enough in this entry."""
+        while (self.waiting(name) and self.may_give(name)
+               and self._served[self.index] < self.config.served_per_entry_max):
+            self._served[self.index] += self._serve_first(name) or 1    # a refusal is work too
 
     def _serve_first(self, name: bytes) -> int:
         wait = self.waiting(name)[0]
