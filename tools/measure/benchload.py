@@ -7,11 +7,13 @@ and what is printed is in bench.py and benchdelay.py.
 """
 
 import argparse
+import contextlib
 import os
 import selectors
 import socket
 import time
 from collections import deque
+from pathlib import Path
 
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.clocks import clock
@@ -27,6 +29,7 @@ _LEADER_WAIT_S = 15.0
 _NODE_WAIT_S = 1.0
 _CONNECT_WAIT_S = 5.0
 _ANSWER_WAIT_S = 10.0
+_SNAPSHOT_WAIT_S = 120.0
 _READ_BYTES = 256 * 1024
 _RETRY_S = 0.02
 _PATIENCE_DELAYS = 10       # every wait is longer by so many times what a packet takes
@@ -321,6 +324,19 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
+def _wait_for_snapshots(pids: list[int]) -> None:
+    """Wait until the nodes have no child processes. Filling the queue starts snapshots, which
+    would otherwise take the CPU from a load that did not cause them."""
+    def has_children(pid: int) -> bool:
+        with contextlib.suppress(OSError):      # a thread has ended, or the system does not tell
+            return any(path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/children"))
+        return False
+
+    deadline = time.monotonic() + _SNAPSHOT_WAIT_S
+    while any(map(has_children, pids)) and time.monotonic() < deadline:
+        time.sleep(_RETRY_S)
+
+
 def percentile(latencies: list[tuple[float, int]], share: float) -> float:
     """The latency below which that share of the operations lies, in ms; 0 without any.
     `latencies`: seconds, and how many operations had it."""
@@ -349,6 +365,7 @@ def _measured(load: Load, pids: list[int], arguments: argparse.Namespace) -> dic
     load.work.prepare(load.endpoint)
     if load.work.fills:
         load.fill_queue(arguments.fill)
+        _wait_for_snapshots(pids)
     load.connect()
     load.run(arguments.warmup)
     load.reset()
