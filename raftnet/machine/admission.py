@@ -9,7 +9,7 @@ same journal as the change itself. A dead letter keeps its tags, but joins no gr
 from typing import Any
 
 from raftnet.machine.groups import Groups
-from raftnet.machine.message import Message, later
+from raftnet.machine.message import U64_MAX, Message, later
 from raftnet.machine.queue import Queue
 from raftnet.machine.settings import DEAD_LETTER_ENDING, DEFAULTS
 from raftnet.wire import jobs
@@ -58,7 +58,7 @@ class Admission:
                 queue.groups = Groups()
             groups = queue.groups
             inside = groups.inside.get(group, 0)
-            if inside and (_is_full(queue, inside) or groups.first_behind(group) is not None):
+            if inside and (inside >= _limit_of(queue) or groups.first_behind(group) is not None):
                 queue.put_behind(message)
                 if message.expires_ms:
                     executor.deliveries.expiries.note(name, message.expires_ms, message.place)
@@ -102,7 +102,8 @@ class Admission:
         deliveries, groups = self._executor.deliveries, queue.groups
         assert groups is not None
         others, admitted = groups.inside[group] - 1, 0
-        while admitted < _LET_IN_MAX and not _is_full(queue, others + admitted):
+        limit = _limit_of(queue)
+        while admitted < _LET_IN_MAX and others + admitted < limit:
             message = groups.first_behind(group)
             if message is None:
                 break
@@ -118,6 +119,6 @@ class Admission:
             self._executor.journal.append((groups.count, group, -change))
 
 
-def _is_full(queue: Queue, inside: int) -> bool:
-    """Return whether a group with so many messages inside has reached the queue's group limit."""
-    return 0 < (queue.settings or DEFAULTS).group_limit <= inside
+def _limit_of(queue: Queue) -> int:
+    """Return how many messages of one group may be inside."""
+    return (queue.settings or DEFAULTS).group_limit or U64_MAX

@@ -154,8 +154,12 @@ class Deliveries:
                          message.tags) if tells_sent else
                         (message.id, delivery, message.deliveries, message.body))
             delivery += 1
-        leases.begin(leased)
-        queue.lend_all(leased)
+        if count == 1:          # quicker for one
+            leases.begin_one(leased[0])
+            queue.lend(leased[0])
+        else:
+            leases.begin(leased)
+            queue.lend_all(leased)
         if executor.journal is not None:
             executor.journal.append((self._undo_lease, queue, leased, items))
         executor.touched(name)

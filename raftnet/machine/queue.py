@@ -144,7 +144,7 @@ class Queue(Level):
             self.delayed = None
         if self.dedup is not None and not self.dedup:
             self.dedup = None
-        if self.groups is not None and not self.groups:
+        if self.groups is not None and not self.groups.inside.size:
             self.groups = None
         if self.sent_above is not None:
             levels = self.levels or {}
@@ -257,7 +257,7 @@ class Queue(Level):
         taken = []
         while len(taken) < count:
             priority = max(self.levels) if self.levels else 0
-            first = self.level(priority).first()
+            first = (self.levels[priority] if priority else self).first()
             if first is None:
                 break
             size = _length(first[1]) + overhead
