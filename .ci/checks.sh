@@ -10,11 +10,11 @@ slots=1
 started=0
 work=$(mktemp -d)       # logs, and installed checkers
 venv=$work/venv
-trap 'builtin jobs -pr | xargs -r kill 2>/dev/null; wait; rm -rf "$work"' EXIT
+trap 'jobs -pr | xargs -r kill 2>/dev/null; wait; rm -rf "$work"' EXIT
 trap 'exit 130' INT
 
 check() {
-    while [ "$(builtin jobs -pr | wc -l)" -ge "$slots" ]; do wait -n; done
+    while [ "$(jobs -pr | wc -l)" -ge "$slots" ]; do wait -n; done
     started=$((started + 1))
     run_check "$work/$started" "$@" &
 }
