@@ -10,7 +10,7 @@ from urllib.parse import unquote_to_bytes
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.aio.stream import AsyncStream
 from raftnet.client.calls.enqueues import encode_enqueue
-from raftnet.client.values.checks import check_request_bytes, queue_name
+from raftnet.client.values.checks import check_request_bytes, group_name, queue_name
 from raftnet.client.values.messages import Enqueued
 from raftnet.config import WireConfig
 from raftnet.errors import (
@@ -76,8 +76,9 @@ async def enqueue(call: Call) -> Response:
 
 def _group(call: Call) -> str | bytes | None:
     """Return the group from the query, or else from the header that deliveries have too."""
-    header = call.request.headers.get("group", "")
-    return call.given.get("group") or unquote_to_bytes(header.encode("latin-1")) or None
+    header = unquote_to_bytes(call.request.headers.get("group", "").encode("latin-1"))
+    checked = group_name(header) if header else None
+    return call.given.get("group", checked)
 
 
 async def _enqueue_one(call: Call, options: _Options, dedup: bytes | None) -> Response:

@@ -65,6 +65,7 @@ class Groups(QueueCase):
             self.assertEqual((await self.get(f"{self.path}/jobs/{job}"))[:2], (200, b""))
 
     async def test_an_enqueue_accepts_the_header_of_a_delivery(self):
+        self.assertEqual((await self.post(self.path, "x", group="g" * 256)).status, 400)
         await self.post(self.path, "a", group=QUOTED)
         answer = await self.post(f"{self.path}/take")
         self.assertEqual(unquote_to_bytes(answer.headers["Group"]), AWKWARD)
