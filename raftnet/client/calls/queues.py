@@ -1,5 +1,6 @@
 """Operations on whole queues: listing, inspection, settings, purge and redrive."""
 
+import contextlib
 from collections.abc import Callable, Iterable, Sequence
 from typing import Self
 
@@ -221,10 +222,9 @@ def redrive(caller: CallerState, queue: bytes, to: str, limit: int | None,
     target = queue_name(to) if to else b""
     if ids is not None:
         return (yield from _redrive_chosen(caller, queue, target, check_ids(ids)))
-    behind = (yield from describe(caller, queue, None)).behind if to else 0
     moved = yield from _in_pieces(
         caller, lambda limit: queuecommands.encode_redrive(queue, target, limit),
-        _LIMITS.redrive_count_max, limit, behind)
+        _LIMITS.redrive_count_max, limit, queue if to else b"")
     if not moved.in_vain or moved.in_vain == moved.left:
         return moved
     # Too many other messages are in front of those that are left.
@@ -262,16 +262,19 @@ def _continue_redrive(caller: CallerState, queue: bytes, to: bytes, ids: Sequenc
 
 
 def _in_pieces(caller: CallerState, encode: Callable[[int], bytes], piece: int,
-               limit: int | None, behind: int = 0) -> Steps[Moved]:
+               limit: int | None, grouped: bytes = b"") -> Steps[Moved]:
     """Repeat a command until `limit` messages, or as many as the queue first held, are handled.
-    `behind` of them wait for their turn in a group, and are missing from the command's result.
+    `grouped` names the queue if the command's result does not count its messages behind.
     Only the first request can be resumed, because later ones depend on its result."""
     done = left = in_vain = 0
     while limit is None or done < limit:
         rest = piece if limit is None else min(piece, limit - done)
         moved, left = yield from _piece(caller, encode(rest), _read_moved, done, done > 0)
         if not done:            # messages that arrive meanwhile must not keep the loop running
-            held = moved + left + behind
+            held = moved + left
+            if grouped and moved and left and moved != limit:
+                with contextlib.suppress(NoAnswerError):    # `left` then tells of the rest
+                    held += (yield from describe(caller, grouped, None)).behind
             limit = held if limit is None else min(limit, held)
         done += moved
         if not moved:
