@@ -1,7 +1,7 @@
 """Large groups, bursts of waiters and ticks, limits and latencies, on three real nodes.
 
     python3 -m unittest tests.jobs.load     small sizes; checks only the results
-    .ci/measure groups                        full sizes; also checks times and elections
+    .ci/measure groups                      full sizes; also checks times and elections
 """
 
 import asyncio
