@@ -104,10 +104,11 @@ class Admission:
         others, admitted = groups.inside[group] - 1, 0
         limit = _limit_of(queue)
         while admitted < _LET_IN_MAX and others + admitted < limit:
-            message = groups.first_behind(group)
+            message = queue.take_behind(group)
             if message is None:
                 break
-            self.remove_behind(queue, message)
+            if self._executor.journal is not None:
+                self._executor.journal.append((queue.put_behind, message))
             deliveries.put(name, queue, message.at(deliveries.place(), message.ready_ms))
             admitted += 1
         if admitted != 1:

@@ -5,6 +5,8 @@ behind, in the order in which they joined. A group with messages behind has at l
 admission.py decides when a message moves; this module only stores the result.
 """
 
+from functools import lru_cache
+
 from raftnet.machine.message import Message
 from raftnet.machine.shardeddict import ShardedDict
 from raftnet.machine.sortedset import SortedSet
@@ -39,6 +41,12 @@ class Groups:
         """Return whether the message waits for its turn."""
         first = self.behind.first_after((message.group, message.place))
         return first is not None and first[2] is message
+
+
+@lru_cache(maxsize=1_000)
+def shared(group: bytes) -> bytes:
+    """Return one object for equal recent names, which saves memory and cache misses."""
+    return group
 
 
 def was_delivered(delayed: Message) -> bool:

@@ -24,7 +24,7 @@ from itertools import islice
 from raftnet.machine import senttimes
 from raftnet.machine.deadlines import Deadlines
 from raftnet.machine.dedup import Dedup
-from raftnet.machine.groups import Groups
+from raftnet.machine.groups import Groups, shared
 from raftnet.machine.leases import Lease, Leases
 from raftnet.machine.message import Message
 from raftnet.machine.settings import Settings
@@ -436,10 +436,21 @@ class Queue(Level):
 
     def put_behind(self, message: Message) -> None:
         """Hold a message until its turn. Its time to live keeps running."""
-        self.groups.behind.add((message.group, message.place, message))
+        self.groups.behind.add((shared(message.group), message.place, message))
         self.away_bytes += len(message.body)
         if message.expires_ms:
             self._note_expiry(message)
+
+    def take_behind(self, group: bytes) -> Message | None:
+        """Remove and return the message of the group that has waited longest, or None."""
+        item = self.groups.behind.pop_first_of(group)
+        if item is None:
+            return None
+        message = item[2]
+        self.away_bytes -= len(message.body)
+        if message.expires_ms:
+            self.expiries.discard((message.expires_ms, message.place, message))
+        return message
 
     def remove_behind(self, message: Message) -> None:
         """Undo a `put_behind`."""

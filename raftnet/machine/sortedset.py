@@ -191,6 +191,24 @@ class SortedSet:
                 return chunk[at]
         return self._firsts[following] if following < len(self._firsts) else None
 
+    def pop_first_of(self, head: bytes) -> tuple | None:
+        """Remove and return the first tuple that starts with `head`, or None. It mostly needs one
+        search, whereas `first_after` and `discard` need two."""
+        probe: Any = (head,)
+        following = bisect_right(self._firsts, probe)
+        chunk = self._chunks[following - 1] if following else []
+        at = bisect_right(chunk, probe)
+        if at < len(chunk) > _JOINED_ITEMS_MAX + 1:     # neither a chunk's first, nor a join
+            if chunk[at][0] != head:
+                return None
+            self.size -= 1
+            return chunk.pop(at)
+        item = self.first_after(probe)
+        if item is None or item[0] != head:
+            return None
+        self.discard(item)
+        return item
+
     def from_prefix(self, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:
         """The items that begin with `prefix` and are strictly behind `after`, in order, as they are
         asked for."""

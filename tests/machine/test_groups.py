@@ -36,6 +36,14 @@ class OrderTest(JobCase):
         self.assertEqual(self.take(), "a1 b1 c1 a2 b2 a3 a4")
         self.assertNotIn(b"q", self.machine.executor.queues.by_name)
 
+    def test_a_backlog_that_spans_several_chunks(self):
+        counts = {b"a": 700, b"b": 2, b"c": 900, b"d": 1, b"e": 300}
+        for group, count in counts.items():
+            self.send(*[b"%b%d" % (group, number) for number in range(count)], group=group)
+        self.assertEqual(self.take(2_000).encode().split(), [
+            b"%b%d" % (group, number) for number in range(900)
+            for group, count in counts.items() if number < count])
+
     def test_priority_never_reorders_a_group(self):
         self.grouped("a1 b1")
         self.grouped("a2 c1", priority=5)

@@ -10,9 +10,10 @@ from raftnet.machine import admission, limits, topics, transactions
 from raftnet.machine.admission import Admission
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.enqueues import Enqueues
-from raftnet.machine.groups import Groups, was_delivered
+from raftnet.machine.groups import was_delivered
 from raftnet.machine.limits import Limits
 from raftnet.machine.message import Message
+from raftnet.machine.queue import Queue
 from raftnet.machine.queueoperations import QueueOperations
 from raftnet.machine.schedules import Schedules
 from raftnet.machine.snapshot import queuesections
@@ -153,7 +154,7 @@ VARIANTS = [
     _jobs("back-off frees the group", "the next message is let in while one waits for a retry",
           lambda: wrapped(Deliveries, "delay", _frees_the_group)),
     _jobs("expiry lets nobody in", "a message that expires leaves the rest of its group behind",
-          lambda: _during(Deliveries, "_time_out", Groups, "first_behind", lambda *_: None)),
+          lambda: _during(Deliveries, "_time_out", Queue, "take_behind", lambda *_: None)),
     _jobs("undo forgets a gate", "a message of an aborted transaction still holds its group",
           lambda: wrapped(Admission, "_count", _stays_closed)),
     _jobs("waiters pass the limit", "max-leased and rate bind only those who do not wait",
