@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from raftnet.client import watching
+from raftnet.client.calls.schedules import Schedule
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.messages import Enqueued, Message, Purged, QueueSize
 from raftnet.client.values.receipts import (
@@ -71,6 +72,20 @@ def leased_object(message: Leased) -> Object:
         "receipt": message.receipt, "deliveries": message.deliveries,
         "sent": None if message.sent is None else round(message.sent, 3)
     } | group_object(message.group)
+
+
+def subscription_object(pair: tuple[str, str]) -> Object:
+    """Return a row of Client.subscriptions."""
+    return text_object("topic", to_bytes(pair[0])) | text_object("queue", to_bytes(pair[1]))
+
+
+def schedule_object(found: Schedule) -> Object:
+    """Return a row of Client.schedules."""
+    texts: Object = {}
+    for field in ("queue", "name", "rule", "zone"):
+        texts |= text_object(field, to_bytes(getattr(found, field)))
+    return texts | {"next": found.next, "last": found.last, "priority": found.priority,
+                    "ttl_ms": round(found.ttl_s * 1000)} | group_object(found.group)
 
 
 def group_object(group: str | bytes | None) -> Object:

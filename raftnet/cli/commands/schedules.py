@@ -15,9 +15,8 @@ from raftnet.cli.commands.keys import value_given
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.values.checks import to_bytes
 from raftnet.input.timetable import UTC, load_zone
-from raftnet.report.jsonforms import group_object, text_object
+from raftnet.report.jsonforms import schedule_object
 
 COMMANDS = Commands()
 _NAME = argument("schedule", metavar="NAME",
@@ -88,12 +87,7 @@ def schedules(client: Client, arguments: argparse.Namespace, output: Output) -> 
     found = client.schedules(arguments.queue, arguments.local)
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
-        output.document([
-            text_object("queue", to_bytes(each.queue)) | text_object("name", to_bytes(each.name))
-            | text_object("rule", to_bytes(each.rule)) | text_object("zone", to_bytes(each.zone))
-            | {"next": each.next, "last": each.last, "priority": each.priority,
-               "ttl_ms": round(each.ttl_s * 1000)} | group_object(each.group)
-            for each in found])
+        output.document(list(map(schedule_object, found)))
     else:
         output.table(("QUEUE", "NAME", "RULE", "ZONE", "NEXT", "LAST"), [
             (each.queue, each.name, each.rule, each.zone,

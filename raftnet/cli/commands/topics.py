@@ -13,8 +13,7 @@ from raftnet.cli.commands import (
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.values.checks import to_bytes
-from raftnet.report.jsonforms import text_object
+from raftnet.report.jsonforms import subscription_object
 
 COMMANDS = Commands()
 _SUBSCRIBER = argument("-q", "--queue", metavar="QUEUE", type=kinds.queue, required=True,
@@ -64,8 +63,7 @@ def subscriptions(client: Client, arguments: argparse.Namespace, output: Output)
     found = client.subscriptions(arguments.topic_name, arguments.queue, arguments.local)
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
-        output.document([text_object("topic", to_bytes(topic))
-                         | text_object("queue", to_bytes(queue)) for topic, queue in found])
+        output.document(list(map(subscription_object, found)))
     else:
         output.table(("TOPIC", "QUEUE"), found)
     return DONE

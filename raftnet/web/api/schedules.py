@@ -4,7 +4,7 @@ from raftnet.client.calls.schedules import Schedule
 from raftnet.client.values.checks import to_bytes
 from raftnet.config import MachineConfig
 from raftnet.input.quantities import read_time
-from raftnet.report.jsonforms import Object, group_object, text_object
+from raftnet.report.jsonforms import schedule_object
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import GROUP, PRIORITY, QUEUE, TTL
@@ -38,16 +38,8 @@ async def list_schedules(call: Call) -> Response:
     """List the schedules that the query selects."""
     found = await call.client.schedules(call.given.get("queue"))
     if call.wants_json:
-        return await answers.objects(found, _object)
+        return await answers.objects(found, schedule_object)
     return await answers.table(found, _cells)
-
-
-def _object(found: Schedule) -> Object:
-    texts: Object = {}
-    for field in ("queue", "name", "rule", "zone"):
-        texts |= text_object(field, to_bytes(getattr(found, field)))
-    return texts | {"next": found.next, "last": found.last, "priority": found.priority,
-                    "ttl_ms": round(found.ttl_s * 1000)} | group_object(found.group)
 
 
 def _cells(found: Schedule) -> list[str]:

@@ -1,7 +1,7 @@
 """Routes that add, remove and list subscriptions. To publish, a client enqueues to the topic."""
 
 from raftnet.client.values.checks import to_bytes
-from raftnet.report.jsonforms import Object, text_object
+from raftnet.report.jsonforms import subscription_object
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import NAME, QUEUE, read_name
@@ -27,12 +27,8 @@ async def list_subscriptions(call: Call) -> Response:
     """List the subscriptions that the query selects."""
     found = await call.client.subscriptions(call.given.get("topic"), call.given.get("queue"))
     if call.wants_json:
-        return await answers.objects(found, _object)
+        return await answers.objects(found, subscription_object)
     return await answers.table(found, _cells)
-
-
-def _object(pair: tuple[str, str]) -> Object:
-    return text_object("topic", to_bytes(pair[0])) | text_object("queue", to_bytes(pair[1]))
 
 
 def _cells(pair: tuple[str, str]) -> list[str]:
