@@ -19,7 +19,7 @@ from raftnet.machine.handlers import (
     handles,
 )
 from raftnet.machine.sortedset import SortedSet
-from raftnet.wire import tokens
+from raftnet.wire import pages, tokens
 from raftnet.wire.auth import Role
 from raftnet.wire.operations import Operation
 from raftnet.wire.tokens import SERIAL_MAX, TOKENS_MAX, TokenRow
@@ -126,7 +126,7 @@ class TokenOperations:
 
     def _list(self, after: str, limit: int) -> Result:
         executor = self._executor
-        room = executor.room - tokens.PAGE_HEAD_BYTES
+        room = executor.room - pages.HEAD_BYTES
         found: list[bytes] = []
         more = False
         for row in map(tokens.encode_row, executor.tokens.rows(after)):
@@ -138,4 +138,4 @@ class TokenOperations:
         if room < 0 or (more and not found):
             return executor.no_room()
         executor.room = room
-        return OK, tokens.encode_tokens_result(more, found)
+        return OK, pages.encode_page(more, found)

@@ -1,7 +1,7 @@
-"""The pages in which subscriptions and schedules are listed.
+"""The pages in which tokens, subscriptions and schedules are listed.
 
-Rows are sorted by a pair of names, and a cursor is the pair after which a page starts. A page is
-a flag that says whether more rows follow, u32 count, and the rows.
+A page is a flag that says whether more rows follow, u32 count, and the rows. Subscriptions and
+schedules are sorted by a pair of names, and their cursor is the pair after which a page starts.
 """
 
 import struct
@@ -14,7 +14,7 @@ Cursor = tuple[bytes, bytes]
 Row = TypeVar("Row")
 
 START: Cursor = (b"", b"")
-ROWS_MAX = 1_000            # the highest limit of a command
+ROWS_MAX = 1_000            # the highest limit of a command that has a cursor
 _HEAD = struct.Struct(">?I")
 HEAD_BYTES = _HEAD.size
 

@@ -10,7 +10,7 @@ import struct
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire import fields
+from raftnet.wire import fields, pages
 from raftnet.wire.auth import Role
 from raftnet.wire.operations import Operation
 
@@ -19,10 +19,8 @@ SERIAL_MAX = 0xFFFF_FFFF
 _NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
 _PUT = struct.Struct(">BQI")        # role, expiry, the random half of the ID
 _ROW = struct.Struct(">BQQ")        # role, expiry, ID
-_PAGE = struct.Struct(">BI")        # more, count
 _U32 = struct.Struct(">I")
 _U64 = struct.Struct(">Q")
-PAGE_HEAD_BYTES = _PAGE.size
 
 
 class TokenRow(NamedTuple):
@@ -120,20 +118,9 @@ def take_row(data: bytes, offset: int) -> tuple[TokenRow, int]:
     return TokenRow(name, token_id, Role(role), prefix, expires_ms), offset
 
 
-def encode_tokens_result(more: bool, encoded_rows: list[bytes]) -> bytes:
-    """Return the result of a TOKENS."""
-    return _PAGE.pack(more, len(encoded_rows)) + b"".join(encoded_rows)
-
-
 def decode_tokens_result(payload: bytes) -> tuple[bool, list[TokenRow]]:
     """Return whether more rows follow the last one, and the rows."""
-    (more, count), offset = fields.take(_PAGE, payload, 0)
-    rows = []
-    for _ in range(count):
-        row, offset = take_row(payload, offset)
-        rows.append(row)
-    fields.check_end(payload, offset)
-    return bool(more), rows
+    return pages.decode_page(payload, take_row)
 
 
 def encode_forbidden() -> bytes:

@@ -358,7 +358,7 @@ class Kinds(unittest.TestCase):
     def test_a_list_of_tokens(self):
         row = tokens.encode_row(tokens.TokenRow("shop", int(TOKEN_ID, 16), 1, b"shop.", 0))
         line, = decode(encode_frame(Kind.READ_REPLY, 1, requests.encode_read_reply(
-            8, 0, tokens.encode_tokens_result(True, [row]))))
+            8, 0, pages.encode_page(True, [row]))))
         self.assertEqual(line, f"0 READ_REPLY id 1: applied 8: OK shop (id {TOKEN_ID} role read "
                                "prefix shop.) and more tokens")
 

@@ -106,7 +106,7 @@ ITEMS = [(b"a", 1, b""), (LONGEST, U64, b"value")]
 TOKEN = tokens.TokenRow("shop", U64, 2, LONGEST, 9)
 RESULTS = [
     (tokens.encode_token_put_result(U64), tokens.decode_token_put_result, U64),
-    (tokens.encode_tokens_result(True, [tokens.encode_row(TOKEN)]), tokens.decode_tokens_result,
+    (pages.encode_page(True, [tokens.encode_row(TOKEN)]), tokens.decode_tokens_result,
      (True, [TOKEN])),
     (queueresults.encode_enqueue_with_result([5, U64], [0, 1]),
      queueresults.decode_enqueue_with_result, [(5, False), (U64, True)]),

@@ -1,7 +1,7 @@
 """The program's readers and writers for the layouts of authentication and tokens."""
 
 from raftnet.machine.snapshot.sections import SectionNumber
-from raftnet.wire import auth, tokens
+from raftnet.wire import auth, pages, tokens
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import of_command, of_tuple
 from tests.wire.statelayouts import of_item
@@ -23,7 +23,7 @@ TOKEN_LAYOUTS = {
     ("TOKENS",): of_command(tokens.decode_tokens, tokens.encode_tokens, "after limit", after=_SHOP),
     ("TOKENS result",): of_tuple(
         tokens.decode_tokens_result,
-        lambda more, rows: tokens.encode_tokens_result(more, list(map(tokens.encode_row, rows))),
+        lambda more, rows: pages.encode_page(more, list(map(tokens.encode_row, rows))),
         "more tokens", ("count",), count=1, tokens=(_ROW, [tokens.TokenRow(**_ROW_VALUES)])),
     ("Listed token",): of_tuple(
         lambda data: tokens.take_row(data, 0)[0],

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.wire import tokens
+from raftnet.wire import pages, tokens
 from raftnet.wire.auth import Role
 from raftnet.wire.commands import Status
 from raftnet.wire.tokens import TokenRow
@@ -59,7 +59,7 @@ class ReferenceTokens(ReferenceRequest):
             rows = [tokens.encode_row(row) for name, row in sorted(self.tokens.items())
                     if name > after]
             for count in range(min(limit, len(rows)), 0, -1) if rows else (0,):
-                payload = tokens.encode_tokens_result(count < len(rows), rows[:count])
+                payload = pages.encode_page(count < len(rows), rows[:count])
                 if self.spend(len(payload)):
                     return OK, payload
             return self.no_room()
