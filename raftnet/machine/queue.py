@@ -6,10 +6,10 @@ message that is more (message.py) lies beside them, among the special ones of it
 are in order of place as well: whichever has the lower place is next. So a message that came back
 from a delivery is where it was, and one that vanishes from the middle leaves nothing.
 
-While a queue is `ordinary` (plain messages of priority 0, no waiters, no subscribers, no settings
-that an enqueue or dequeue has to heed; whatever else is out or delayed) the straight lines of
-executor.py touch the deques themselves. Where all messages are plain and of priority 0, `take` and
-`head` do; else these are `take_mixed` and `head_mixed`.
+A queue is `ordinary` if all its ready messages are plain and have priority 0, and it has no
+waiters, no subscribers and no settings that affect an enqueue or dequeue. The fast paths of
+executor.py then use the deques directly. `take` and `head` require plain messages of priority 0;
+`take_mixed` and `head_mixed` work on any queue.
 
 What an `undo_` method or `put_back` takes back is the last thing that was done and not yet taken
 back. Nothing here knows limits, commands or sessions, nor what the time is.
@@ -453,7 +453,7 @@ class Queue(Level):
         return message
 
     def remove_behind(self, message: Message) -> None:
-        """Undo a `put_behind`."""
+        """Remove a message that waits for its turn."""
         self.groups.behind.discard((message.group, message.place, message))
         self.away_bytes -= len(message.body)
         if message.expires_ms:

@@ -1,4 +1,4 @@
-"""What a state machine did in one entry, and what it held afterwards, for jobinvariants.py."""
+"""A state machine's actions in one entry and its contents afterwards, for jobinvariants.py."""
 
 from collections.abc import Iterator
 from typing import Any, NamedTuple

@@ -3,10 +3,10 @@
 Rules: every node runs and is reached. Then a leader is there, every client and every operator is
 answered, due schedules tick, all members whose data is whole are equal, emptied and healed nodes
 are members again and no two members share an address, logs are cut, learners are voters unless they
-stay learners, a target that can be reached is reached, and whoever was removed knows it. Last, a
-follower that was cut off for a while, and removed nodes that begin anew, cost the settled leader
-nothing. Where no quorum of whole nodes is left none of this can be asked for;
-SimulatedCluster.can_decide says how that comes about.
+stay learners, a target that can be reached is reached, and whoever was removed knows it. Finally,
+neither a follower that was cut off for a while nor a removed node that starts again may depose the
+leader. None of this is required if no quorum of undamaged nodes is left;
+SimulatedCluster.can_decide says when that happens.
 
 What only a person can do is done here too: a node that asks somebody who belongs no more, or that
 founded a cluster of itself where no member was, is emptied and told whom to ask.

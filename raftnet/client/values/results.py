@@ -15,7 +15,7 @@ RESULT_BYTES_MAX = WireConfig().message_bytes_max - jobs.STATE_BYTES_MAX
 
 
 class JobResult(NamedTuple):
-    """What a worker pool sends with the ack of a job: its result, or the reason for a failure."""
+    """The result of a job, or the reason for its failure, as a worker pool sends it in the ack."""
 
     data: bytes
     failed: bool = False
