@@ -73,7 +73,9 @@ class MachineConfig:
     overflow_extra_max: int = 16            # dead letters of one enqueue beyond those it brings
     overflow_extra_bytes: int = 64          # and one more for so many bytes that it brings
     redrive_count_max: int = 1_000          # messages of one REDRIVE
-    shown_count_max: int = 1_000            # leases or messages of one LEASES or INSPECT
+    shown_count_max: int = 1_000            # leases, messages or waiters of one listing
+    page_work_max: int = 5_000              # messages, events and KiB that a LIST_MESSAGES examines
+    ids_per_command_max: int = 1_000        # of one CANCEL_MESSAGES or PROMOTE
     list_count_max: int = 10_000            # keys of one KV_LIST
     served_per_entry_max: int = 1_000       # messages for waiters of queues with groups or limits
     subscribers_max: int = 100              # of one topic

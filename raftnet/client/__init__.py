@@ -13,6 +13,7 @@ each of which has its own help():
 
     messages        Message, LeasedMessage, Receipt, Outcome, Consumer, Enqueued, Purged, Moved
     queues          QueueSize, Description, Inspected, Event, Reason, LeaseUnderWay, Bound
+    inspection      MessagePage, Listed, Counts, Waiter, IdOutcomes
     queue settings  Setting, Overflow, Expired
     jobs            Job, JobOutcome, Schedule
     keys            KeyItem (a KvItem), KeyMapping, Condition, ConditionKind, NO_CONDITION
@@ -56,7 +57,8 @@ from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
 from raftnet.client.queue import Moved, Queue
 from raftnet.client.values.endings import Reject, Retry
-from raftnet.client.values.messages import Enqueued, KeyItem, Message, Purged, QueueSize
+from raftnet.client.values.messages import (Enqueued, IdOutcomes, KeyItem, Message, MessagePage,
+                                            Purged, QueueSize)
 from raftnet.client.values.receipts import AsyncLeasedMessage, LeasedMessage, Receipt
 from raftnet.client.values.results import JobOutcome
 from raftnet.client.watching import Watching
@@ -68,6 +70,7 @@ from raftnet.security.credentials import Credential
 from raftnet.wire.auth import Grant, Role
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
+from raftnet.wire.listings import Counts, Listed, Waiter
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
 from raftnet.wire.queueresults import (Bound, Description, Event, Inspected, LeaseUnderWay, Outcome,
                                        Reason)
@@ -87,14 +90,15 @@ if TYPE_CHECKING:
 __all__ = [
     "AsyncClient", "AsyncConsumer", "AsyncJob", "AsyncLeadership", "AsyncLeasedMessage",
     "AsyncLock", "AsyncQueue", "AsyncWatching", "Bound", "Changed", "Client", "Condition",
-    "ConditionKind", "Consumer", "Credential", "Description", "DiskFullError", "Endpoint",
+    "ConditionKind", "Consumer", "Counts", "Credential", "Description", "DiskFullError", "Endpoint",
     "Enqueued", "Entry", "EntryKind", "ErrorCode", "Event", "Expired", "Grant", "HeldSnapshot",
-    "Inspected", "Job", "JobError", "JobOutcome", "KeyItem", "KeyMapping", "KvItem", "Leadership",
-    "LeaseUnderWay", "LeasedMessage", "Limit", "Lock", "LockError", "MalformedError",
-    "MemberStatus", "Message", "Moved", "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome",
-    "Overflow", "PeerStatistics", "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError",
-    "Reason", "Receipt", "RefusedError", "Reject", "Retry", "Role", "Schedule", "Setting",
-    "StateRefusedError", "Statistics", "Status", "StorageError", "Table", "TokenRow", "Watching"]
+    "IdOutcomes", "Inspected", "Job", "JobError", "JobOutcome", "KeyItem", "KeyMapping", "KvItem",
+    "Leadership", "LeaseUnderWay", "LeasedMessage", "Limit", "Listed", "Lock", "LockError",
+    "MalformedError", "MemberStatus", "Message", "MessagePage", "Moved", "NO_CONDITION",
+    "NoAnswerError", "NodeStatus", "Outcome", "Overflow", "PeerStatistics", "Purged", "Queue",
+    "QueueSize", "QueueStatistics", "RaftnetError", "Reason", "Receipt", "RefusedError", "Reject",
+    "Retry", "Role", "Schedule", "Setting", "StateRefusedError", "Statistics", "Status",
+    "StorageError", "Table", "TokenRow", "Waiter", "Watching"]
 
 # Pickles of released versions, and their running worker pools, name these modules.
 sys.modules.update({f"{__name__}.{old}": sys.modules[moved.__module__] for old, moved in (

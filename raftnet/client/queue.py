@@ -5,15 +5,17 @@ from collections.abc import Callable, Iterable, Iterator
 from raftnet.client.blocking.job import Job
 from raftnet.client.blocking.stream import Stream
 from raftnet.client.calls import dequeues, enqueues, jobs, leases, queues, schedules, topics
+from raftnet.client.calls import messages as by_id
 from raftnet.client.calls.queues import Moved
 from raftnet.client.consumer import Consumer
 from raftnet.client.values.checks import queue_name
-from raftnet.client.values.messages import Message, QueueSize
+from raftnet.client.values.messages import IdOutcomes, Message, QueueSize
 from raftnet.client.values.payloads import json_data, json_list
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
+from raftnet.wire.listings import Waiter
 from raftnet.wire.queueresults import Description, Inspected, LeaseUnderWay
 
 _SHOWN_MAX = MachineConfig().shown_count_max
@@ -27,7 +29,8 @@ class Queue:
     to take for good    dequeue, dequeue_many, dequeue_pieces
     to take for a time  lease, lease_pieces; then ack, nack and extend of the message
     loops of consumers  work (a function in several processes), consume (a loop of your own)
-    to look             peek, size, describe, leases, inspect
+    to look             peek, size, describe, leases, waiters, inspect
+    single messages     cancel, promote
     as a whole          configure, purge, redrive, delete
     topics, schedules   subscribe, unsubscribe; schedule, unschedule
 
@@ -247,9 +250,50 @@ class Queue:
         """(replicated time now in ms, the oldest deliveries under way)."""
         return self._perform(queues.leases(self._caller, self._name, limit, local))
 
-    def inspect(self, limit: int = 10, local: str | None = None) -> tuple[int, list[Inspected]]:
-        """(replicated time now in ms, the first messages with what is known of them)."""
-        return self._perform(queues.inspect(self._caller, self._name, limit, local))
+    def waiters(self, limit: int = _SHOWN_MAX, local: str | None = None) -> list[Waiter]:
+        """Return the consumers that wait for a message, in the order in which they are served."""
+        return self._perform(by_id.waiters(self._name, limit, local))
+
+    def inspect(self, limit: int = 10, local: str | None = None, *, state: str | None = None,
+                id: int | None = None, find: str | bytes | None = None,
+                after: str | int | None = None, preview: int | None = None,
+                requests_max: int | None = None) -> tuple[int, list[Inspected]]:
+        """Return the replicated time in ms, and up to `limit` messages with their history.
+
+        By default these are the first ready messages. With any keyword argument, the list is a
+        MessagePage of Listed messages, which also have a state and a due time:
+
+            now_ms, page = queue.inspect(100, state="delayed", find="KeyError")
+            now_ms, page = queue.inspect(100, state="delayed", find="KeyError", after=page.after)
+
+        `state`: "ready", "delayed", "leased", "behind" or "all". "scheduled" and "retrying" select
+        the delayed messages before and after their first delivery. With `id` or `find`, the default
+        is "all".
+        `id`: only the message with this id.
+        `find`: only messages with this text in their body or in a failure reason. The case of ASCII
+        letters is ignored.
+        `after`: continue after this cursor (`page.after`, which is None at the end) or message id.
+        `preview`: return only this many bytes of each body, and only the newest event.
+        `requests_max`: a search sends a request for every few thousand messages. After this many
+        requests, return what it has found so far, with a cursor.
+        """
+        options = state, id, find, after, preview, requests_max
+        if all(option is None for option in options):
+            return self._perform(queues.inspect(self._caller, self._name, limit, local))
+        return self._perform(by_id.listing(self._name, limit, local, *options))
+
+    # --- single messages: more than 1,000 ids are sent in several requests
+
+    def cancel(self, ids: Iterable[int] | int) -> IdOutcomes:
+        """Remove the messages with these ids, unless they are leased. Returns a dict that has
+        "cancelled", "leased" or "unknown" for each id. A cancelled job fails with the reason
+        "cancelled", and the next message of its group is delivered."""
+        return self._perform(by_id.cancel(self._caller, self._name, ids))
+
+    def promote(self, ids: Iterable[int] | int) -> IdOutcomes:
+        """End the delay of these messages now. Returns a dict that has "promoted", "ready",
+        "leased", "behind" or "unknown" for each id."""
+        return self._perform(by_id.promote(self._caller, self._name, ids))
 
     # --- the queue as a whole
 

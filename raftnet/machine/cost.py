@@ -39,6 +39,8 @@ _WITH_BYTES = 17            # of an ENQUEUE_WITH, between the name and the count
 _SEND_BYTES = 26            # of a SEND, between the name and the count, beside the group
 _PASSED = 10                # one that REDRIVE_WITH looks at
 _PLAIN_PASSED = 10          # so many plain ones count one there
+_ID_BYTES = 8
+_EXAMINED = 40              # a message, an event or a KiB that a page of a listing looks at
 _ENQUEUE, _ENQUEUE_WITH = int(Operation.ENQUEUE), int(Operation.ENQUEUE_WITH)
 _DEQUEUE, _TRANSACT = int(Operation.DEQUEUE), int(Operation.TRANSACT)
 _SEND = int(Operation.SEND)
@@ -191,6 +193,25 @@ class _Counter:
         queue = self._executor.queues.by_name.get(data[start + 2:start + 2 + data[start + 1]])
         return self._added + (0 if queue is None else queue.ready())
 
+    def add_ids(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        count = (end - start - 2 - data[start + 1]) // _ID_BYTES
+        self.work += (_MOVED + _TAGGED + SERVED) * count + self._ready(data, start) // _PLAIN_PASSED
+
+    def add_page(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        executor = self._executor
+        queue = executor.queues.by_name.get(data[start + 2:start + 2 + data[start + 1]])
+        held = work = self._added
+        if queue is not None:
+            held += queue.held()
+            work = (held + (queue.size_bytes + queue.away_bytes) // 1_024
+                    + executor.config.history_max * len(queue.by_id or ()))
+        self.work += (_EXAMINED * min(work, executor.config.page_work_max)
+                      + _MOVED * min(_u32(data, end - 4)[0], held)
+                      + self._ready(data, start) // _PLAIN_PASSED)
+
+    def add_waiters(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        self.work += _LISTED * min(_u32(data, end - 4)[0], len(self._executor.waits.pending))
+
     def add_listed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         executor = self._executor
         there_are = (len(executor.kv.by_key) + len(executor.queues.by_name)
@@ -273,5 +294,6 @@ _BY_UNIT = {
     Per.HELD: _Counter.add_counted, Per.MOVED: _Counter.add_moved,
     Per.SCANNED: _Counter.add_scanned, Per.LISTED: _Counter.add_listed,
     Per.FILTERED: _Counter.add_filtered, Per.SUBSCRIBED: _Counter.add_subscribed,
-    Per.FREED: _Counter.add_freed, Per.TICKED: _Counter.add_ticked}
+    Per.FREED: _Counter.add_freed, Per.TICKED: _Counter.add_ticked, Per.ID: _Counter.add_ids,
+    Per.PAGE: _Counter.add_page, Per.WAITER: _Counter.add_waiters}
 _COUNTING = {row.number: (count, row.cost) for row in ROWS if (count := _BY_UNIT[row.cost.per])}

@@ -220,6 +220,7 @@ class Deliveries:
         queue = executor.queues.by_name[lease.queue]
         executor.leases.end(lease)
         queue.end_lending(lease)
+        queue.used_ms = executor.now_ms
         if executor.journal is not None:
             executor.journal.append((self._undo_finish, queue, lease))
         executor.touched(lease.queue)
@@ -284,6 +285,7 @@ class Deliveries:
         executor.leases.end_all(leases)
         for name, some in out.items():
             by_name[name].end_lending_all(some)
+            by_name[name].used_ms = executor.now_ms
             if journal is not None:
                 journal.append((self._undo_end_all, by_name[name], some))
         ready: dict[bytes, list[Message]] = {name: [] for name in out}
@@ -345,7 +347,7 @@ class Deliveries:
             due_ms = later(executor.now_ms, delay_ms)
             if message.expires_ms:
                 due_ms = min(due_ms, message.expires_ms)
-            if message.tags and not was_delivered(message):
+            if not was_delivered(message):
                 # RELEASE has reset its count, so only a new place tells it from a new message.
                 message = message.at(self.place(), message.ready_ms)
             self.delay(name, queue, due_ms, message)
@@ -393,7 +395,10 @@ class Deliveries:
                 carry_out(name, executor.queues.by_name[name])
 
     def _end_delay(self, name: bytes, queue: Queue) -> None:
-        due_ms, message = queue.end_delay()
+        self.after_delay(name, queue, *queue.end_delay())
+
+    def after_delay(self, name: bytes, queue: Queue, due_ms: int, message: Message) -> None:
+        """Add a message whose delay ended at that time to the end of its queue or group."""
         if message.expires_ms and message.expires_ms <= self._executor.now_ms:
             self._time_out(name, queue, message, was_delivered(message))
         elif message.tags and not was_delivered(message):
@@ -403,7 +408,7 @@ class Deliveries:
 
     def _expire(self, name: bytes, queue: Queue) -> None:
         message = queue.expiries.earliest()[2]
-        is_behind = queue.groups is not None and queue.groups.is_behind(message)
+        is_behind = queue.is_behind(message)
         if is_behind:
             queue.remove_behind(message)
         else:

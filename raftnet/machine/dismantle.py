@@ -72,7 +72,7 @@ def _queue(queue: Queue, step: int) -> Iterator[int]:
     yield from _level(queue, step)
     for level in (queue.levels or {}).values():
         yield from _level(level, step)
-    for names in (queue.expiries, queue.leased, queue.delayed):
+    for names in (queue.by_id, queue.expiries, queue.leased, queue.delayed):
         if names is not None:
             yield from _given_back(names, step)
     if queue.groups is not None:

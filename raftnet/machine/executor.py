@@ -13,10 +13,11 @@ more of those than it has bytes itself.
 The straight lines (enqueue_runs, dequeue_single) are for ordinary queues
 (queue.py), and all that they know of the rest is that flag.
 
-The other operations are in enqueues.py, queueoperations.py, moves.py, topics.py, schedules.py,
-kvoperations.py and tokens.py. Their classes get this object, use only its public names, and have
-handlers (handlers.py). The function that a handler returns reports each queue that it changes with
-`touched`. Where `journal` is not None it appends the (function, *arguments) that undo each change.
+The other operations are in enqueues.py, queueoperations.py, moves.py, messageoperations.py,
+listing.py, topics.py, schedules.py, kvoperations.py and tokens.py. Their classes get this object,
+use only its public names, and have handlers (handlers.py). The function that a handler returns
+reports each queue that it changes with `touched`. Where `journal` is not None it appends the
+(function, *arguments) that undo each change.
 """
 
 from collections.abc import Callable
@@ -35,7 +36,9 @@ from raftnet.machine.kv import KeyValue
 from raftnet.machine.kvoperations import KvOperations
 from raftnet.machine.leases import Leases
 from raftnet.machine.limits import Limits, permitted
+from raftnet.machine.listing import Listing
 from raftnet.machine.message import later
+from raftnet.machine.messageoperations import MessageOperations
 from raftnet.machine.moves import Moves
 from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES, Item, Queue
 from raftnet.machine.queueoperations import QueueOperations
@@ -81,7 +84,7 @@ class Executor:
         self.state_version = 1          # of the replicated state, as of that entry
         self.sent_ms = 0                # as `now_ms`; 0 where messages do not keep when they came
         self.room = 0                   # bytes that this request's results may still have
-        self.listings = 0               # QUEUES that this request may still ask
+        self.listings = 0               # that this request may still ask for
         self.moves = 0                  # what it may still move or pass over without returning it
         self.copies = 0                 # that it may still make for the subscribers of topics
         self.may_be_due = False         # a dequeue may have changed a key or a deadline
@@ -99,7 +102,8 @@ class Executor:
         self._queue_operations = QueueOperations(self, self.deliveries)
         self._handlers = handlers_of(self, self.enqueues, self._queue_operations,
                                      Moves(self, self.deliveries), KvOperations(self),
-                                     TokenOperations(self), self.topics, self.schedules)
+                                     TokenOperations(self), self.topics, self.schedules,
+                                     MessageOperations(self), Listing(self))
 
     def release(self) -> None:
         """Of no use any more: let go of the modules of operations, which hold on to this object, so
@@ -216,6 +220,7 @@ class Executor:
         """Answer a wait without messages."""
         queue = self.queues.by_name[wait.queue]
         queue.remove_waiter(wait)
+        queue.used_ms = self.now_ms
         self.waits.end(wait)
         self.queues.settle(wait.queue)
         self.ended.append((wait, status, b""))
@@ -372,6 +377,7 @@ class Executor:
         self.room -= size + MESSAGE_OVERHEAD_BYTES
         queue.size_bytes -= size
         queue.done += 1
+        queue.used_ms = self.now_ms
         payload = commands.encode_one_message(queue.ids.popleft(), queue.messages.popleft())
         if SPARE < len(queue.sent) > len(queue.ids):
             forget(queue.sent, queue.ids)
@@ -392,6 +398,7 @@ class Executor:
         if not taken:
             return REPLY_FULL, b""
         queue.done += len(taken)
+        queue.used_ms = self.now_ms
         forget(queue.sent, queue.ids)
         if (watched := self.queue_watch) is not None:
             watched.add(name)
@@ -403,6 +410,7 @@ class Executor:
               consumer: bytes, tells_sent: bool) -> tuple[Result, int]:
         """Take messages for ever or, with `lease_ms`, so long; the result, and the room left. At
         least one is ready."""
+        queue.used_ms = self.now_ms
         if queue.has_tags or queue.settings is not None and queue.settings.has_limit:
             return self.limits.take(name, queue, count, room, lease_ms, consumer, tells_sent)[:2]
         if lease_ms:

@@ -118,6 +118,7 @@ class Limits:
         count_events(executor, queue, DONE, len(found))
         executor.touched(name)
         executor.may_be_due = True
+        queue.used_ms = executor.now_ms
         return (OK, commands.encode_messages(found)), room, len(found)
 
     def serve(self, name: bytes, queue: Queue) -> None:

@@ -50,6 +50,11 @@ class Message:
         return Message(place, self.id, self.body, self.priority, self.deliveries, self.expires_ms,
                        self.origin, self.history, self.sent_ms, ready_ms, self.tags)
 
+    def expiring(self, expires_ms: int) -> "Message":
+        """Return the same message with a new expiry time."""
+        return Message(self.place, self.id, self.body, self.priority, self.deliveries, expires_ms,
+                       self.origin, self.history, self.sent_ms, self.ready_ms, self.tags)
+
 
 def later(now_ms: int, span_ms: int) -> int:
     """That time from now, as far as times can be told."""

@@ -11,6 +11,9 @@ waiters, no subscribers and no settings that affect an enqueue or dequeue. The f
 executor.py then use the deques directly. `take` and `head` require plain messages of priority 0;
 `take_mixed` and `head_mixed` work on any queue.
 
+`by_id` finds each message that is not plain, in any state. Plain messages need no index, because
+their ids ascend (middle.py).
+
 What an `undo_` method or `put_back` takes back is the last thing that was done and not yet taken
 back. Nothing here knows limits, commands or sessions, nor what the time is.
 """
@@ -24,10 +27,11 @@ from itertools import islice
 from raftnet.machine import senttimes
 from raftnet.machine.deadlines import Deadlines
 from raftnet.machine.dedup import Dedup
-from raftnet.machine.groups import Groups, shared
+from raftnet.machine.groups import Groups, shared, was_delivered
 from raftnet.machine.leases import Lease, Leases
 from raftnet.machine.message import Message
 from raftnet.machine.settings import Settings
+from raftnet.machine.shardeddict import ShardedDict
 from raftnet.machine.sortedset import SortedSet
 from raftnet.machine.waits import Wait
 
@@ -36,6 +40,8 @@ from raftnet.machine.waits import Wait
 MESSAGE_OVERHEAD_BYTES = 12
 
 Item = tuple[int, bytes | Message, int]         # place, plain or not, priority
+# A message in `Queue.by_id`: ready or behind, leased, or the item of `Queue.delayed`.
+Indexed = Message | Lease | tuple[int, int, Message]
 
 
 class Level:
@@ -72,7 +78,8 @@ class Queue(Level):
 
     __slots__ = ("size_bytes", "away_bytes", "ordinary", "waiters", "levels", "leased", "delayed",
                  "settings", "dedup", "expiries", "sent", "sent_above", "done", "events",
-                 "held_before", "leased_before", "groups", "has_tags", "free_ns", "subscribers")
+                 "held_before", "leased_before", "groups", "has_tags", "free_ns", "subscribers",
+                 "by_id", "retrying", "used_ms")
 
     def __init__(self):
         self.ids = deque()
@@ -88,6 +95,8 @@ class Queue(Level):
         # (time, place, message), of delayed ones; and of those that are ready or behind.
         self.delayed: Deadlines | None = None
         self.expiries: Deadlines | None = None
+        self.by_id: ShardedDict | None = None                   # of Indexed
+        self.retrying = 0                   # delayed messages that were delivered before
         self.settings: Settings | None = None
         self.dedup: Dedup | None = None
         self.groups: Groups | None = None
@@ -104,6 +113,7 @@ class Queue(Level):
         self.done = 0                       # messages that were taken for good, or acknowledged
         self.events: list[int] | None = None            # what happens seldom
         self.held_before = self.leased_before = 0       # messages, when counting began
+        self.used_ms = 0                    # when a consumer last dequeued, or a lease or wait ended
 
     # --- what is there
 
@@ -122,6 +132,10 @@ class Queue(Level):
         return (self.ready() + (0 if self.leased is None else self.leased.size)
                 + (0 if self.delayed is None else self.delayed.size)
                 + (0 if self.groups is None else self.groups.behind.size))
+
+    def indexed(self, message_id: int) -> Indexed | None:
+        """Return the message with this id, or None if it is plain or not in the queue."""
+        return None if self.by_id is None else self.by_id.get(message_id)
 
     def plain(self) -> bool:
         """It is ordinary, and there is nothing to tidy: where it is vacant, it is as a new one."""
@@ -142,6 +156,8 @@ class Queue(Level):
             self.leased = None
         if self.delayed is not None and not self.delayed.size:
             self.delayed = None
+        if self.by_id is not None and not self.by_id.size:
+            self.by_id = None
         if self.dedup is not None and not self.dedup:
             self.dedup = None
         if self.groups is not None and not self.groups.inside.size:
@@ -325,6 +341,7 @@ class Queue(Level):
         for message in messages:
             by_priority.setdefault(message.priority, []).append((message.place, message))
             self.size_bytes += len(message.body)
+            self._index(message.id, message)
             if message.expires_ms:
                 self._note_expiry(message)
         for priority, items in by_priority.items():
@@ -380,23 +397,30 @@ class Queue(Level):
         if self.leased is None:
             self.leased = SortedSet()
         self.leased.add(lease.delivery)
+        self._index(lease.message.id, lease)
         self.away_bytes += len(lease.message.body)
 
     def lend_all(self, leases: list[Lease]) -> None:
         """Note that some are, in order of delivery."""
         if self.leased is None:
             self.leased = SortedSet()
+        if self.by_id is None:
+            self.by_id = ShardedDict()
         self.leased.add_rising([lease.delivery for lease in leases])
+        self.by_id.add_new([lease.message.id for lease in leases], leases)
         self.away_bytes += sum([len(lease.message.body) for lease in leases])
 
     def end_lending(self, lease: Lease) -> None:
         """It came back, or is gone."""
         self.leased.discard(lease.delivery)
+        self.by_id.discard(lease.message.id)
         self.away_bytes -= len(lease.message.body)
 
     def end_lending_all(self, leases: list[Lease]) -> None:
         """The same of some, in order of delivery."""
         self.leased.discard_rising([lease.delivery for lease in leases])
+        for lease in leases:
+            self.by_id.discard(lease.message.id)
         self.away_bytes -= sum([len(lease.message.body) for lease in leases])
 
     def leases(self, leases: Leases) -> Iterator[Lease]:
@@ -409,12 +433,17 @@ class Queue(Level):
         """Hold a message that will be ready at that time."""
         if self.delayed is None:
             self.delayed = Deadlines()
-        self.delayed.add((due_ms, message.place, message))
+        item = (due_ms, message.place, message)
+        self.delayed.add(item)
+        self._index(message.id, item)
+        self.retrying += was_delivered(message)
         self.away_bytes += len(message.body)
 
     def undo_delay(self, due_ms: int, message: Message) -> None:
         """Take back a `delay`."""
         self.delayed.discard((due_ms, message.place, message))
+        self.by_id.discard(message.id)
+        self.retrying -= was_delivered(message)
         self.away_bytes -= len(message.body)
 
     def end_delay(self) -> tuple[int, Message]:
@@ -434,9 +463,14 @@ class Queue(Level):
         """Return how many messages wait for their turn."""
         return 0 if self.groups is None else self.groups.behind.size
 
+    def is_behind(self, message: Message) -> bool:
+        """Return whether a message that is ready or behind waits for its turn."""
+        return self.groups is not None and self.groups.is_behind(message)
+
     def put_behind(self, message: Message) -> None:
         """Hold a message until its turn. Its time to live keeps running."""
         self.groups.behind.add((shared(message.group), message.place, message))
+        self._index(message.id, message)
         self.away_bytes += len(message.body)
         if message.expires_ms:
             self._note_expiry(message)
@@ -447,6 +481,7 @@ class Queue(Level):
         if item is None:
             return None
         message = item[2]
+        self.by_id.discard(message.id)
         self.away_bytes -= len(message.body)
         if message.expires_ms:
             self.expiries.discard((message.expires_ms, message.place, message))
@@ -455,6 +490,7 @@ class Queue(Level):
     def remove_behind(self, message: Message) -> None:
         """Remove a message that waits for its turn."""
         self.groups.behind.discard((message.group, message.place, message))
+        self.by_id.discard(message.id)
         self.away_bytes -= len(message.body)
         if message.expires_ms:
             self.expiries.discard((message.expires_ms, message.place, message))
@@ -518,9 +554,15 @@ class Queue(Level):
         if level.special is None:
             level.special = SortedSet()
         level.special.add((message.place, message))
+        self._index(message.id, message)
         self.size_bytes += len(message.body)
         if message.expires_ms:
             self._note_expiry(message)
+
+    def _index(self, message_id: int, entry: Indexed) -> None:
+        if self.by_id is None:
+            self.by_id = ShardedDict()
+        self.by_id[message_id] = entry
 
     def _note_expiry(self, message: Message) -> None:
         if self.expiries is None:
@@ -530,6 +572,7 @@ class Queue(Level):
     def _remove_special(self, message: Message) -> None:
         level = self.level(message.priority)
         level.special.discard((message.place, message))
+        self.by_id.discard(message.id)
         if not level.special:
             level.special = None
             self.settle_level(level, message.priority)

@@ -73,6 +73,13 @@ class ShardedDict(MutableMapping):
         if not self.size:
             self.clear()        # the tables too
 
+    def discard(self, key) -> None:
+        """Remove the entry if there is one."""
+        if self._shards[hash((key,)) & self._mask].pop(key, None) is not None:
+            self.size -= 1
+            if self._mask and not self.size:
+                self.clear()
+
     def clear(self) -> None:
         """Remove all."""
         self._shards = [{}]

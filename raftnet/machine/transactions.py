@@ -14,13 +14,14 @@ position of the command.
 
 from raftnet.errors import MalformedError
 from raftnet.machine.handlers import (ABORTED, CONFLICT, FULL, IN_USE, LIMIT, MALFORMED, OK,
-                                      REPLY_FULL, STALE, UNKNOWN, Result)
+                                      REPLY_FULL, STALE, UNKNOWN, WRONG_STATE, Result)
 from raftnet.machine.kvoperations import holds
 from raftnet.wire import commands
 from raftnet.wire.transactions import (KeyCondition, QueueCondition, TransactCondition, decode_list,
                                        encode_aborted_result, encode_conflict_result)
 
-_UNDOING = frozenset((MALFORMED, UNKNOWN, LIMIT, REPLY_FULL, STALE, FULL, CONFLICT, IN_USE))
+_UNDOING = frozenset((MALFORMED, UNKNOWN, LIMIT, REPLY_FULL, STALE, FULL, CONFLICT, IN_USE,
+                      WRONG_STATE))
 _PLAIN = (MALFORMED, UNKNOWN, LIMIT, REPLY_FULL)    # answered as they are, without the position
 _HEAD_BYTES = 4             # of the result: a count, or the position of a condition
 

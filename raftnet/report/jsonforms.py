@@ -12,7 +12,13 @@ from typing import Any
 from raftnet.client import watching
 from raftnet.client.calls.schedules import Schedule
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.messages import Enqueued, Message, Purged, QueueSize
+from raftnet.client.values.messages import (
+    Enqueued,
+    IdOutcomes,
+    Message,
+    Purged,
+    QueueSize,
+)
 from raftnet.client.values.receipts import (
     AsyncLeasedMessage,
     LeasedMessage,
@@ -21,6 +27,7 @@ from raftnet.client.values.receipts import (
 from raftnet.config import WireConfig
 from raftnet.wire.describevalues import describe_number
 from raftnet.wire.kvcommands import KvItem
+from raftnet.wire.listings import Listed
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
 from raftnet.wire.queueresults import (
     Bound,
@@ -164,7 +171,26 @@ def inspected_object(message: Inspected, now_ms: int) -> Object:
                          "index": event.index, "deliveries": event.deliveries,
                          "consumer": printable(event.consumer), "text": printable(event.text)}
                         for event in message.history]
-            } | group_object(message.group) | text_object("text", message.message)
+            } | _state_object(message, now_ms) | group_object(message.group) | text_object(
+                "text", message.message)
+
+
+def _state_object(message: Inspected, now_ms: int) -> Object:
+    """Return the fields that only a listing by state, id or text has."""
+    if not isinstance(message, Listed):
+        return {}
+    lease = None
+    if message.delivery:
+        lease = lease_object(LeaseUnderWay(message.id, message.delivery, message.due_ms,
+                                           message.taken_ms, message.deliveries, message.consumer),
+                             now_ms)
+    return {"state": message.state, "retrying": message.retrying, "lease": lease,
+            "due_in_ms": max(message.due_ms - now_ms, 0) if message.state == "delayed" else None}
+
+
+def id_outcome_objects(outcomes: IdOutcomes) -> list[Object]:
+    """Return the outcome of a cancel or promote for each message id."""
+    return [{"id": number, "outcome": word} for number, word in outcomes.items()]
 
 
 def reason_name(event: Event) -> str:
@@ -218,6 +244,8 @@ def outcome_object(outcome: Any) -> Object:
         return {"version": outcome.version} | text_object("value", outcome.value)
     if outcome is None:
         return {"absent": True}
+    if isinstance(outcome, IdOutcomes):
+        return {"outcomes": list(outcome.values())}
     if isinstance(outcome, Purged):
         return {"removed": int(outcome), "left": outcome.left}
     if isinstance(outcome, int):

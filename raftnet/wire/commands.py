@@ -46,6 +46,7 @@ class Status(IntEnum):
     IN_USE = 10         # the queue holds something, or somebody waits; the payload is text
     ABORTED = 11        # a transaction was undone for one of its commands; the payload says which
     FORBIDDEN = 12      # the token does not allow this command
+    WRONG_STATE = 13    # of a command in a transaction: a message cannot be cancelled or promoted
 
 
 _U32 = struct.Struct(">I")

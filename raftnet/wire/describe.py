@@ -12,8 +12,8 @@ from functools import partial
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire import (commands, describejobs, jobs, kvcommands, queuecommands, requests, tokens,
-                          transactions)
+from raftnet.wire import (commands, describejobs, describemessages, jobs, kvcommands, queuecommands,
+                          requests, tokens, transactions)
 from raftnet.wire import describeresults as results
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import (MESSAGES_SHOWN, describe_bytes, describe_list,
@@ -281,7 +281,8 @@ def _executed(payload: bytes) -> str:
 
 def _aborted(payload: bytes) -> str:
     position, status, inner = transactions.decode_aborted_result(payload)
-    operation = Operation.KV_PUT if status == Status.CONFLICT else Operation.ACK
+    operation = {Status.CONFLICT: Operation.KV_PUT,
+                 Status.WRONG_STATE: Operation.PROMOTE}.get(status, Operation.ACK)
     return f"command {position}: {describe_result(status, inner, operation)}"
 
 
@@ -294,6 +295,8 @@ class _Texts(NamedTuple):
 
 
 _CONFLICT = {Status.CONFLICT: results.found_instead}
+_BY_ID = _Texts(describemessages.ids, describemessages.outcomes,
+                {Status.WRONG_STATE: describemessages.outcomes})
 _TEXTS = {
     Operation.ENQUEUE: _Texts(_enqueue, results.enqueued),
     Operation.DEQUEUE: _Texts(_dequeue, results.message_list),
@@ -342,6 +345,10 @@ _TEXTS = {
                                     describejobs.subscription_page),
     Operation.SCHEDULES: _Texts(describejobs.list_schedules, describejobs.schedule_page),
     Operation.TICK: _Texts(describejobs.tick, results.in_hex),
+    Operation.CANCEL_MESSAGES: _BY_ID,
+    Operation.PROMOTE: _BY_ID,
+    Operation.LIST_MESSAGES: _Texts(describemessages.list_messages, describemessages.page),
+    Operation.WAITERS: _Texts(_limited, describemessages.waiters),
 }
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (

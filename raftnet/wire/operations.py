@@ -33,6 +33,9 @@ class Per(Enum):
     SUBSCRIBED = auto()     # a copy of each message that the request enqueues afterwards
     FREED = auto()      # each message that a queue's limits have kept from its waiters
     TICKED = auto()     # each copy of a schedule's message
+    ID = auto()         # each message id in the command, and the way to it in a long queue
+    PAGE = auto()       # each message that one page may examine
+    WAITER = auto()     # each waiter of the queue, up to the limit that ends the command
 
 
 class Cost(NamedTuple):
@@ -177,6 +180,10 @@ class Operation(IntEnum):
     SCHEDULES = Row(43, 4, "schedules", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX),
                     reads=True)
     TICK = Row(44, 4, "tick", Cost(Per.TICKED), Memory.NONE, Rule(Role.ROOT))
+    CANCEL_MESSAGES = Row(45, 4, "cancel", Cost(Per.ID), Memory.NONE, _NAMED)
+    PROMOTE = Row(46, 4, "promote", Cost(Per.ID), Memory.NONE, _NAMED)
+    LIST_MESSAGES = Row(47, 4, "inspect", Cost(Per.PAGE), Memory.NONE, _NAMED, reads=True)
+    WAITERS = Row(48, 4, "waiters", Cost(Per.WAITER), Memory.NONE, _NAMED, reads=True)
 
 
 ROWS = tuple(operation.row for operation in Operation)

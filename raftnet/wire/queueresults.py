@@ -226,7 +226,8 @@ def encode_tags(group: bytes, keep_ms: int) -> bytes:
     return encode_text(group) + _U64.pack(keep_ms) if group or keep_ms else b""
 
 
-def _take_tags(row: bytes, offset: int) -> tuple[bytes, int]:
+def take_tags(row: bytes, offset: int) -> tuple[bytes, int]:
+    """Return the group and the keep time at `offset`."""
     group, offset = take_text(row, offset)
     return group, take(_U64, row, offset)[0][0]
 
@@ -258,7 +259,7 @@ def decode_lease_with_result(payload: bytes) -> tuple[int, list[LeasedWith]]:
         found = LeasedWith(message_id, delivery, deliveries, message)
         found.sent_ms = sent_ms
         if end < len(row):
-            found.group, found.keep_ms = _take_tags(row, end)
+            found.group, found.keep_ms = take_tags(row, end)
         leased.append(found)
         offset = following
     check_end(payload, offset)
@@ -398,11 +399,12 @@ def take_history(data: bytes, offset: int) -> tuple[tuple[Event, ...], int]:
 def encode_inspect_result(now_ms: int, messages: list[tuple]) -> bytes:
     """u64 replicated time now, u32 count, and each as Inspected has its fields."""
     return b"".join((_COUNTED.pack(now_ms, len(messages)),
-                     *[_encode_inspected(*message) for message in messages]))
+                     *[encode_inspected(*message) for message in messages]))
 
 
-def _encode_inspected(message_id: int, priority: int, deliveries: int, expires_ms: int,
-                      origin: bytes, history: tuple[tuple, ...], message: bytes) -> bytes:
+def encode_inspected(message_id: int, priority: int, deliveries: int, expires_ms: int,
+                     origin: bytes, history: tuple[tuple, ...], message: bytes) -> bytes:
+    """Return the fields of Inspected."""
     return b"".join((_INSPECTED.pack(message_id, priority, deliveries, expires_ms),
                      encode_text(origin), encode_history(history), encode_counted(message)))
 
@@ -412,13 +414,14 @@ def decode_inspect_result(payload: bytes) -> tuple[int, list[Inspected]]:
     (now_ms, count), offset = take(_COUNTED, payload, 0)
     messages = []
     for _ in range(count):
-        message, offset = _take_inspected(payload, offset)
+        message, offset = take_inspected(payload, offset)
         messages.append(Inspected(*message))
     check_end(payload, offset)
     return now_ms, messages
 
 
-def _take_inspected(data: bytes, offset: int) -> tuple[tuple, int]:
+def take_inspected(data: bytes, offset: int) -> tuple[tuple, int]:
+    """Return the fields of Inspected at `offset`, and the offset after them."""
     numbers, offset = take(_INSPECTED, data, offset)
     origin, offset = take_text(data, offset)
     history, offset = take_history(data, offset)
@@ -431,7 +434,7 @@ def encode_inspect_with_result(now_ms: int, messages: list[tuple]) -> bytes:
     u64 when it was sent, its tags (`encode_tags`)."""
     parts = [_COUNTED.pack(now_ms, len(messages))]
     for *fields, sent_ms, tags in messages:
-        parts.append(encode_counted(_encode_inspected(*fields) + _U64.pack(sent_ms) + tags))
+        parts.append(encode_counted(encode_inspected(*fields) + _U64.pack(sent_ms) + tags))
     return b"".join(parts)
 
 
@@ -441,11 +444,11 @@ def decode_inspect_with_result(payload: bytes) -> tuple[int, list[InspectedWith]
     messages = []
     for _ in range(count):
         row, offset = take_counted(payload, offset)
-        fields, at = _take_inspected(row, 0)
+        fields, at = take_inspected(row, 0)
         found = InspectedWith(*fields)
         (found.sent_ms,), at = take(_U64, row, at)
         if at < len(row):
-            found.group, found.keep_ms = _take_tags(row, at)
+            found.group, found.keep_ms = take_tags(row, at)
         messages.append(found)
     check_end(payload, offset)
     return now_ms, messages

@@ -132,6 +132,7 @@ class MachineCase(unittest.TestCase):
                          queue.settings.rate_per_day))), name)
             self.check_groups(queue)
             self.check_deadlines(queue)
+            self.check_index(queue)
             for lease in queue.leases(executor.leases):
                 self.assertEqual(lease.queue, name)
             at_queues += len(queue.waiters or ())
@@ -158,6 +159,16 @@ class MachineCase(unittest.TestCase):
         if settings is None or not 0 < settings.leased_max <= len(queue.leased or ()):
             due_ms = max(0, math.ceil(Fraction(queue.free_ns, 10**6)) - 100)
             self.assertLessEqual(self.machine.executor.limits.due.noted[name][0], due_ms)
+
+    def check_index(self, queue):
+        """Check that `by_id` has exactly the messages that are not plain."""
+        delayed = list(queue.delayed or ())
+        wanted = {what.id: what for _, what, _ in queue.items() if type(what) is not bytes}
+        wanted |= {item[2].id: item for item in delayed}
+        wanted |= {lease.message.id: lease for lease in queue.leases(self.machine.executor.leases)}
+        wanted |= {item[2].id: item[2] for item in (queue.groups.behind if queue.groups else ())}
+        self.assertEqual((len(queue.by_id or ()), dict(queue.by_id or {})), (len(wanted), wanted))
+        self.assertEqual(queue.retrying, sum(was_delivered(item[2]) for item in delayed))
 
     def check_groups(self, queue: Queue):
         """The counts match the messages, and no group has messages behind and none inside."""

@@ -27,7 +27,8 @@ class AsyncQueue:
     to take for good    dequeue, dequeue_many, dequeue_pieces
     to take for a time  lease, lease_pieces; then ack, nack, reject and extend of the message
     a loop of your own  consume
-    to look             peek, size, describe, leases, inspect
+    to look             peek, size, describe, leases, waiters, inspect
+    single messages     cancel, promote
     as a whole          configure, purge, redrive, delete
     topics, schedules   subscribe, unsubscribe; schedule, unschedule
 
@@ -123,10 +124,13 @@ class AsyncQueue:
     size = awaited(Queue.size)
     describe = awaited(Queue.describe)
     leases = awaited(Queue.leases)
+    waiters = awaited(Queue.waiters)
     inspect = awaited(Queue.inspect)
 
     # --- managing the queue
 
+    cancel = awaited(Queue.cancel)
+    promote = awaited(Queue.promote)
     configure = awaited(Queue.configure)
     delete = awaited(Queue.delete)
     purge = awaited(Queue.purge)

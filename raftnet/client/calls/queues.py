@@ -5,7 +5,14 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Self
 
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Question, Steps, in_newest_form, read
+from raftnet.client.calls.steps import (
+    Command,
+    Question,
+    Result,
+    Steps,
+    in_newest_form,
+    read,
+)
 from raftnet.client.values.checks import check_count, check_ids, queue_name, short_text
 from raftnet.client.values.messages import Message, QueueSize, read_messages
 from raftnet.client.values.settings import Settings, setting_value, setting_values
@@ -253,8 +260,8 @@ def _continue_redrive(caller: CallerState, queue: bytes, to: bytes, ids: Sequenc
     while done < most:
         rest = len(ids) or min(most - done, _LIMITS.redrive_count_max)
         command = queuecommands.encode_redrive_with(queue, to, rest, after, ids)
-        moved, left, after = yield from _piece(caller, command, _read_continued, done,
-                                               bool(done or after))
+        moved, left, after = yield from send_piece(caller, command, _read_continued, done,
+                                                   bool(done or after))
         done += moved
         if not after:
             break
@@ -269,7 +276,7 @@ def _in_pieces(caller: CallerState, encode: Callable[[int], bytes], piece: int,
     done = left = in_vain = 0
     while limit is None or done < limit:
         rest = piece if limit is None else min(piece, limit - done)
-        moved, left = yield from _piece(caller, encode(rest), _read_moved, done, done > 0)
+        moved, left = yield from send_piece(caller, encode(rest), _read_moved, done, done > 0)
         if not done:            # messages that arrive meanwhile must not keep the loop running
             held = moved + left
             if grouped and moved and left and moved != limit:
@@ -283,8 +290,8 @@ def _in_pieces(caller: CallerState, encode: Callable[[int], bytes], piece: int,
     return Moved(done, left, in_vain)
 
 
-def _piece(caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple], done: int,
-           is_continuation: bool) -> Steps[tuple]:
+def send_piece(caller: CallerState, command: bytes, result: Callable[[int, bytes], Result],
+               done: int, is_continuation: bool) -> Steps[Result]:
     """Send one request of several; `is_continuation` is false for the first."""
     try:
         found = yield Command(command, result)

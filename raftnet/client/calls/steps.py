@@ -125,10 +125,12 @@ def in_newest_form(caller: CallerState, command: bytes, ask: Callable[[bytes], R
     return (yield ask(command))
 
 
-def needing_version_4(request: Request, subject: str) -> Steps[Any]:
-    """Send a request that older clusters refuse. The error then begins with `subject`."""
+def needing_version_4(operation: Operation[Any], subject: str) -> Steps[Any]:
+    """Run an operation that older clusters refuse. The error then begins with `subject`."""
     try:
-        return (yield request)
+        if isinstance(operation, (Command, Question)):
+            return (yield operation)
+        return (yield from operation)
     except RefusedError as error:
         if not is_too_old(error):
             raise

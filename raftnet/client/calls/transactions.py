@@ -1,20 +1,22 @@
 """Transactions as commands, and their results as values. client/transactions.py has the forms."""
 
 from collections.abc import Callable
+from functools import partial
 
 from raftnet.client.values.checks import (U64_MAX, bounded_count, bounded_milliseconds,
-                                          check_receipt_count, check_request_bytes, group_name,
-                                          key_name, message_data, queue_name, reason_text,
-                                          short_text)
-from raftnet.client.values.messages import (Enqueued, KeyItem, Message, Purged, QueueSize, read_ids,
-                                            read_messages)
+                                          check_ids, check_receipt_count, check_request_bytes,
+                                          group_name, key_name, message_data, queue_name,
+                                          reason_text, short_text)
+from raftnet.client.values.messages import (Enqueued, KeyItem, Message, Purged, QueueSize,
+                                            read_id_outcomes, read_ids, read_messages)
 from raftnet.client.values.payloads import json_data, json_list
 from raftnet.client.values.receipts import Receipts, parse_receipt, parse_receipts, read_leased
 from raftnet.client.values.results import as_json, check_size
 from raftnet.client.values.statuses import check_status
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
-from raftnet.wire import commands, jobs, kvcommands, queuecommands, queueresults, transactions
+from raftnet.wire import (commands, jobs, kvcommands, messagecommands, queuecommands, queueresults,
+                          transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.queueresults import Outcome
@@ -248,6 +250,13 @@ def _read_purged(_: int, result: bytes) -> Purged:
     return Purged(*queueresults.decode_purge_result(result))
 
 
+def _by_id(encode, done: str, queue, ids) -> tuple[bytes, Reader]:
+    found = check_ids(ids) if isinstance(ids, (int, list, tuple, range)) else []
+    if not found:
+        raise MalformedError('"ids" must be a list of at least one message id')
+    return encode(queue_name(queue), found), partial(read_id_outcomes, found, done)
+
+
 # verb -> what encodes it, what it may have beside it, what it must have
 _VERBS = {
     "enqueue": (_enqueue, ("messages", "json", "priority", "delay", "ttl", "dedup", "group",
@@ -264,6 +273,8 @@ _VERBS = {
     "peek": (_peek, ("count",), ()),
     "size": (_size, (), ()),
     "purge": (_purge, ("limit", "leased"), ()),
+    "cancel": (partial(_by_id, messagecommands.encode_cancel_messages, "cancelled"), (), ("ids",)),
+    "promote": (partial(_by_id, messagecommands.encode_promote, "promoted"), (), ("ids",)),
 }
 
 

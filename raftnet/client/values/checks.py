@@ -164,12 +164,12 @@ def check_request_bytes(command_bytes: int) -> None:
                            limit="request_bytes_max")
 
 
-def check_ids(ids: Iterable[int]) -> list[int]:
+def check_ids(ids: Iterable[int] | int) -> list[int]:
     """The ids of messages, each once; raises MalformedError."""
-    found = list(dict.fromkeys([ids] if isinstance(ids, (int, str)) else ids))
+    found = list(ids) if isinstance(ids, Iterable) and not isinstance(ids, (str, bytes)) else [ids]
     for message_id in found:
         if not isinstance(message_id, int) or isinstance(message_id, bool) \
                 or not 1 <= message_id <= U64_MAX:
             raise MalformedError("a message id must be a positive integer, as returned by enqueue "
                                  f"and inspect, not {message_id!r}")
-    return found
+    return list(dict.fromkeys(found))

@@ -4,8 +4,10 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from raftnet.client.values.payloads import read_json
-from raftnet.wire import commands, kvcommands
+from raftnet.errors import MalformedError
+from raftnet.wire import commands, kvcommands, messagecommands
 from raftnet.wire.commands import Status
+from raftnet.wire.listings import Counts, Listed
 
 
 @dataclass(slots=True)
@@ -65,6 +67,33 @@ class Purged(int):
         made = super().__new__(cls, removed)
         made.left = left
         return made
+
+
+class MessagePage(list[Listed]):
+    """Listed messages. `after` is the cursor for the next page, or None at the end. `counts` has
+    the number of all messages of the queue in each state."""
+
+    after: str | None = None
+    counts = Counts()
+
+
+class IdOutcomes(dict[int, str]):
+    """The outcome of a cancel or promote for each message id: "cancelled" or "promoted", or else
+    the reason: "unknown", "leased", "ready" or "behind"."""
+
+    @property
+    def failed(self) -> list[int]:
+        """The ids of the messages that were not cancelled or promoted."""
+        return [number for number, word in self.items() if word not in ("cancelled", "promoted")]
+
+
+def read_id_outcomes(ids: list[int], done: str, _: int, payload: bytes) -> IdOutcomes:
+    """Decode the result of a CANCEL_MESSAGES or PROMOTE. `done` is the word for success."""
+    outcomes = messagecommands.decode_id_outcomes(payload)
+    if len(outcomes) != len(ids):
+        raise MalformedError(f"the reply has {len(outcomes)} outcomes for {len(ids)} ids")
+    return IdOutcomes({number: outcome.name.lower() if outcome else done
+                       for number, outcome in zip(ids, outcomes)})
 
 
 def read_ids(payload: bytes, count: int) -> range:

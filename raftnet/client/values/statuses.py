@@ -2,7 +2,7 @@
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError, StateRefusedError
-from raftnet.wire import kvcommands, queueresults, transactions
+from raftnet.wire import kvcommands, messagecommands, queueresults, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.describeresults import describe_status
 from raftnet.wire.describevalues import readable_duration
@@ -44,6 +44,8 @@ LIMIT_MEANING = {
                       "further requests",
     "receipts_per_command_max": f"a request can have at most {_MACHINE.receipts_per_command_max} "
                                 "receipts; split them over several requests",
+    "ids_per_command_max": f"a cancel or promote can have at most {_MACHINE.ids_per_command_max} "
+                           "ids; split them over several operations",
     "purge_count_max": f"a request can purge 1 to {_MACHINE.purge_count_max} messages; repeat it "
                        "to purge more",
     "redrive_count_max": f"a request can redrive 1 to {_MACHINE.redrive_count_max} messages; "
@@ -107,7 +109,8 @@ def check_status(status: int, payload: bytes, operation: int | None = None) -> N
     raise RefusedError(code, f"{describe_status(status)}: {detail}", status=status, limit=limit)
 
 
-_STATE_REFUSALS = (Status.STALE, Status.FULL, Status.CONFLICT, Status.IN_USE, Status.ABORTED)
+_STATE_REFUSALS = (Status.STALE, Status.FULL, Status.CONFLICT, Status.IN_USE, Status.ABORTED,
+                   Status.WRONG_STATE)
 _MAXIMA = {"messages_max": "max_messages", "bytes_max": "max_bytes"}     # and how users call them
 _LIST_TOO_LARGE = (
     "the transaction was not executed, because it would remove, lease or dead-letter more than "
@@ -137,6 +140,8 @@ def _state_refusal(status: int, payload: bytes, operation: int | None) -> StateR
                                  reason=inner_status)
     if status == Status.STALE:
         return StateRefusedError(status, f"{name}: {_stale_text(payload)}")
+    if status == Status.WRONG_STATE:
+        return StateRefusedError(status, f"{name}: {_wrong_state_text(payload)}")
     detail = f" ({payload.decode('utf-8', 'backslashreplace')})" if payload else ""
     if status == Status.FULL:
         text = payload.decode("utf-8", "backslashreplace")
@@ -160,6 +165,18 @@ def _full_text(maximum: str, subscriber: str) -> str:
     return (f"{queue} is full{which}, so nothing was enqueued: consume messages, or raise the "
             "limit with `configure`; a single enqueue that exceeds max-messages or max-bytes never "
             "fits (`describe` shows both)")
+
+
+def _wrong_state_text(payload: bytes) -> str:
+    """Name the first id that a cancel or promote has failed for."""
+    outcomes = messagecommands.decode_id_outcomes(payload)
+    place = next((place for place, outcome in enumerate(outcomes) if outcome), None)
+    if place is None:
+        return "a message cannot be cancelled or promoted"
+    which = f"message {place + 1} of {len(outcomes)}" if len(outcomes) > 1 else "the message"
+    state = outcomes[place].name.lower().replace("unknown", "not in the queue")
+    return (f"{which} is {state}; cancel needs a message that is not leased, and promote a delayed "
+            "one")
 
 
 def _stale_text(payload: bytes) -> str:

@@ -25,8 +25,10 @@ from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState
 from raftnet.raft.install import Incoming
 from raftnet.raft.membership import Member
-from raftnet.wire import requests
+from raftnet.wire import listings, requests
+from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
+from raftnet.wire.operations import Operation
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
 from raftnet.wire.snapshots import decode_read_snapshot, decode_take_snapshot
 from raftnet.wire.watches import decode_unwatch, decode_watch
@@ -34,7 +36,8 @@ from raftnet.wire.watches import decode_unwatch, decode_watch
 _LOG_LIMIT_MAX = 10_000
 _TO_BE_DONE = (Kind.REQUEST, Kind.TAKE_SNAPSHOT)    # with these the next turn begins
 _ONLY_ANSWERED = (Kind.READ, Kind.LOG, Kind.READ_SNAPSHOT)
-_READ_BYTES_MAX = 1_024         # a reading command holds a queue's name and a number
+_READ_BYTES_MAX = 1_024         # a reading command has at most three texts and some numbers
+_OPERATION_AT = 4               # in a command, after its length
 _CONTACTS_SHOWN_MAX = 5         # in a text, and in a status
 _GONE_MAX = 100                 # clients whose questions are passed over; then these are dropped
 _STATUS_MAX = 100               # made in a millisecond; the last one serves for all others
@@ -269,6 +272,9 @@ class Reads:
 
     def _answer_read(self, question: tuple, machine: Machine, status: int, payload: bytes) -> int:
         index, state = machine.applied_index, self._state
+        if status == Status.OK and question[3][0][_OPERATION_AT] == Operation.LIST_MESSAGES:
+            # The time of the last entry is old if the cluster is idle.
+            payload = listings.with_time(payload, state.replicated_ms)
         body = requests.encode_read_reply(index, status, payload)
         state.answers.append((*question[:2], Kind.READ_REPLY, body))
         state.actions.say("read", "served a read at index %d", index)
