@@ -101,7 +101,8 @@ class Listing:
             work -= (1 + len(what) // _BYTES_PER_WORK if isinstance(what, bytes) else
                      1 + len(what.body) // _BYTES_PER_WORK + len(what.history))
             last = found
-        return self._finish(listings.encode_page(executor.now_ms, counts_of(queue), following, rows))
+        page = listings.encode_page(executor.now_ms, counts_of(queue), following, rows)
+        return self._finish(page)
 
 
 def counts_of(queue: Queue) -> Counts:
@@ -131,7 +132,8 @@ def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator
     if states & _READY and state <= _READY:
         yield from _ready(queue, query.after, most)
     if states & DELAYED and state < _LEASED and queue.delayed:
-        yield from map(_delayed, queue.delayed.after((number, place + 1) if state & DELAYED else ()))
+        first = (number, place + 1) if state & DELAYED else ()
+        yield from map(_delayed, queue.delayed.after(first))
     if states & _LEASED and state <= _LEASED and queue.leased:
         for delivery in queue.leased.after(number if state == _LEASED else 0):
             yield _leased(leases.by_delivery[delivery])

@@ -113,7 +113,7 @@ class Queue(Level):
         self.done = 0                       # messages that were taken for good, or acknowledged
         self.events: list[int] | None = None            # what happens seldom
         self.held_before = self.leased_before = 0       # messages, when counting began
-        self.used_ms = 0                    # when a consumer last dequeued, or a lease or wait ended
+        self.used_ms = 0                    # of the last dequeue, or end of a lease or wait
 
     # --- what is there
 

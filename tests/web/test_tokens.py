@@ -86,7 +86,8 @@ class Header(unittest.TestCase):
 
 class Routes(unittest.TestCase):
     def test_every_route_has_a_rule(self):
-        self.assertEqual({f"{route.method} {route.path}" for route in (*ROUTES, *PAGE_ROUTES)},
+        names = {f"{route.method} {route.path}" for route in (*ROUTES, *PAGE_ROUTES)}
+        self.assertEqual({rights.PAGE if name.startswith(rights.PAGE) else name for name in names},
                          {*rights.RULES, f"GET {rights.HEALTH}"})
         self.assertRaises(Problem, rights.check, ROOT_GRANT, "GET", "/new")
 

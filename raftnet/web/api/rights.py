@@ -20,16 +20,14 @@ class Rule(NamedTuple):
 
 
 HEALTH = "/healthz"         # needs no token
+PAGE = "GET /page/"         # stands for all routes that start like this
 RULES = {name: rule for rule, names in {
     Rule(Role.READ): (
         "GET /queues", "GET /queues/{queue}", "GET /kv/", "GET /kv/{key*}", "GET /watch",
         "GET /queues/{queue}/jobs/{id}", "GET /subscriptions", "GET /schedules",
         "GET /openapi.json"),
     Rule(Role.READ, allows_prefix=False): (
-        "GET /status", "GET /metrics", "GET /log", "GET /", "GET /page/{file}", "GET /page/stream",
-        "GET /page/events", "GET /page/queues", "GET /page/plot", "GET /page/queues/{queue}",
-        "GET /page/queues/{queue}/plot", "GET /page/queues/{queue}/messages/{id}", "GET /page/log",
-        "GET /page/keys"),
+        "GET /status", "GET /metrics", "GET /log", "GET /", PAGE),
     Rule(Role.WRITE): (
         "POST /queues/{queue}", "PUT /queues/{queue}", "DELETE /queues/{queue}",
         "POST /queues/{queue}/take", "POST /queues/{queue}/lease", "POST /queues/{queue}/redrive",
@@ -46,7 +44,8 @@ RULES = {name: rule for rule, names in {
 
 def check(grant: Grant, method: str, path: str) -> None:
     """Raise Problem unless the grant allows the route with this method and path pattern."""
-    rule = RULES.get(f"{method} {path}")
+    name = f"{method} {path}"
+    rule = RULES.get(PAGE if name.startswith(PAGE) else name)
     if rule is None:
         text = "this route has no access rule, so no token can use it: report this as a bug"
     elif grant.role < rule.role:

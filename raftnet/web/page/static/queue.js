@@ -2,51 +2,22 @@
 // takes nothing out.
 
 import {h} from "./dom.js";
-import {act, command, feed, get, outdated, say, sure} from "./ask.js";
+import {act, feed, get, outdated, say, sure} from "./ask.js";
+import {figures} from "./figures.js";
 import {limits, schedules, subscriptions} from "./jobs.js";
 import {pastPlots, spans} from "./plot.js";
+import {settings} from "./settings.js";
 import {
   count,
   duration,
-  figure,
   moment as time,
   name,
   number,
-  rate,
   readable,
   size,
 } from "./text.js";
 
-const FIGURES = [
-  ["ready", "ready"],
-  ["leased", "leased"],
-  ["delayed", "delayed"],
-  ["behind", "behind"],
-  ["groups", "groups"],
-  ["waiting", "waiting consumers"],
-  ["in", "in/s"],
-  ["out", "out/s"],
-  ["dead_letters", "dead letters"],
-];
-
-const GROUPED = ["behind", "groups"];
-
 const purgeable = ({ready, delayed, behind}) => ready + delayed + behind;
-
-function figures(data, hasGroups) {
-  return h(
-    "dl",
-    {class: "figures"},
-    FIGURES.filter(([key]) => hasGroups || !GROUPED.includes(key)).map(([key, title]) =>
-      h(
-        "div",
-        {key},
-        h("dt", {}, title),
-        h("dd", {}, figure(data[key], key === "in" || key === "out" ? rate(data[key]) : undefined)),
-      ),
-    ),
-  );
-}
 
 export function open([path], redraw) {
   const api = `queues/${path}`;
@@ -341,29 +312,6 @@ export function open([path], redraw) {
       ),
     );
 
-  const settings = ({settings: all}) =>
-    h(
-      "details",
-      {},
-      h("summary", {}, "Settings"),
-      h(
-        "p",
-        {class: "about"},
-        "For delivery-limit, group-limit, ttl, rate and the max- settings, 0 means unlimited.",
-      ),
-      h(
-        "dl",
-        {class: "settings"},
-        Object.entries(all).map(([key, value]) =>
-          h("div", {key}, h("dt", {}, key), h("dd", {}, value)),
-        ),
-      ),
-      h("p", {}, "To change a setting:"),
-      command(
-        `curl -X PUT -d '{"delivery-limit": 5}' ${new URL(api, location.href.split("#")[0])}`,
-      ),
-    );
-
   const choose = wanted => {
     span = wanted;
     past.ask(`page/${api}/plot?span=${span}`);
@@ -420,7 +368,7 @@ export function open([path], redraw) {
         ),
         schedules(found),
         plots(),
-        settings(found),
+        settings(found, canAct, data.again),
         danger(found, canAct),
       ];
     },

@@ -1,0 +1,32 @@
+"""Parts that the modules with the dashboard's routes share."""
+
+from collections.abc import Callable
+from typing import Any
+
+from raftnet.errors import MalformedError
+from raftnet.web.api.call import Call
+from raftnet.web.api.routes import Parameter, Route
+from raftnet.web.http.messages import Problem
+from raftnet.web.page.stream import Stream
+
+
+def number_up_to(most: int) -> Callable[[str], int]:
+    """Return a parser for a parameter that is a number."""
+    def read(text: str) -> int:
+        if not (text.isascii() and text.isdecimal() and int(text[:20]) <= most):
+            raise MalformedError(f"expected a number from 0 to {most}, got {text[:50]!a}")
+        return int(text)
+    return read
+
+
+def stream_of(call: Call) -> Stream:
+    """Return the dashboard's stream. Raises Problem if there is none."""
+    page = call.service.page
+    if page is None:
+        raise Problem(404, "this web process does not serve the dashboard")
+    return page
+
+
+def page_route(path: str, answer: Any, *parameters: Parameter) -> Route:
+    """Return a GET route that serves data for the dashboard."""
+    return Route("GET", path, answer, "data for the dashboard", {200: "the data"}, parameters)
