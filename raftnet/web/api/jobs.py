@@ -1,22 +1,20 @@
 """The route that returns the state and the result of a job."""
 
-from raftnet.client.values.checks import U64_MAX
 from raftnet.report.jsonforms import printable, text_object
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
-from raftnet.web.api.parameters import WAIT, positive
+from raftnet.web.api.parameters import WAIT, read_id
 from raftnet.web.api.routes import Answer, Route
 from raftnet.web.api.schemas import ANY_BYTES, LINES, as_json, ref
 from raftnet.web.http.messages import Problem, Response
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 
 _REASON_BYTES_MAX = 4096        # in an error response; the job's key has the whole reason
-_read_id = positive(U64_MAX)
 
 
 async def get_job(call: Call) -> Response:
     """Return the job's result. With `wait`, wait until the job has ended."""
-    job_id = _read_id(call.names["id"].decode(errors="replace"))
+    job_id = read_id(call.names["id"].decode(errors="replace"))
     if len(call.names["queue"]) > JOB_QUEUE_BYTES_MAX:
         raise Problem(404, f"a queue whose name has more than {JOB_QUEUE_BYTES_MAX} bytes has no "
                       "jobs: check the name", state="unknown")

@@ -5,20 +5,15 @@ from raftnet.client.values.checks import U64_MAX
 from raftnet.input.addresses import read_address
 from raftnet.web.api import answers, nodes
 from raftnet.web.api.call import Call
-from raftnet.web.api.parameters import SHORT, positive
+from raftnet.web.api.parameters import IDS, SHORT, positive
 from raftnet.web.api.queues import check_another
 from raftnet.web.api.routes import Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES
 from raftnet.web.http.messages import Problem, Response
 
 _NUMBER = {"type": "integer", "minimum": 1, "maximum": U64_MAX}
-_IDS = {"type": "string", "pattern": "^[1-9][0-9]{0,17}(,[1-9][0-9]{0,17}){0,9}$"}
 _ADDRESS = {"type": "string", "maxLength": 255}
 _number = positive(U64_MAX)
-
-
-def _ids(text: str) -> list[int]:
-    return [_number(each) for each in text.split(",")]
 
 
 async def redrive(call: Call) -> Response:
@@ -71,7 +66,7 @@ ROUTES = (
           (Parameter("to", str, "move the messages to this queue instead", SHORT),
            Parameter("limit", _number,
                      "maximum number of messages to move, from the front of the queue", _NUMBER),
-           Parameter("ids", _ids, "move only the messages with these ids, such as `3,17`", _IDS))),
+           IDS._replace(text="move only the messages with these ids, such as `3,17`"))),
     Route("PUT", "/cluster/members/{address}", add,
           "add the node at this address, which must be running with an empty data directory",
           _line("a summary of the change; the node becomes a voter once it has caught up"),

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raftnet.client.calls.transactions import check_priority
-from raftnet.client.values.checks import short_text
+from raftnet.client.values.checks import U64_MAX, short_text
 from raftnet.client.values.statuses import LIMIT_MEANING
 from raftnet.config import MachineConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
@@ -74,6 +74,13 @@ def positive(most: int) -> Callable[[str], int]:
     return read
 
 
+read_id = positive(U64_MAX)
+
+
+def _ids(text: str) -> list[int]:
+    return [read_id(each) for each in text.split(",")]
+
+
 def flag(text: str) -> bool:
     """Parse a boolean: `?lines`, `?lines=1` and `?lines=true` are all true."""
     word = text.strip().lower()
@@ -120,6 +127,8 @@ COUNT = Parameter("count", number("dequeue_count_max"), "maximum number of messa
                   "the response is a JSON list", numbers("dequeue_count_max"))
 SECONDS = Parameter("seconds", time("lease_ms_max"), "duration of the lease (default: 30 s)",
                     seconds("lease_ms_max"))
+IDS = Parameter("ids", _ids, "message ids, such as `3,17`",
+                {"type": "string", "pattern": "^[1-9][0-9]{0,17}(,[1-9][0-9]{0,17}){0,9}$"})
 PREFIX = Parameter("prefix", short, "only names that start with this prefix", SHORT)
 AFTER = Parameter("after", short, "only names that sort after this name", SHORT)
 LIMIT = Parameter("limit", number("list_count_max"),

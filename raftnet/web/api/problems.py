@@ -32,7 +32,7 @@ OF_CODE: dict[int, int] = {
 OF_STATUS: dict[int, int] = {
     Status.MALFORMED: 400, Status.UNKNOWN: 501, Status.LIMIT: 400, Status.REPLY_FULL: 400,
     Status.STALE: 410, Status.FULL: 409, Status.CONFLICT: 409, Status.IN_USE: 409,
-    Status.ABORTED: 409, Status.FORBIDDEN: 403}
+    Status.ABORTED: 409, Status.FORBIDDEN: 403, Status.WRONG_STATE: 409}
 _BODY_LIMITS = ("message_bytes_max", "request_bytes_max")       # passed by a body that is too large
 
 

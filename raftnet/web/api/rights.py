@@ -35,7 +35,8 @@ RULES = {name: rule for rule, names in {
         "POST /reject/{receipts}", "POST /extend/{receipts}", "PUT /kv/{key*}", "DELETE /kv/{key*}",
         "POST /execute", "PUT /queues/{queue}/topics/{topic}",
         "DELETE /queues/{queue}/topics/{topic}", "PUT /queues/{queue}/schedules/{name}",
-        "DELETE /queues/{queue}/schedules/{name}"),
+        "DELETE /queues/{queue}/schedules/{name}", "POST /queues/{queue}/cancel",
+        "POST /queues/{queue}/promote"),
     Rule(Role.ADMIN): (
         "PUT /cluster/members/{address}", "DELETE /cluster/members/{address}",
         "POST /cluster/leader", "POST /cluster/snapshot"),

@@ -96,6 +96,8 @@ _RECEIPTS: Schema = {"anyOf": [_RECEIPT, {"type": "array", "items": _RECEIPT, "m
 _COUNT: Schema = {"type": "integer", "minimum": 1, "maximum": MachineConfig().dequeue_count_max}
 _LEASE: Schema = {"type": "number", "minimum": 0.001,
                   "maximum": MachineConfig().lease_ms_max / 1000}
+_IDS: Schema = {"type": "array", "items": {**_U64, "minimum": 1}, "minItems": 1,
+                "maxItems": MachineConfig().ids_per_command_max}
 _TRUE: Schema = {"const": True}
 
 
@@ -125,6 +127,7 @@ _OPERATIONS: list[Schema] = [
     _exactly({"peek": _NAME}, {"count": _COUNT}), _exactly({"size": _NAME}),
     _exactly({"purge": _NAME}, {"limit": {"anyOf": [_COUNT, {"type": "null"}]},
                                 "leased": {"type": "boolean"}}),
+    _exactly({"cancel": _NAME, "ids": _IDS}), _exactly({"promote": _NAME, "ids": _IDS}),
 ]
 _CONDITIONS: list[Schema] = [
     _exactly({"kv": _NAME, "equals": _TEXT}), _exactly({"kv": _NAME, "absent": _TRUE}),
@@ -152,6 +155,9 @@ COMPONENTS: dict[str, Schema] = {
                   "description": "the limit that holds back ready messages now"}}),
     "Job": record({"id": _NUMBER, "state": {"enum": ["pending", "done"]}} | _texts("result"),
                   ("id", "state")),
+    "IdOutcome": record({"id": _NUMBER, "outcome": {"enum": [
+        "cancelled", "promoted", "unknown", "leased", "ready", "behind"]}}),
+    "IdOutcomes": record({"outcomes": listed("IdOutcome")}),
     "Subscription": record(_texts("topic", "queue"), ("topic", "queue")),
     "Schedule": record(_texts("queue", "name", "rule", "zone", "group") | {
         "next": _MAYBE_NUMBER, "last": _MAYBE_NUMBER, "priority": _NUMBER, "ttl_ms": _NUMBER},
@@ -190,8 +196,8 @@ COMPONENTS: dict[str, Schema] = {
         "outcome": {"const": "unknown", "description": "the request may have been executed"},
         "ids": {"type": "array", "items": {"type": ["integer", "null"]}, "description":
                 "with ?lines, the id of each line's message, or null if the line was refused"},
-        "outcomes": {"type": "array", "items": record({
-            "receipt": _TEXT, "outcome": {"enum": _OUTCOMES}})}},
+        "outcomes": {"type": "array", "items": {"anyOf": [
+            record({"receipt": _TEXT, "outcome": {"enum": _OUTCOMES}}), ref("IdOutcome")]}}},
         ("type", "title", "status", "detail")),
 }
 
