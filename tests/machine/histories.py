@@ -1,6 +1,7 @@
 """Random histories of all operations on one machine, for tests that look at what comes of them."""
 
 import random
+from collections.abc import Callable
 from typing import NamedTuple
 
 from raftnet.machine.machine import Machine
@@ -8,6 +9,8 @@ from raftnet.wire import commands, kvcommands, queuecommands, requests, tokens, 
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.transactions import KeyCondition, LeasedCondition, QueueCondition
 from tests.machine.driver import MachineCase
+from tools.simulation.messagepicks import MessagePicks, Target
+from tools.simulation.observations import targets_in
 
 NEVER_MS = 10**15           # sessions expire later than anything here
 QUEUES = (b"a", b"b", b"c", b"a.dead", b"b.dead", b"x" * 252)
@@ -15,36 +18,44 @@ KEYS = (b"k", b"l", b"m")
 LIMITS = {"session_expiry_ms": NEVER_MS, "expiries_per_entry_max": 2, "history_max": 4,
           "history_text_bytes_max": 9,
           "leases_max": 12, "settings_max": 4, "dedup_ids_max": 9, "purge_count_max": 4,
-          "overflow_extra_max": 1, "overflow_extra_bytes": 25}
+          "overflow_extra_max": 1, "overflow_extra_bytes": 25, "page_work_max": 5,
+          "ids_per_command_max": 4}
 
 
 class Seen(NamedTuple):
-    """What a command may name: deliveries that are out, and a key's version."""
+    """What a command may name: deliveries that are out, a key's version, and messages."""
 
     receipts: list[tuple[int, int]]
     unknown: tuple[int, int]        # a receipt that nobody has yet
     version: int
+    targets: Callable[[], list[Target]]
 
 
 def seen_in(machine: Machine) -> Seen:
     executor = machine.executor
     return Seen([(lease.message.id, delivery)
                  for delivery, lease in sorted(executor.leases.by_delivery.items())],
-                (executor.next_message_id, executor.leases.next_delivery), executor.kv.version)
+                (executor.next_message_id, executor.leases.next_delivery), executor.kv.version,
+                lambda: targets_in(machine))
 
 
 class Work:
     """Random commands, each with its length. `look` tells what there is at that moment."""
 
-    def __init__(self, seed: int, look):
+    def __init__(self, seed: int, look, single_messages: bool = False):
+        self.single_messages = single_messages
         self.random = random.Random(seed)
         self.look = look
+        self.picks = MessagePicks(self.random, (b"w", *QUEUES), lambda: self.look().targets())
 
     def command(self, listed: bool = False) -> bytes:
         choose = self.random.choice
         kinds = ["enqueue"] * 3 + ["enqueue_with"] * 5 + ["dequeue"] * 2 + ["lease"] * 6 + (
             ["ack"] * 3 + ["nack"] * 5 + ["extend", "configure", "delete_queue", "purge", "redrive",
                                           "looking", "key", "key", "release", "release", "reject"])
+        if self.single_messages:
+            kinds += ["cancel", "cancel", "promote", "promote", "message_listing"]
+            kinds += [] if listed else ["message_transaction"] * 3
         kind = choose(kinds if listed else kinds + ["list"] * 8)
         return getattr(self, f"_{kind}")(choose(QUEUES))
 
@@ -131,6 +142,18 @@ class Work:
         after = choose((b"", b"", queuecommands.encode_position(choose((0, 7)), most // 2)))
         return queuecommands.encode_redrive_with(queue, to, limit, after, ids)
 
+    def _cancel(self, _):
+        return self.picks.cancel()
+
+    def _promote(self, _):
+        return self.picks.promote()
+
+    def _message_transaction(self, _):
+        return self.picks.transaction(lambda: self.command(listed=True))
+
+    def _message_listing(self, _):
+        return self.picks.listing() if self.random.random() < 0.7 else self.picks.waiters()
+
     def _looking(self, queue):
         return self.random.choice((
             commands.encode_size(queue), commands.encode_peek(queue, 3), commands.encode_queues(),
@@ -184,6 +207,7 @@ class HistoryCase(MachineCase):
 
     REQUEST_COMMANDS = (1, 1, 1, 2, 5)      # how many one request may have
     limits = LIMITS
+    single_messages = False                 # also cancel, promote and list single messages
 
     def begin(self, seed: int, result_bytes_max: int = 4_000) -> Work:
         """A new machine, and what it will be given."""
@@ -192,7 +216,7 @@ class HistoryCase(MachineCase):
         self.sessions = 0
         self.closing = random.Random(seed)
         self.operator = random.Random(f"tokens {seed}")     # leaves the other draws unchanged
-        return Work(seed, lambda: seen_in(self.machine))
+        return Work(seed, lambda: seen_in(self.machine), self.single_messages)
 
     def step(self, work: Work) -> None:
         """One entry of some requests; some of them wait."""

@@ -33,7 +33,8 @@ class JobWork(Work):
         if self.random.random() < 0.5:
             return super().command(listed)
         kind = choose(["send"] * 12 + ["ack_with"] * 4 + ["lease"] * 3 + ["subscribe"] * 2 + [
-            "limit", "limit", "schedule", "job_key", "listing", "dequeue", "release"])
+            "limit", "limit", "schedule", "job_key", "listing", "dequeue", "release"]
+            + ["cancel", "cancel", "promote"] * self.single_messages)
         return getattr(self, f"_{kind}")(choose(_NAMES))
 
     def _send(self, queue):
@@ -87,7 +88,7 @@ class JobHistoryCase(HistoryCase):
     limits = JOB_LIMITS
 
     def begin(self, seed: int, result_bytes_max: int = 4_000) -> Work:
-        return JobWork(seed, super().begin(seed, result_bytes_max).look)
+        return JobWork(seed, super().begin(seed, result_bytes_max).look, self.single_messages)
 
     def more_requests(self, work: Work) -> list[bytes]:
         chance, bodies = work.random, []

@@ -17,12 +17,14 @@ from raftnet.wire.commands import Status
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Reason
+from raftnet.wire.transactions import decode_aborted_result
 from tests.machine.driver import A, B, C, contents_of
 from tests.machine.histories import NEVER_MS, HistoryCase, Seen, Work
 from tests.machine.jobhistories import JobHistoryCase
 from tests.machine.test_state import copy_of
 from tests.thorough import only_thorough, runs
 from tools.simulation.jobinvariants import JobInvariants
+from tools.simulation.messagepicks import Target
 from tools.simulation.reference import Reference
 from tools.simulation.referencequeues import Message
 
@@ -80,12 +82,15 @@ def deadline_of(model: Reference) -> int | None:
 def seen_in_model(model: Reference) -> Seen:
     state = model.state
     return Seen([(lease.message.id, delivery) for delivery, lease in sorted(state.leases.items())],
-                (state.next_number, state.next_delivery), state.version)
+                (state.next_number, state.next_delivery), state.version,
+                lambda: [Target(name, one.state, one.message.id)
+                         for name in state.queues for one in state.located(name)])
 
 
 class RandomWorkTest(HistoryCase):
 
     seeds = runs(8, 60)
+    single_messages = True
 
     def begin(self, seed: int, result_bytes_max: int = 4_000) -> Work:
         work = super().begin(seed, result_bytes_max)
@@ -138,19 +143,31 @@ class RandomWorkTest(HistoryCase):
         deadline_ms = self.machine.next_deadline_ms()
         return deadline_ms if deadline_ms is not None and deadline_ms < NEVER_MS else None
 
+    def compare_listings(self, work: Work) -> None:
+        """Read a page and some waiters from both. Later commands continue from the page."""
+        waiters, listing = work.picks.waiters(), work.picks.listing()
+        self.assertEqual(self.machine.read(waiters), self.model.read(waiters))
+        status, payload = self.model.read(listing)
+        self.assertEqual(self.machine.read(listing), (status, payload))
+        if status == Status.OK:
+            work.picks.listed(listing[4:], payload)
+
     def test_random_work(self):
-        seen: dict[int, int] = {}
+        seen = Counter()
         seeds = self.seeds
         for seed in range(seeds):
             with self.subTest(seed=seed):
-                work = self.begin(seed, (4_000, 4_000, 130, 60)[seed % 4])
+                work = self.begin(seed, (4_000, 4_000, 130, 60, 4_000, 600, 130, 60)[seed % 8])
                 for number in range(350):
                     self.step(work)
                     for _, results in self.told:
-                        for status, _ in results:
-                            seen[status] = seen.get(status, 0) + 1
+                        seen.update(status for status, _ in results)
+                        seen.update(decode_aborted_result(payload)[1] for status, payload in results
+                                    if status == Status.ABORTED)
                     if work.random.random() < 0.5:  # also without, so that none are tidied up
                         self.assertEqual(self.deadline(), deadline_of(self.model))
+                    if number % 3 == 0:
+                        self.compare_listings(work)
                     if number % 20 == 0:
                         self.check_invariants()
         for status in (set(Status) - {Status.MALFORMED, Status.UNKNOWN, Status.STALE,
@@ -193,11 +210,13 @@ class RandomWorkTest(HistoryCase):
     def test_every_event_has_its_place_in_the_history(self):
         """That the work above gets so far at all: every reason of a history is met."""
         work, reasons = self.begin(1), set()
-        for _ in range(400):
+        for _ in range(2_000):
             self.step(work)
             for queue in self.model.state.queues:
                 for message in self.model.state.held(queue):
                     reasons.update(event.reason for event in message.history)
+            if reasons == set(Reason):
+                break
         self.assertEqual(reasons, set(Reason))
 
 

@@ -144,7 +144,8 @@ class JobInvariants:
         bodies |= {one.message.id: one.message.body for one in new}
         found, wanted = Counter(bodies.values()), Counter(body for _, body in expected.elements())
         wrong = list(found - wanted)
-        if not any(one.did(Operation.PURGE, Operation.PURGE_WITH) for one in executed):
+        if not any(one.did(Operation.PURGE, Operation.PURGE_WITH, Operation.CANCEL_MESSAGES)
+                   for one in executed):
             wrong += wanted - found
         if not any(one.did(Operation.REDRIVE, Operation.REDRIVE_WITH) for one in executed):
             placed = Counter((one.message.origin or one.queue, one.message.body) for one in new)

@@ -3,13 +3,16 @@
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from raftnet.machine.groups import was_delivered
 from raftnet.machine.machine import Applied, Machine
 from raftnet.machine.message import Message
 from raftnet.raft.entry import Entry
 from raftnet.wire import commands, queueresults, requests, transactions
 from raftnet.wire.commands import Status
+from raftnet.wire.listings import State
 from raftnet.wire.operations import LISTS, Operation
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
+from tools.simulation.messagepicks import Target
 
 READY, LEASED, DELAYED, BEHIND = "ready", "leased", "delayed", "behind"
 
@@ -48,6 +51,14 @@ class Held(NamedTuple):
     queue: bytes
     state: str
     message: Message
+    due_ms: int = 0     # the end of its delay
+
+    @property
+    def listed_state(self) -> State:
+        """Its state in a listing."""
+        if self.state == DELAYED:
+            return State.RETRYING if was_delivered(self.message) else State.SCHEDULED
+        return State[self.state.upper()]
 
 
 class Requests:
@@ -89,8 +100,14 @@ def held_by(machine: Machine, new_from: int) -> list[Held]:
     for name, queue in machine.executor.queues.by_name.items():
         held += [Held(name, READY, queue.message_of(item)) for item in queue.items()
                  if item[0] >= new_from or not isinstance(item[1], bytes)]
-        held += [Held(name, DELAYED, message) for _, _, message in queue.delayed or ()]
+        held += [Held(name, DELAYED, message, due_ms) for due_ms, _, message in queue.delayed or ()]
         if queue.groups is not None:
             held += [Held(name, BEHIND, message) for _, _, message in queue.groups.behind]
     return held + [Held(lease.queue, LEASED, lease.message)
                    for lease in machine.executor.leases.by_delivery.values()]
+
+
+def targets_in(machine: Machine) -> list[Target]:
+    """Return all messages of a machine, for commands that name them."""
+    return sorted(Target(one.queue, one.listed_state, one.message.id)
+                  for one in held_by(machine, 0))

@@ -29,10 +29,11 @@ _LIST_BYTES = 4             # what a list costs beside the results in it
 # What undoes a list, which has the same status then; and what makes it ABORTED (STALE: any
 # receipt is).
 _FAILS = (Status.MALFORMED, Status.UNKNOWN, Status.LIMIT, Status.REPLY_FULL)
-_ABORTS = (Status.STALE, Status.FULL, Status.CONFLICT, Status.IN_USE)
+_ABORTS = (Status.STALE, Status.FULL, Status.CONFLICT, Status.IN_USE, Status.WRONG_STATE)
 _READS = (Operation.PEEK, Operation.SIZE, Operation.QUEUES, Operation.DESCRIBE, Operation.LEASES,
           Operation.INSPECT, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH, Operation.KV_GET,
-          Operation.KV_LIST, Operation.TOKENS, Operation.SUBSCRIPTIONS, Operation.SCHEDULES)
+          Operation.KV_LIST, Operation.TOKENS, Operation.SUBSCRIPTIONS, Operation.SCHEDULES,
+          Operation.LIST_MESSAGES, Operation.WAITERS)
 _WAITING = (Operation.DEQUEUE, Operation.LEASE, Operation.LEASE_WITH)
 
 

@@ -39,6 +39,7 @@ class Message:
     group: bytes = b""
     keep_ms: int = 0            # above 0, it is a job
     inside: bool = False        # it has one of the places of its group
+    retrying: bool = False      # its current or last delay followed a delivery
 
     @property
     def tags(self) -> bytes:
@@ -384,7 +385,8 @@ class ReferenceQueues(ReferenceKeys):
             self.time_out(name, message)
         elif delay_ms:
             due_ms = self.now_ms + delay_ms
-            if message.tags and not message.deliveries and message.place == message.id:
+            message = replace(message, retrying=True)
+            if not message.deliveries and message.place == message.id:
                 message = replace(message, place=self.number())     # as the machine marks a retry
             # Its time may end before: then that is the end of the delay.
             queue.delayed.append((min(due_ms, message.expires_ms or due_ms), message))
@@ -423,7 +425,7 @@ class ReferenceQueues(ReferenceKeys):
     def end_delay(self, name: bytes, message: Message) -> None:
         """It is ready now, behind all others of its priority; or its time has ended."""
         queue = self.make(name)
-        queue.delayed = [one for one in queue.delayed if one[1] is not message]
+        queue.delayed = [one for one in queue.delayed if one[1].id != message.id]
         if 0 < message.expires_ms <= self.now_ms:
             self.time_out(name, message)
         else:

@@ -13,6 +13,7 @@ from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import SETTING_DEFAULTS, SETTING_SINCE, Setting
 from raftnet.wire.queueresults import Description, DescriptionWith, Outcome, Reason
 from raftnet.wire.transactions import KeyCondition, QueueCondition, TransactCondition
+from tools.simulation.referencemessages import ReferenceMessages
 from tools.simulation.referencequeues import RETURNED_BYTES, Lease, Message, Queue
 from tools.simulation.referencerequest import EMPTY, OK, REPLY_FULL, Prepared, Result, over_limit
 from tools.simulation.referenceschedules import ReferenceSchedules
@@ -25,7 +26,7 @@ _QUEUES_BYTES, _QUEUES_EACH_BYTES = 4, 9            # that of QUEUES, and for ea
 _GROUPS_SINCE = 4           # version of the replicated state
 
 
-class State(ReferenceSchedules, ReferenceTakes, ReferenceTokens):
+class State(ReferenceSchedules, ReferenceTakes, ReferenceMessages, ReferenceTokens):
     """Queues, keys, topics, schedules and tokens."""
 
     # --- decode and check
@@ -59,6 +60,10 @@ class State(ReferenceSchedules, ReferenceTakes, ReferenceTokens):
             Operation.INSPECT: self._prepare_inspect,
             Operation.LEASE_WITH: self.prepare_take,
             Operation.INSPECT_WITH: self._prepare_inspect_with,
+            Operation.CANCEL_MESSAGES: self.prepare_ids,
+            Operation.PROMOTE: self.prepare_ids,
+            Operation.LIST_MESSAGES: self.prepare_list_messages,
+            Operation.WAITERS: self.prepare_waiters,
             Operation.SUBSCRIBE: self.prepare_subscribe,
             Operation.SUBSCRIPTIONS: self.prepare_subscriptions,
             Operation.SCHEDULE: self.prepare_schedule,
