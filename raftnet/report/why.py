@@ -5,7 +5,7 @@ important first. Rules: what may be only on its way (something not yet committed
 behind) is wrong after one look, and with a second look only if nothing has moved. A finding that is
 not `wrong` is worth knowing while nothing stands still. Here are the rules about what stops a
 cluster as a whole; those about single nodes: findings.py; about secrets: securing.py; about
-schedules: schedulefindings.py. What a look shows: clusterview.py.
+schedules: schedulefindings.py; about queues: queuefindings.py. What a look shows: clusterview.py.
 """
 
 import math
@@ -18,6 +18,7 @@ from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedE
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report import findings, securing
 from raftnet.report.clusterview import Finding, Look, ClusterView
+from raftnet.report.queuefindings import queue_notes
 from raftnet.report.schedulefindings import stuck_schedules
 from raftnet.report.statusview import ask_all, ask_each
 from raftnet.wire import commands, requests
@@ -25,7 +26,7 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.limits import MEMORY
 from raftnet.wire.memory import MemoryUse, decode_memory_reply
 from raftnet.wire.requests import MemberStatus, NodeStatus
-from raftnet.wire.statistics import Statistics, decode_statistics_reply, encode_statistics
+from raftnet.wire.statistics import Page, Statistics, decode_statistics_reply, encode_statistics
 
 PAIRS_SHOWN_MAX = 6
 ANY_READ = requests.encode_read(False, commands.encode_size(b"default"))
@@ -53,6 +54,20 @@ def look_around(endpoint: Endpoint, timeout_s: float, deadline: float = math.inf
                 {a: use for a, (use, _) in told.items() if use},
                 {a: each.limits if each else [] for a, (_, each) in told.items()},
                 {a: each for a, (_, each) in told.items() if each}, bool(endpoint.credentials))
+
+
+def with_queue_notes(look: Look, endpoint: Endpoint, timeout_s: float,
+                     deadline: float = math.inf) -> Look:
+    """Return the look with the leader's notes about queues, or the same look if there can be none.
+    The leader scans all queues for this. Raises RaftnetError if it does not answer in time."""
+    view = ClusterView(look)
+    told = look.statistics.get(view.server) if view.leader is not None else None
+    if told is None or not told.numbers.get("queues"):
+        return look
+    told = decode_statistics_reply(ask_node(
+        endpoint.only(view.server), Kind.STATISTICS, encode_statistics(Page(limit=1)),
+        Kind.STATISTICS_REPLY, deadline, timeout_s))
+    return look._replace(statistics=look.statistics | {view.server: told})
 
 
 def _ask_limits(node: Endpoint, deadline: float,
@@ -319,5 +334,5 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                       address=status.address)
 
 
-_RULES = (_several_clusters, _digests, _same_identity, securing.refusals, _founding, _no_quorum,
-          _no_leader, _strangers, *findings.RULES, stuck_schedules, securing.rounds)
+_RULES = (queue_notes, _several_clusters, _digests, _same_identity, securing.refusals, _founding,
+          _no_quorum, _no_leader, _strangers, *findings.RULES, stuck_schedules, securing.rounds)

@@ -239,7 +239,9 @@ def _snapshot_object(held: HeldSnapshot) -> dict:
     "why", (Section.CLUSTER, 1, "diagnose problems and suggest fixes"),
     "Check all nodes for problems and suggest fixes. Prints one finding per line, the most "
     "important first. Exits with status 0 if all is well, 1 if there is a problem, and 4 if no "
-    "node responds.", asks_all_nodes=True,
+    "node responds. Also prints notes about new dead letters, queues without a consumer, and jobs "
+    "that have been running for over an hour; notes do not change the exit status.",
+    asks_all_nodes=True,
     examples=("why", "why -s 10.0.0.1:5001"))
 def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Say why something stands still. Where it seems so, a second look tells what moves. A member
@@ -252,15 +254,22 @@ def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     statusview.check_credential(look.found)
     first_at = clock()
     has_run = known != client.servers or bool(look.answered)
-    findings = reasons.explain(look, None, has_run)
+    earlier = None
+    findings = reasons.explain(look, earlier, has_run)
     again = bool(look.answered) and (any(finding.wrong for finding in findings)
                                      or reasons.may_have_died(look, 0.0))
     while again:
         time.sleep(max(0.0, min(SECOND_LOOK_S, (deadline - clock()) / 2)))
         since_s = clock() - first_at
         look = reasons.look_around(client.endpoint, each_s, deadline, known)
-        findings = reasons.explain(look, first, has_run)
+        earlier = first
+        findings = reasons.explain(look, earlier, has_run)
         again = clock() < halftime and reasons.may_have_died(look, since_s)
+    try:
+        if (noted := reasons.with_queue_notes(look, client.endpoint, each_s, deadline)) is not look:
+            findings = reasons.explain(noted, earlier, has_run)
+    except RaftnetError as error:
+        output.say(f"the queues were not checked ({error}): run why again, or raise --timeout")
     if output.as_json:
         output.document([finding.as_object() for finding in findings])
     else:

@@ -6,15 +6,17 @@ waits for the machine. Queues may come and go meanwhile. In the end the chosen o
 anew: what is told of them is of one moment. Queues that vanished lately are told too: one that is
 emptied again and again would seldom be seen else, and its events never. So are queues that
 have only a schedule or a subscription, although the machine stores no Queue for them.
+The first page of an unfiltered scan also has the notes of queuenotes.py.
 """
 
 from collections.abc import Sequence
 from itertools import chain
-from typing import Any
 
 from raftnet.machine.eventcounts import NO_EVENTS, numbers
 from raftnet.machine.machine import Machine
 from raftnet.machine.queue import Queue
+from raftnet.node.serving.queuenotes import NoteFinder, oldest_ready_ms
+from raftnet.wire.queuenotes import note_tables
 from raftnet.wire.statistics import (
     ALL_QUEUES,
     BEHIND,
@@ -52,22 +54,6 @@ def dead_letters_of(name: bytes, queue: Queue, machine: Machine) -> int:
     return 0 if dead is None else dead.held()
 
 
-def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
-    """Return the age, without delays, of the oldest message that may be next: of each priority the
-    first plain one, and the first of the others. 0: nothing is ready; or NOT_KNOWN."""
-    sent = []
-    for priority, level in ((0, queue), *(queue.levels or {}).items()):
-        if level.ids:
-            sent.append(queue.sent_ms(level.ids[0], priority))
-        if level.special is not None:
-            first: Any = level.special.first()
-            sent.append(first[1].ready_ms or first[1].sent_ms)
-    if not sent:
-        return 0
-    oldest = min(sent)
-    return max(0, now_ms - oldest) if oldest else NOT_KNOWN
-
-
 def _vacant(name: bytes, machine: Machine) -> Queue | None:
     """Return an empty queue for a name that has event counts, a subscription or a schedule."""
     executor = machine.executor
@@ -103,6 +89,8 @@ class QueuePage:
         self._count = 0                             # of those that were asked for
         self._sums: Sequence[int] = counts_of(_EMPTY)
         self._events: Sequence[int] = NO_EVENTS     # sums as well
+        is_whole = not (page.prefix or page.part or page.has_ready or page.after)
+        self._finder = NoteFinder(now_ms) if is_whole else None
 
     def go_on(self, machine: Machine) -> bool:
         """Look at some more queues; False: all have been."""
@@ -145,6 +133,8 @@ class QueuePage:
             counts = counts_of(queue)
             if has_ready and not counts[0]:
                 continue
+            if self._finder is not None:
+                self._finder.check(name, queue, counts[0], machine)
             counted.append(counts)
             events.append(queue.events)
             number = 0 if column is None else counts[column] if column < _COUNTED else (
@@ -193,7 +183,8 @@ class QueuePage:
         return [Table(QUEUES, QUEUE_COLUMNS, rows),
                 Table(ALL_QUEUES, _ALL_COLUMNS, [(b"", (
                     self._count, *self._sums[:_COUNTED],
-                    *_happened(self._sums, self._events, machine), self._sums[-1]))])]
+                    *_happened(self._sums, self._events, machine), self._sums[-1]))]),
+                *note_tables([] if self._finder is None else self._finder.notes())]
 
 
 def _happened(counts: Sequence[int], events: Sequence[int], machine: Machine) -> tuple[int, ...]:

@@ -2,13 +2,11 @@
 names, numbers and short texts; each view requests any further data itself."""
 
 from raftnet.client.values.advice import NEW_ADDRESS, new_node_command
-from raftnet.report.clusterview import Finding
-from raftnet.report.findings import reachable_text
 from raftnet.report.jsonforms import Object
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.page.events import Events
 from raftnet.web.page.files import version
-from raftnet.web.page.sentences import finding_object
+from raftnet.web.page.headlines import finding_objects
 from raftnet.wire.address import parse_address
 
 _COPIED = ("address", "term", "voter", "lag", "rtt_ms", "match_index", "next_index", "log_bytes",
@@ -25,21 +23,11 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
         "time": status["time"], "page": version(), "read_only": is_read_only,
         "index": max((status.applied_index for status in statuses), default=0),
         "term": status["term"],
-        "findings": [_finding(report, finding) for finding in report.findings],
+        "findings": finding_objects(report),
         "news": events.news(report.moment.time) if leader is not None else None,
         "events": events.number,
         "join": new_node_command(NEW_ADDRESS, contact, is_secured=report.look.has_credential),
         "nodes": nodes(report, events)}
-
-
-def _finding(report: ClusterReport, finding: Finding) -> Object:
-    found = finding_object(finding)
-    view = report.view
-    if finding.kind == "all_well" and view.leader is not None:
-        text = f"{view.leader.address} is the leader" + (
-            f". {reachable_text(view)}." if len(view.voters) > 1 else " and the only voter.")
-        found["steps"] = [(text, None)]
-    return found
 
 
 def nodes(report: ClusterReport, events: Events) -> list[Object]:

@@ -4,7 +4,11 @@ what to do, with the commands by themselves, to be copied."""
 from raftnet.client.values.advice import COMMAND
 from raftnet.report.clusterview import Finding
 
-_WELL, _SOON, _NOW = "well", "soon", "now"
+WELL, SOON, NOW = "well", "soon", "now"       # green, amber, red
+# With one of these findings the cluster does not serve, or data is in danger.
+_OUTAGES = ("nobody_answers", "several_clusters", "states_differ", "one_node_twice",
+            "founding_waits", "founding_incomplete", "quorum_lost", "no_quorum", "no_leader",
+            "leader_unreachable", "memory_full")
 _HEADLINES = {
     "all_well": "All is well.",
     "nobody_answers": "No node is reachable.",
@@ -61,7 +65,7 @@ _ADVICE = {
 def finding_object(finding: Finding) -> dict:
     """`level`: well, soon or now, which is when somebody should look; `steps`: texts, each with a
     command or null."""
-    level = _NOW if finding.wrong else _WELL if finding.kind == "all_well" else _SOON
+    level = NOW if finding.kind in _OUTAGES else WELL if finding.kind == "all_well" else SOON
     headline = _HEADLINES.get(finding.kind, "{}")
     sentence = finding.text[:1].upper() + finding.text[1:] + "."
     if "{}" in headline:

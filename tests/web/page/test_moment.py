@@ -69,7 +69,7 @@ class MomentTest(MomentCase):
         found = self.moment()
         first = found["findings"][0]
         self.assertEqual((first["level"], first["headline"]),
-                         ("now", f"{address(3)} is unreachable."))
+                         ("soon", f"{address(3)} is unreachable. The cluster is still serving."))
         ((text, command),) = first["steps"]
         self.assertIn("Start the node with its original command and data directory", text)
         self.assertIsNone(command)
@@ -79,6 +79,37 @@ class MomentTest(MomentCase):
         self.assertEqual([event["text"] for event in self.events.all],
                          [f"{address(1)} became leader in term 3",
                           f"{address(3)} became unreachable"], "by time")
+
+    def levels(self) -> list[tuple[str, str]]:
+        """Return the kind and the level of each finding of the next moment."""
+        findings = self.moment()["findings"]
+        self.assertEqual("still serving" in findings[0]["headline"], findings[0]["level"] == "soon")
+        return [(each["kind"], each["level"]) for each in findings]
+
+    def test_red_is_for_an_outage(self):
+        self.play.kill(3)
+        self.play.kill(2)
+        self.assertEqual(self.levels(), [("no_quorum", "now")])
+
+    def test_data_in_danger_is_red_and_comes_first(self):
+        self.play.kill(3)
+        self.play.node(2).digest += 1
+        self.assertEqual(self.levels(), [("states_differ", "now"), ("not_heard", "soon")])
+
+    def test_a_full_disk_is_red_if_it_stops_writes(self):
+        self.play.node(2).disk_full = True
+        self.assertEqual(self.levels(), [("disk_full", "soon")])
+        self.play.kill(3)
+        self.assertEqual(self.levels(), [("disk_full", "now"), ("not_heard", "soon")])
+        self.play = Play()
+        self.play.node(1).disk_full = True
+        self.assertEqual(self.levels(), [("disk_full", "now")])
+
+    def test_a_stall_is_red_only_after_a_second_look(self):
+        self.play.follow(stable_index=90)
+        first = ClusterReport(Moment(NOW, NOW), self.play.look(), None, {}, None, {})
+        self.assertEqual(moment_object(first, self.events, False)["findings"][0]["level"], "soon")
+        self.assertEqual(self.levels(), [("disk_stands", "now")] * 3)
 
     def test_whatever_why_says_has_a_sentence(self):
         advice = "Do this: python3 mqclient.py add a:1; or that"

@@ -2,7 +2,7 @@
 
 import {h} from "./dom.js";
 import {act, command, feed, sure} from "./ask.js";
-import {role, termFill} from "./overview.js";
+import {alarm, role, termFill} from "./overview.js";
 import {moment as time, number, size} from "./text.js";
 
 const SQUARES = 16;
@@ -111,7 +111,7 @@ function row(node, moment, termOf, canAct) {
     );
   return h(
     "li",
-    {key: node.address, class: `node ${node.dead ? "dead" : ""}`},
+    {key: node.address, class: `node ${node.dead ? "dead" : ""} ${alarm(moment)}`},
     h(
       "div",
       {class: `who ${node.dead ? "" : termFill(node.term)} ${node.leads ? "leads" : ""}`},

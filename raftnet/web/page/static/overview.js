@@ -13,13 +13,29 @@ export const termFill = term => (term ? `term-${term % 6}` : "");
 const steps = finding =>
   finding.steps.map(([text, typed]) => [text && h("p", {}, text), typed && command(typed)]);
 
+const headline = ({link, headline}) => (link ? h("a", {href: link}, headline) : headline);
+
+// The queues of a note that applies to several.
+const named = ({queues, more}) =>
+  queues &&
+  h(
+    "p",
+    {class: "named"},
+    queues.map(({name, link, fact}) => [
+      h("span", {key: link}, h("a", {href: link}, h("bdi", {}, name)), ` ${fact}`),
+      " ",
+    ]),
+    more > 0 && h("span", {}, `and ${number(more)} more`),
+  );
+
 export function sentence({findings, news}) {
   const [first, ...others] = findings;
   return h(
     "section",
     {class: `sentence ${first.level}`, "aria-label": "Cluster status"},
-    h("h1", {}, first.headline),
+    h("h1", {}, headline(first)),
     steps(first),
+    named(first),
     news && h("p", {}, `${clock(news.time)}: ${news.text}.`),
     others.length > 0 &&
       h(
@@ -28,14 +44,21 @@ export function sentence({findings, news}) {
         others.map(finding =>
           h(
             "li",
-            {key: finding.kind + finding.headline, class: finding.level},
-            h("b", {}, finding.headline),
+            {
+              key: finding.kind + finding.headline,
+              class: `${finding.level} ${finding.link ? "note" : ""}`,
+            },
+            h("b", {}, headline(finding)),
             steps(finding),
+            named(finding),
           ),
         ),
       ),
   );
 }
+
+// The colour of a node that is down: red only during an outage.
+export const alarm = ({findings}) => (findings[0].level === "now" ? "now" : "soon");
 
 // --- the nodes
 
@@ -84,7 +107,7 @@ export const role = node =>
           }[node.role] || "unknown";
 
 function tile(node, moment) {
-  const kind = node.dead ? "dead" : node.leads ? "leads" : "";
+  const kind = node.dead ? `dead ${alarm(moment)}` : node.leads ? "leads" : "";
   return h(
     "li",
     {key: node.address, class: `tile ${kind} ${node.dead ? "" : termFill(node.term)}`},

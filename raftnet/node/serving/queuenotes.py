@@ -1,0 +1,114 @@
+"""Finds the queues that need attention, during the scan of all queues for a STATISTICS request.
+
+A note depends only on the queue's current state and the cluster time, so nothing is stored between
+scans and nothing is written to the log. The work per queue does not grow with its messages.
+"""
+
+from typing import Any
+
+from raftnet.machine.machine import Machine
+from raftnet.machine.message import Message
+from raftnet.machine.queue import Queue
+from raftnet.machine.settings import DEAD_LETTER_ENDING
+from raftnet.wire.queuenotes import NoteKind, QueueNote
+from raftnet.wire.statistics import NOT_KNOWN
+
+DEAD_LETTERS_NEW_MS = 24 * 3_600_000
+NO_CONSUMER_MS = 60_000
+LONG_JOB_MS = 3_600_000
+NAMED_MAX = 5               # queues of each kind in a reply
+_KEPT = 50                  # candidates of each kind; some may turn out to be dead-letter queues
+_EMPTY = Queue()            # never changed
+
+
+def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
+    """Return the age, without delays, of the oldest message that may be next: of each priority the
+    first plain one, and the first of the others. 0: nothing is ready; or NOT_KNOWN."""
+    sent = []
+    for priority, level in ((0, queue), *(queue.levels or {}).items()):
+        if level.ids:
+            sent.append(queue.sent_ms(level.ids[0], priority))
+        if level.special is not None:
+            first: Any = level.special.first()
+            sent.append(first[1].ready_ms or first[1].sent_ms)
+    if not sent:
+        return 0
+    oldest = min(sent)
+    return max(0, now_ms - oldest) if oldest else NOT_KNOWN
+
+
+def _newest_dead_letter(queue: Queue) -> Message | None:
+    """Return the newest ready message that is not plain, if it is a dead letter."""
+    newest: list[Any] = [level.special._chunks[-1][-1]
+                         for level in (queue, *(queue.levels or {}).values())
+                         if level.special is not None]
+    message = max(newest)[1] if newest else None
+    return message if message is not None and message.origin and message.history else None
+
+
+def _rank(note: QueueNote) -> tuple[int, bytes]:
+    """Return a key that sorts the worst note first, and does not change as time passes."""
+    return -(note.messages if note.kind == NoteKind.NEW_DEAD_LETTERS else note.age_ms), note.queue
+
+
+class NoteFinder:
+    """The notes of one scan. `now_ms` is the cluster time."""
+
+    def __init__(self, now_ms: int) -> None:
+        self._now_ms = now_ms
+        self._worst: dict[int, list[QueueNote]] = {kind: [] for kind in NoteKind}
+        self._noted: dict[int, set[bytes]] = {kind: set() for kind in NoteKind}
+        self._configured_dead: set[bytes] = set()
+
+    def check(self, name: bytes, queue: Queue, ready: int, machine: Machine) -> None:
+        """Record the notes of a queue that has `ready` ready messages."""
+        if queue.settings is not None and (dead := queue.settings.dead_letter):
+            self._configured_dead.add(dead)
+            self._noted[NoteKind.NO_CONSUMER].discard(dead)
+        if queue.leased:
+            self._check_leases(name, queue, machine)
+        if not ready:
+            return
+        if not queue.ordinary and (letter := _newest_dead_letter(queue)) is not None:
+            self._check_dead_letter(name, letter, ready, machine)
+        elif not (queue.leased or queue.waiters or self._now_ms - queue.used_ms <= NO_CONSUMER_MS
+                  or name.endswith(DEAD_LETTER_ENDING) or name in self._configured_dead):
+            age_ms = oldest_ready_ms(queue, self._now_ms)
+            if NO_CONSUMER_MS < age_ms != NOT_KNOWN:
+                self._add(QueueNote(name, b"", b"", NoteKind.NO_CONSUMER, ready, age_ms))
+
+    def _check_leases(self, name: bytes, queue: Queue, machine: Machine) -> None:
+        lease = next(queue.leases(machine.executor.leases))     # the oldest
+        age_ms = self._now_ms - lease.taken_ms
+        if age_ms > LONG_JOB_MS:
+            self._add(QueueNote(name, b"", lease.consumer, NoteKind.LONG_JOB,
+                                len(queue.leased or ()), age_ms, lease.message.id))
+
+    def _check_dead_letter(self, name: bytes, letter: Message, ready: int,
+                           machine: Machine) -> None:
+        # Each failed delivery from the dead-letter queue has added an event after the arrival.
+        arrival = letter.history[max(0, len(letter.history) - 1 - letter.deliveries)]
+        age_ms = max(0, self._now_ms - arrival.ended_ms)
+        if age_ms <= DEAD_LETTERS_NEW_MS:
+            executor, origin = machine.executor, letter.origin
+            is_direct = name == executor.deliveries.dead_letters_of(
+                origin, executor.queues.by_name.get(origin, _EMPTY))
+            self._add(QueueNote(name, origin, arrival.text,
+                                NoteKind.NEW_DEAD_LETTERS, ready, age_ms, letter.id, arrival.reason,
+                                is_direct))
+
+    def _add(self, note: QueueNote) -> None:
+        self._noted[note.kind].add(note.queue)
+        worst = self._worst[note.kind]
+        worst.append(note)
+        if len(worst) > 10 * _KEPT:
+            worst.sort(key=_rank)
+            del worst[_KEPT:]
+
+    def notes(self) -> list[QueueNote]:
+        """Return the worst notes of each kind, after all queues were checked."""
+        found = []
+        for kind, noted in self._noted.items():
+            worst = sorted((note for note in self._worst[kind] if note.queue in noted), key=_rank)
+            found += [note._replace(queues=len(noted)) for note in worst[:NAMED_MAX]]
+        return found

@@ -1,0 +1,103 @@
+"""The findings of `why` about queues: new dead letters, no consumer, a long job.
+
+They are notes, never `wrong`: the cluster itself works. The leader finds them while it scans its
+queues (node/serving/queuenotes.py). Older nodes do not, and a token with a prefix cannot read
+statistics.
+"""
+
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+
+from raftnet.report.clusterview import ClusterView, Finding
+from raftnet.report.statusview import duration
+from raftnet.wire.queuenotes import NoteKind, QueueNote, notes_in
+from raftnet.wire.queueresults import Reason
+
+NOTE_KINDS = {kind.name.lower(): kind for kind in NoteKind}     # by the kind of their findings
+_TEXT_MAX = 80              # characters of a name, a consumer or a reason
+_REASONS: dict[int, str] = {
+    Reason.LEASE_EXPIRED: "its lease expired", Reason.NACKED: "it was nacked",
+    Reason.TTL_EXPIRED: "its TTL expired", Reason.OVERFLOW: "its queue was full",
+    Reason.REJECTED: "it was rejected"}
+
+
+def notes_of(view: ClusterView) -> list[QueueNote]:
+    """Return the leader's notes, the most important first."""
+    told = view.look.statistics.get(view.server) if view.leader is not None else None
+    return [] if told is None else notes_in(told)
+
+
+def queue_notes(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Report each queue that the leader names, and how many more have the same note."""
+    notes = notes_of(now)
+    named = Counter(note.kind for note in notes)
+    last = {note.kind: note for note in notes}
+    for note in notes:
+        text = f"the queue {shown_name(note.origin or note.queue)} {_problem(note)}: {facts(note)}"
+        if note is last[note.kind] and (more := note.queues - named[note.kind]) > 0:
+            text += f"; the same applies to {counted(more, 'more queue')}"
+        yield Finding(NoteKind(note.kind).name.lower(), text, _advice(note), wrong=False)
+
+
+def _problem(note: QueueNote) -> str:
+    if note.kind == NoteKind.NEW_DEAD_LETTERS:
+        return "has new dead letters"
+    return "has no consumer" if note.kind == NoteKind.NO_CONSUMER else "has a long-running job"
+
+
+def facts(note: QueueNote) -> str:
+    """Return the details of a note, without the name of its queue."""
+    age = duration(max(1_000, note.age_ms))
+    if note.kind == NoteKind.NEW_DEAD_LETTERS:
+        reason = f'"{shown(note.text)}"' if note.text else _REASONS.get(note.reason, "no reason")
+        return (f"{counted(note.messages, 'message')} in {shown_name(note.queue)}, the newest "
+                f"{age} ago ({reason})")
+    if note.kind == NoteKind.NO_CONSUMER:
+        return f"{counted(note.messages, 'message')} ready, the oldest for {age}"
+    consumer = f" by {shown_name(note.text)}" if note.text else ""
+    return f"message {note.message_id} has been leased{consumer} for {age}"
+
+
+def _advice(note: QueueNote) -> str:
+    option = _queue_option(note.queue)
+    if note.kind == NoteKind.NEW_DEAD_LETTERS:
+        return (f"Show them with `inspect {option}`, and retry them with `redrive {option}`"
+                if option else "Retry or delete them")
+    if note.kind == NoteKind.NO_CONSUMER:
+        return "Start a consumer" + (f", or show the messages with `inspect {option}`"
+                                     if option else "")
+    return "If the consumer is stuck, stop it, and the job is retried when its lease expires" + (
+        f". Show the job with `inspect {option} --id {note.message_id}`" if option else "")
+
+
+def _queue_option(name: bytes) -> str:
+    """Return the option that selects a queue, quoted for a shell; "" if no argument can hold the
+    name."""
+    if b"\0" in name:
+        return ""
+    text = name.decode("utf-8", "surrogateescape")
+    if text.isprintable() and "`" not in text:
+        word = shlex.quote(text)
+    else:
+        word = "$'" + "".join(chr(byte) if 32 <= byte < 127 and byte not in b"'\\`!"
+                              else f"\\{byte:03o}" for byte in name) + "'"
+    return f"--queue={word}" if text.startswith("-") else f"-q {word}"
+
+
+def counted(count: int, noun: str) -> str:
+    """Return a count with its noun, such as "1,200 messages"."""
+    return f"{count:,} {noun}{'s' * (count != 1)}"
+
+
+def shown(data: bytes, length_max: int = _TEXT_MAX) -> str:
+    """Return the start of a user's text, with unprintable characters escaped."""
+    text = "".join(each if each.isprintable() else ascii(each)[1:-1]
+                   for each in data.decode("utf-8", "backslashreplace"))
+    return text if len(text) <= length_max else text[:length_max - 3] + "..."
+
+
+def shown_name(name: bytes, length_max: int = _TEXT_MAX) -> str:
+    """Return a name like `shown`, in quotes if it has a space."""
+    text = shown(name, length_max)
+    return f'"{text}"' if " " in text else text
