@@ -7,11 +7,15 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import MalformedError
 from raftnet.report.jsonforms import Object
+from raftnet.web.observer.past import RATED
 from raftnet.web.page.rings import ALL, POINTS, STEPS, Point
 from raftnet.web.page.stream import Stream
-from raftnet.wire.statistics import QueueStatistics
+from raftnet.wire.statistics import QUEUE_COLUMNS, QueueStatistics
 
-_COLUMNS = ("ready", "leased", "delayed", "behind", "waiting", "dead_letters")
+_COLUMNS = ("ready", "leased", "delayed", "behind", "dead_letters")
+_DEAD = b".dead"            # dead letters are not expected to have consumers
+_ACTIVE_S = 60              # a queue has consumers for this long after a message was done
+_UNUSED: Object = {"rates": dict.fromkeys(RATED, 0.0), **dict.fromkeys(QUEUE_COLUMNS, 0)}
 
 
 def path_of(name: bytes) -> str:
@@ -26,12 +30,15 @@ async def list_queues(stream: Stream, limit: int, order: str, find: str, backlog
                       after: str) -> Object:
     """Return a page of queues. `after` is the previous page's `more`. Raises MalformedError."""
     await stream.leader()
-    found = await stream.observer.queues(limit, order, part=find, has_ready=backlog,
+    # The extra queue shows whether there is a next page.
+    found = await stream.observer.queues(limit + 1, order, part=find, has_ready=backlog,
                                          after=_behind(after, order) if after else None)
-    queues = [_row(stream, queue) for queue in found["queues"]]
-    last = found["queues"][-1] if len(queues) >= limit else None
+    shown = found["queues"][:limit]
+    last = shown[-1] if 0 < limit < len(found["queues"]) else None
     return {"time": found["time"], "count": found["all_queues"].get("queues") or 0,
-            "behind": found["all_queues"].get("behind") or 0, "queues": queues,
+            "behind": found["all_queues"].get("behind") or 0,
+            "queues": [_row(stream, queue) for queue in shown],
+            "lines": _axis(STEPS[0]), "totals_since": _totals_since(stream),
             "more": last and f"{last.get(order) or 0}/{path_of(_name(last))}"}
 
 
@@ -58,19 +65,51 @@ def _rates(stream: Stream, queue: Object) -> Object:
 
 
 def _row(stream: Stream, queue: Object) -> Object:
-    name, rates = _name(queue), _rates(stream, queue)
-    return {"name": queue["queue"], "path": path_of(name),
-            "in": rates["enqueued"], "out": rates["acknowledged"],
-            "line": [point and point.ready for point in _line(stream, name, STEPS[0])]
-            } | {column: queue[column] for column in _COLUMNS}
+    name = _name(queue)
+    line = _line(stream, name, STEPS[0])
+    return ({"name": queue["queue"], "path": path_of(name),
+             "line": [point and point.ready for point in line]}
+            | {column: queue[column] for column in _COLUMNS} | _activity(stream, queue, line))
+
+
+def _activity(stream: Stream, queue: Object, line: list[Point | None]) -> Object:
+    """Return the figures that both the table and a queue's view show."""
+    rates = _rates(stream, queue)
+    return {"in": rates["enqueued"], "out": rates["acknowledged"], "failing": rates["returned"],
+            "pool": _pool(queue, rates, line)} | {column: queue[column] for column in (
+                "waiting", "oldest_ready_ms", "acknowledged", "returned")}
+
+
+def _pool(queue: Object, rates: Object, line: list[Point | None]) -> str | None:
+    """Return the state of a queue's consumers, or None if there is no backlog and no sign of one.
+
+    A consumer that uses plain dequeues holds no lease, so only its deliveries reveal it."""
+    if queue["waiting"]:
+        return "idle"
+    if queue["leased"]:
+        return "busy"
+    recent = line[-(_ACTIVE_S // STEPS[0]):]
+    if rates["delivered"] or queue["ready"] and any(point and point.out for point in recent):
+        return "active"
+    has_backlog = queue["ready"] and not _name(queue).endswith(_DEAD)
+    return "none" if has_backlog and rates["delivered"] is not None else None
+
+
+def _totals_since(stream: Stream) -> float | None:
+    """Return when the leader's process started, or None if its totals cover the whole log."""
+    report = stream.report
+    numbers = report.leader.numbers if report and report.leader else {}
+    if report is None or numbers.get("counted_after", 0) <= 1:      # entry 1 founds the cluster
+        return None
+    return round(report.moment.time - numbers["uptime_ms"] / 1000)
 
 
 async def figures(stream: Stream, name: bytes) -> Object:
     """Return the figures of one queue that come from the leader's statistics."""
     found = await stream.observer.queues(1, "name", prefix=name.decode("utf-8", "surrogateescape"))
-    counted = next((each for each in found["queues"] if _name(each) == name), None)
-    rates = _rates(stream, counted) if counted else {"enqueued": 0.0, "acknowledged": 0.0}
-    return {"in": rates["enqueued"], "out": rates["acknowledged"]}
+    counted = next((each for each in found["queues"] if _name(each) == name), _UNUSED)
+    return _activity(stream, counted, _line(stream, name, STEPS[0])) | {
+        "totals_since": _totals_since(stream)}
 
 
 # --- plots
@@ -83,11 +122,16 @@ def _line(stream: Stream, name: bytes, step: int) -> list[Point | None]:
             in zip(stream.rings.line(name, step), known, strict=True)]
 
 
+def _axis(step: int) -> Object:
+    """Return the time of a line's first point, and the seconds between points."""
+    return {"start": (int(time.time()) // step - POINTS + 1) * step, "step": step}
+
+
 def plot(stream: Stream, name: bytes, span_s: int) -> Object:
     """Return the plot of the last `span_s` seconds, or of the next longer span available. An empty
     name means all queues."""
     step = next((step for step in STEPS if step * POINTS >= span_s), STEPS[-1])
     points = _line(stream, name, step)
-    return {"start": (int(time.time()) // step - POINTS + 1) * step, "step": step} | {
+    return _axis(step) | {
         title: [None if point is None else round(point[place], 2) for point in points]
         for place, title in enumerate(("ready", "leased", "in", "out"))}

@@ -1,33 +1,65 @@
-// The figures at the top of a queue's view.
+// The figures at the top of a queue's view, and their parts that the table of queues shares.
 
 import {h} from "./dom.js";
-import {figure, rate} from "./text.js";
+import {duration, figure, moment, number, rate} from "./text.js";
 
-const FIGURES = [
-  ["ready", "ready"],
-  ["leased", "leased"],
-  ["delayed", "delayed"],
-  ["behind", "behind"],
-  ["groups", "groups"],
-  ["waiting", "waiting consumers"],
-  ["in", "in/s"],
-  ["out", "out/s"],
-  ["dead_letters", "dead letters"],
-];
+const POOLS = {
+  idle: "Consumers are waiting for a message",
+  busy: "Consumers hold messages, and none is waiting for more",
+  active: "Consumers have taken messages within the last minute",
+  none: "Messages are ready, but no consumer is taking them",
+};
 
-const GROUPED = ["behind", "groups"];
+// The state of a queue's consumers.
+export function consumers({pool, waiting}) {
+  if (!pool) return figure(0, "–");
+  const text = pool === "idle" ? `${number(waiting)} idle` : pool;
+  const props = {class: `pool-${pool}`, title: POOLS[pool]};
+  return pool === "idle" || pool === "busy"
+    ? h("a", {...props, href: "#/workers"}, text)
+    : h("span", props, text);
+}
+
+// The age of the oldest ready message. It changes all the time, so it does not flash.
+export const oldest = ({oldest_ready_ms: ms, ready}) =>
+  ready && ms !== null ? (ms < 1000 ? "< 1 s" : duration(ms / 1000)) : figure(0, "–");
+
+// The leader's start is an estimate, so it is shown without seconds.
+export const aboutTotals = ({totals_since: since}) =>
+  h(
+    "p",
+    {class: "about totals"},
+    "Failed counts attempts: nacks, rejects and expired leases. Totals are since ",
+    since
+      ? `the leader's process started (${moment(since).slice(0, -3)}) or installed a snapshot.`
+      : "the cluster was created; a leader that restarts counts from 0 again.",
+  );
 
 export function figures(data, hasGroups) {
-  return h(
-    "dl",
-    {class: "figures"},
-    FIGURES.filter(([key]) => hasGroups || !GROUPED.includes(key)).map(([key, title]) =>
-      h(
-        "div",
-        {key},
-        h("dt", {}, title),
-        h("dd", {}, figure(data[key], key === "in" || key === "out" ? rate(data[key]) : undefined)),
-      ),
+  const shown = [
+    ["ready", h("a", {href: `#/queues/${data.path}/ready`}, figure(data.ready))],
+    ["oldest ready", oldest(data)],
+    ["consumers", consumers(data)],
+    hasGroups && ["groups", figure(data.groups)],
+    ["in/s", figure(data.in, rate(data.in))],
+    ["done", figure(data.acknowledged), data.out],
+    ["failed", figure(data.returned), data.failing],
+  ];
+  return [
+    h(
+      "dl",
+      {class: "figures"},
+      shown
+        .filter(Boolean)
+        .map(([title, value, speed]) =>
+          h(
+            "div",
+            {key: title},
+            h("dt", {}, title, speed !== undefined && `, ${rate(speed)}/s`),
+            h("dd", {}, value),
+          ),
+        ),
     ),
-  );
+    aboutTotals(data),
+  ];
 }

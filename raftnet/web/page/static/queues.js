@@ -2,45 +2,51 @@
 
 import {h} from "./dom.js";
 import {command, feed, outdated} from "./ask.js";
+import {aboutTotals, consumers, oldest} from "./figures.js";
 import {pastPlots, spans, spark} from "./plot.js";
 import {count, encode, figure, name, number, rate} from "./text.js";
 
+// Each has its field, its title, a hint, and the queue's tab that lists its messages.
 const COLUMNS = [
-  ["ready", "Ready"],
-  ["leased", "Leased"],
-  ["delayed", "Delayed"],
-  ["behind", "Behind"],
-  ["waiting", "Waiting"],
+  ["ready", "Ready", "Messages that can be delivered now", "ready"],
+  ["oldest_ready_ms", "Oldest", "Age of the oldest ready message"],
+  ["leased", "Running", "Leased: delivered but not yet acknowledged", "running"],
+  ["delayed", "Delayed", "Scheduled or retrying", "scheduled"],
+  ["behind", "Behind", "Waiting for earlier messages of the same group", "behind"],
+  ["waiting", "Consumers", "Sorts by the number of idle consumers"],
   ["in", "In/s"],
-  ["out", "Out/s"],
-  ["", "Last 15 min"],
-  ["dead_letters", "Dead letters"],
+  ["acknowledged", "Done", "Messages acknowledged or dequeued: total and rate"],
+  ["returned", "Failed", "Failed attempts: total and rate"],
+  ["dead_letters", "Dead", "Messages in this queue's dead-letter queue", "dead"],
+  ["line", "Last 15 min"],
 ];
-const UNSORTED = ["", "in", "out"];
-const HINTS = {
-  waiting: "Consumers waiting for a message",
-  leased: "In flight: delivered but not yet acknowledged",
-  behind: "Waiting for earlier messages of the same group",
-};
+const UNSORTED = ["line", "in"];
+const RATES = {acknowledged: "out", returned: "failing"};
 
-function cell(queue, column, title) {
-  const value = queue[column];
-  if (!column) return h("td", {class: "line"}, spark(queue.line));
-  const text = column === "in" || column === "out" ? rate(value) : number(value);
-  const shown =
-    column === "dead_letters" && value
-      ? h("a", {href: `#/queues/${queue.path}`, class: "dead-letters"}, figure(value, text))
-      : figure(value, text);
-  const label = column === "dead_letters" && value === 1 ? "dead letter" : title.toLowerCase();
-  return h("td", {class: `${column} ${value ? "" : "none"}`, "data-label": label}, shown);
+function cell(queue, [column, title, , tab], lines) {
+  let value = queue[column],
+    shown;
+  if (column === "line") return h("td", {class: "line"}, spark(value, lines));
+  if (column === "waiting") [value, shown] = [queue.pool, consumers(queue)];
+  else if (column === "oldest_ready_ms") shown = oldest(queue);
+  else if (column === "in") shown = figure(value, rate(value));
+  else if (value && column in RATES)
+    shown = [number(value), h("small", {}, `${rate(queue[RATES[column]])}/s`)];
+  else if (value) shown = h("a", {href: `#/queues/${queue.path}/${tab}`}, figure(value));
+  else shown = figure(value);
+  return h(
+    "td",
+    {class: `${column} ${value ? "" : "none"}`, "data-label": title.toLowerCase()},
+    shown,
+  );
 }
 
-const row = (queue, columns) =>
+const row = (queue, columns, lines) =>
   h(
     "tr",
     {key: queue.path},
     h("th", {scope: "row"}, h("a", {href: `#/queues/${queue.path}`}, name(queue.name))),
-    columns.map(([column, title]) => cell(queue, column, title)),
+    columns.map(column => cell(queue, column, lines)),
   );
 
 // While pointer or focus is among the rows, they keep their places.
@@ -79,15 +85,15 @@ export function queueTable(redraw, limit, heading) {
       pages = [""];
     });
 
-  function head([column, title]) {
-    if (UNSORTED.includes(column)) return h("th", {class: column || "line", scope: "col"}, title);
+  function head([column, title, hint]) {
+    if (UNSORTED.includes(column)) return h("th", {class: column, scope: "col"}, title);
     return h(
       "th",
       {scope: "col", class: column, "aria-sort": column === order ? "descending" : null},
       h(
         "button",
         {
-          title: HINTS[column],
+          title: hint,
           onclick: () =>
             first(() => {
               order = column;
@@ -98,7 +104,7 @@ export function queueTable(redraw, limit, heading) {
     );
   }
 
-  function rows({queues, behind}) {
+  function rows({queues, behind, lines}) {
     hasBehind ||= behind > 0;
     const columns = COLUMNS.filter(([column]) => hasBehind || column !== "behind");
     return h(
@@ -132,7 +138,7 @@ export function queueTable(redraw, limit, heading) {
           columns.map(head),
         ),
       ),
-      h("tbody", {}, steady(queues, table).map(queue => row(queue, columns))),
+      h("tbody", {}, steady(queues, table).map(queue => row(queue, columns, lines))),
     );
   }
 
@@ -153,7 +159,7 @@ export function queueTable(redraw, limit, heading) {
   }
 
   function content(data) {
-    if (data.queues.length) return [rows(data), pager(data)];
+    if (data.queues.length) return [rows(data), pager(data), aboutTotals(data)];
     if (find || backlog)
       return h(
         "p",
