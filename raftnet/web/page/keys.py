@@ -12,6 +12,9 @@ from raftnet.web.page.stream import Stream
 
 _SHOWN = 100
 _ASKED = 20                 # at once: their values come with them
+SCANNED_MAX = 20_000        # keys that one request of a search examines
+SCANNED_BYTES_MAX = 4 << 20     # it also stops once it has read this much
+_SCANNED_AT_ONCE = 2_000
 _TEXT_MAX = 60              # characters of a value
 _KEY_BYTES_MAX = WireConfig().queue_name_bytes_max
 
@@ -37,12 +40,39 @@ async def list_folder(stream: Stream, client: AsyncClient, prefix: bytes,
                 after = folder.ljust(_KEY_BYTES_MAX, b"\xff")
                 more = True
             else:
-                keys.append({"name": printable(name), "path": path_of(key), "version": version,
-                             "size": len(value), "text": _beginning(value)})
+                keys.append(_row(prefix, key, version, value))
             if len(folders) + len(keys) == _SHOWN:
                 more = more or place < len(found)
                 break
     return {"folders": folders, "keys": keys, "more": path_of(after) if more else None}
+
+
+async def search(stream: Stream, client: AsyncClient, prefix: bytes, find: bytes,
+                 after: bytes) -> dict[str, Any]:
+    """Return the keys after `after` whose name contains `find` after the prefix, ignoring case.
+
+    One call examines a bounded number of keys (`scanned`), so it may find none although there are
+    some. `more` is the `after` for the next call, or None at the end."""
+    leader = await stream.leader()
+    wanted = printable(find).casefold()
+    keys: list[dict[str, Any]] = []
+    more, scanned, size = True, 0, 0
+    while more and len(keys) < _SHOWN and scanned < SCANNED_MAX and size < SCANNED_BYTES_MAX:
+        more, found = await client.kv_page(prefix, after, _SCANNED_AT_ONCE, leader)
+        more = more and bool(found)
+        for key, version, value in found:
+            if len(keys) == _SHOWN:
+                more = True
+                break
+            after, scanned, size = key, scanned + 1, size + len(key) + len(value)
+            if wanted in printable(key[len(prefix):]).casefold():
+                keys.append(_row(prefix, key, version, value))
+    return {"keys": keys, "scanned": scanned, "more": path_of(after) if more else None}
+
+
+def _row(prefix: bytes, key: bytes, version: int, value: bytes) -> dict[str, Any]:
+    return {"name": printable(key[len(prefix):]), "path": path_of(key), "version": version,
+            "size": len(value), "text": _beginning(value)}
 
 
 def _beginning(value: bytes) -> str | None:

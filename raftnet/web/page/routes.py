@@ -6,9 +6,10 @@ from raftnet.client.values.statistics import ORDERS
 from raftnet.errors import MalformedError
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
+from raftnet.web.api.parameters import short
 from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Response
-from raftnet.web.page import files, keys, log, queues, queueview
+from raftnet.web.page import files, keys, log, queues, queueview, workers
 from raftnet.web.page.routing import number_up_to, page_route, stream_of
 
 _EVENTS = "text/event-stream; charset=utf-8"
@@ -75,6 +76,14 @@ async def folder(call: Call) -> Response:
         stream_of(call), call.client, call.given.get("in", b""), call.given.get("after", b"")))
 
 
+async def search_keys(call: Call) -> Response:
+    """Search some of the keys in a folder and its subfolders."""
+    given = call.given
+    return answers.document(await keys.search(
+        stream_of(call), call.client, given.get("in", b""), given.get("find", b""),
+        given.get("after", b"")))
+
+
 _LIMIT = Parameter("limit", number_up_to(_COUNT_MAX), "maximum number of results")
 _SPAN = Parameter("span", number_up_to(_DAY_S), "length of the period, in seconds")
 _FIND = Parameter("find", str, "only results that contain this text")
@@ -89,11 +98,15 @@ ROUTES = (
                Parameter("after", str, "the `more` value of the previous page")),
     page_route("/page/plot", plot_all, _SPAN),
     *queueview.ROUTES,
+    *workers.ROUTES,
     page_route("/page/queues/{queue}/plot", plot_queue, _SPAN),
     page_route("/page/log", read_log, _LIMIT, _FIND,
                Parameter("before", number_up_to(2**64), "only entries before this index"),
                Parameter("node", str, "read only this node's log")),
     page_route("/page/keys", folder, Parameter("in", to_bytes, "the folder to list"),
                Parameter("after", to_bytes, "only keys after this key")),
+    page_route("/page/keys/search", search_keys, Parameter("in", to_bytes, "the folder to search"),
+               Parameter("find", short, "only keys whose name contains this text"),
+               Parameter("after", to_bytes, "the `more` value of the previous response")),
     page_route("/page/{file}", file),
 )

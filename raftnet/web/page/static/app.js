@@ -6,6 +6,7 @@ import {clock} from "./text.js";
 import {open as overview, sentence} from "./overview.js";
 import {open as queues} from "./queues.js";
 import {open as queue} from "./queue.js";
+import {open as workers} from "./consumers.js";
 import {open as cluster} from "./cluster.js";
 import {open as log} from "./log.js";
 import {open as keys} from "./keys.js";
@@ -13,6 +14,7 @@ import {open as keys} from "./keys.js";
 const VIEWS = [
   ["", "Overview", overview],
   ["queues", "Queues", queues],
+  ["workers", "Workers", workers],
   ["cluster", "Cluster", cluster],
   ["log", "Log", log],
   ["keys", "Keys", keys],
@@ -44,7 +46,7 @@ function state() {
 
 // Hidden tabs have one too, which tells of problems.
 function drawTitle() {
-  const wrong = moment ? moment.findings.filter(each => each.level === "now").length : 0;
+  const wrong = moment ? moment.findings.filter(each => each.level !== "well").length : 0;
   const title = view.title === "Overview" ? "raftnet" : `${view.title} – raftnet`;
   document.title = (moment && !isLive ? "(stale) " : wrong ? `(${wrong}) ` : "") + title;
 }
@@ -140,20 +142,29 @@ const unnameable = name => ({
     h("p", {class: "empty"}, `Browsers cannot request the name "${name}". Use mqclient.py.`),
 });
 
+let subject = null; // the escaped name of the queue that is shown
+
+// Shows the view for the address. A view with a method `move` is kept if that returns true for the
+// new address. Returns whether only a queue's tab has changed.
 function go() {
   question.close(); // it was about something else
   const [path = "", ...rest] = location.hash.replace(/^#\/?/, "").split("/");
-  view?.end();
   const known = VIEWS.find(([each]) => each === path) || VIEWS[0];
-  place = known[0];
-  view = isUnnameable(rest.at(-1))
-    ? unnameable(rest.at(-1))
-    : (path === "queues" && rest[0] ? queue : known[2])(rest, redraw);
-  draw(main);
-  if (moment) view.look(moment);
+  const queueName = (path === "queues" && rest[0]) || null;
+  const isTab = queueName !== null && queueName === subject;
+  const name = queueName ?? rest.at(-1);
+  const mayStay = known[0] === place && queueName === subject && !isUnnameable(name);
+  [place, subject] = [known[0], queueName];
+  if (!(mayStay && view?.move?.(rest))) {
+    view?.end();
+    view = isUnnameable(name) ? unnameable(name) : (queueName ? queue : known[2])(rest, redraw);
+    if (!isTab) draw(main);
+    if (moment) view.look(moment);
+  }
   drawTitle();
   redraw();
-  scrollTo(0, 0);
+  if (!isTab) scrollTo(0, 0);
+  return isTab;
 }
 
 // --- what comes
@@ -202,7 +213,6 @@ document.querySelector(".skip").onclick = event => {
   main.focus();
 };
 addEventListener("hashchange", () => {
-  go();
-  main.focus({preventScroll: true}); // so that a screen reader begins there
+  if (!go()) main.focus({preventScroll: true}); // so that a screen reader begins there
 });
 go();

@@ -3,13 +3,14 @@
 
 import {h} from "./dom.js";
 import {act, feed, problemOf, question, read as request, say, sure} from "./ask.js";
+import {keySearch} from "./keysearch.js";
 import {count, encode, name, readable, size} from "./text.js";
 
 // --- one key
 
 const versionOf = response => +response.headers.get("ETag").replaceAll('"', "");
 
-// `path`: the key, as it stands in an address.
+// `path` is the escaped key. `changed` gets the value that was saved, or null after a deletion.
 function editor(path, redraw, changed) {
   let read = null,
     typed = null,
@@ -69,9 +70,9 @@ function editor(path, redraw, changed) {
       base = versionOf(answer);
       read = {...read, version: base, text: sent};
       if (typed === sent) typed = null; // else there is more by now
+      changed(sent);
     }
     load();
-    changed();
   }
 
   async function remove() {
@@ -84,12 +85,12 @@ function editor(path, redraw, changed) {
       }))
     )
       return;
-    await act("DELETE", `kv/${path}`, {
+    const answer = await act("DELETE", `kv/${path}`, {
       headers: {"If-Match": `"${read.version}"`},
       done: () => "The key was deleted.",
     });
     load();
-    changed();
+    if (answer?.ok) changed(null);
   }
 
   function type(event) {
@@ -252,7 +253,14 @@ export function open([folder = "", key], redraw) {
   const url = () =>
     `page/keys?${new URLSearchParams({...(after.at(-1) && {after: after.at(-1)})})}&in=${folder}`;
   const list = feed(url(), redraw);
-  const one = key ? editor(key, redraw, () => list.again()) : null;
+  const search = keySearch(folder, redraw);
+  const edit = path =>
+    path &&
+    editor(path, redraw, text => {
+      list.again();
+      search.update(path, text);
+    });
+  let one = edit(key) || null;
   const turn = change => {
     change();
     list.ask(url());
@@ -281,6 +289,18 @@ export function open([folder = "", key], redraw) {
     location.hash = `#/keys/${folder}/${folder}${encode(event.target.elements.key.value)}`;
   }
 
+  const row = each =>
+    h(
+      "li",
+      {key: each.path},
+      h(
+        "a",
+        {href: `#/keys/${folder}/${each.path}`, "aria-current": each.path === key ? "true" : null},
+        name(each.name),
+        h("span", {class: "value"}, each.text ?? count(each.size, "byte")),
+      ),
+    );
+
   const tree = ({folders, keys, more}) => [
     folders.length + keys.length === 0 && h("p", {class: "empty"}, "There are no keys here yet."),
     h(
@@ -293,21 +313,7 @@ export function open([folder = "", key], redraw) {
           h("a", {href: `#/keys/${each.path}`}, name(`${each.name}/`)),
         ),
       ),
-      keys.map(each =>
-        h(
-          "li",
-          {key: each.path},
-          h(
-            "a",
-            {
-              href: `#/keys/${folder}/${each.path}`,
-              "aria-current": each.path === key ? "true" : null,
-            },
-            name(each.name),
-            h("span", {class: "value"}, each.text ?? count(each.size, "byte")),
-          ),
-        ),
-      ),
+      keys.map(row),
     ),
     (more || after.length > 1) &&
       h(
@@ -324,13 +330,24 @@ export function open([folder = "", key], redraw) {
 
   return {
     title: "Keys",
-    back: key ? `#/keys/${folder}` : "#/keys",
+    get back() {
+      return key ? `#/keys/${folder}` : "#/keys";
+    },
+    // Opening another key of this folder keeps the page of the list and the search.
+    move: ([next = "", nextKey]) => {
+      if (next !== folder) return false;
+      one?.end();
+      key = nextKey;
+      one = edit(key) || null;
+      return true;
+    },
     look: moment => {
       list.look(moment);
       one?.look(moment);
     },
     end: () => {
       list.end();
+      search.end();
       one?.end();
     },
     draw: (moment, canAct) => [
@@ -342,7 +359,9 @@ export function open([folder = "", key], redraw) {
         h(
           "section",
           {"aria-label": "Keys in this folder"},
-          list.data ? tree(list.data) : !list.error && h("p", {class: "empty"}, "Loading …"),
+          search.field(),
+          search.results(row) ??
+            (list.data ? tree(list.data) : !list.error && h("p", {class: "empty"}, "Loading …")),
           h(
             "form",
             {class: "send", onsubmit: create},
