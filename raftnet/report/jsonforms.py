@@ -165,14 +165,18 @@ def inspected_object(message: Inspected, now_ms: int) -> Object:
     return {"id": message.id, "priority": message.priority, "deliveries": message.deliveries,
             "expires_in_ms": max(message.expires_ms - now_ms, 0) if message.expires_ms else None,
             "sent_ms_ago": now_ms - message.sent_ms if message.sent_ms else None,
-            "origin": printable(message.origin) if message.origin else None,
+            **history_object(message, now_ms), **_state_object(message, now_ms),
+            **group_object(message.group), **text_object("text", message.message)}
+
+
+def history_object(message: Inspected, now_ms: int) -> Object:
+    """Return the fields `origin`, which is None unless it is a dead letter, and `history`."""
+    return {"origin": printable(message.origin) if message.origin else None,
             "history": [{"reason": reason_name(event), "ms_ago": now_ms - event.ended_ms,
                          "taken_ms_ago": now_ms - event.taken_ms if event.taken_ms else None,
                          "index": event.index, "deliveries": event.deliveries,
                          "consumer": printable(event.consumer), "text": printable(event.text)}
-                        for event in message.history]
-            } | _state_object(message, now_ms) | group_object(message.group) | text_object(
-                "text", message.message)
+                        for event in message.history]}
 
 
 def _state_object(message: Inspected, now_ms: int) -> Object:

@@ -4,6 +4,7 @@ import asyncio
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 from raftnet.client import AsyncClient, Client, RefusedError
 from raftnet.errors import ErrorCode, RaftnetError
@@ -43,6 +44,46 @@ class TokensInUseTest(unittest.TestCase):
             self.assertEqual(self.client(f"status{number}").status(follower).address, follower)
             self.assertIsNone(self.client(f"read{number}").kv_get(f"read{number}.k", follower))
             self.client(f"write{number}").queue(f"write{number}.q").enqueue("m")
+
+    def test_a_read_token_lists_messages_but_changes_none(self):
+        number = self.root.queue("look.q").enqueue("seen", delay_s=3600)
+        client = self.client("look", role="read")
+        queue = client.queue("look.q")
+        for verb in ("cancel", "promote"):
+            self.assert_refused(ErrorCode.FORBIDDEN, getattr(queue, verb), number)
+            self.assert_refused(ErrorCode.FORBIDDEN, client.execute,
+                                [{verb: "look.q", "ids": [number]}])
+        for query in ({"state": "delayed"}, {"id": number}, {"find": "see"}):
+            self.assertEqual([(each.id, each.state) for each in queue.inspect(**query)[1]],
+                             [(number, "delayed")])
+        self.assertEqual(queue.waiters(), [])
+
+    def test_the_prefix_applies_to_single_messages(self):
+        client = self.client("single")
+        own, foreign = client.queue("single.q"), client.queue("apart.q")
+        self.root.queue("single.q").configure(dead_letter="apart.q")
+        dead = own.enqueue("hidden")
+        own.lease(600)[0].reject("hidden")
+        ids = [dead, self.root.queue("apart.q").enqueue("hidden", delay_s=3600)]
+        kept = own.enqueue("kept")
+        self.assert_refused(ErrorCode.FORBIDDEN, foreign.waiters)
+        for query in ({"state": "delayed"}, {"find": "hid"}, {"id": ids[0]}, {"id": ids[1]}):
+            self.assertEqual(own.inspect(**query)[1], [])
+            for local in (None, self.follower()):
+                self.assert_refused(ErrorCode.FORBIDDEN, partial(foreign.inspect, **query),
+                                    10, local)
+        first = {"cancel": "single.q", "ids": [kept]}
+        for verb in ("cancel", "promote"):
+            self.assert_refused(ErrorCode.FORBIDDEN, getattr(foreign, verb), ids)
+            self.assertEqual(getattr(own, verb)(ids), dict.fromkeys(ids, "unknown"))
+            self.assert_refused(ErrorCode.FORBIDDEN, client.execute,
+                                [first, {verb: "apart.q", "ids": ids[1:]}])
+            with self.assertRaisesRegex(RefusedError, "not in the queue"):
+                client.execute([first, {verb: "single.q", "ids": ids[1:]}])
+        self.assertEqual(own.cancel(kept), {kept: "cancelled"})
+        _, left = self.root.queue("apart.q").inspect(state="all")
+        self.assertEqual({each.id: each.state for each in left},
+                         dict(zip(ids, ("ready", "delayed"))))
 
     def test_a_token_works_after_all_nodes_were_killed(self):
         with LocalCluster(secret=secret_file()) as cluster:

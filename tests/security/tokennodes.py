@@ -5,6 +5,8 @@ from raftnet.wire import (
     commands,
     jobs,
     kvcommands,
+    listings,
+    messagecommands,
     queuecommands,
     requests,
     schedules,
@@ -54,7 +56,10 @@ def samples(name, receipt, second=None):
         topics.encode_subscribe(name, second or name, False), topics.encode_subscriptions(name),
         schedules.encode_schedule(schedules.Schedule(name, b"daily", b"0 0 * * *", b"UTC")),
         schedules.encode_schedules(name),
-        schedules.encode_tick(schedules.Tick(name, b"daily", 0, 0, 1, 0))]
+        schedules.encode_tick(schedules.Tick(name, b"daily", 0, 0, 1, 0)),
+        messagecommands.encode_cancel_messages(name, [receipt[0] + 1]),
+        messagecommands.encode_promote(name, [receipt[0] + 1]),
+        listings.encode_list_messages(listings.Query(name)), listings.encode_waiters(name, 5)]
     return {Operation(command[4]): command for command in found + list(map(newest_form, found))}
 
 

@@ -173,6 +173,53 @@ class Routes(unittest.TestCase):
             self.assertEqual(answer.status, 204)
         self.assertEqual(WEB.root.queue("own.q.dead").size().messages, 1)
 
+    def test_a_read_token_lists_messages_but_changes_none(self):
+        token, queue = WEB.token("looking", "read", "look."), WEB.root.queue("look.q")
+        number = queue.enqueue("seen", delay_s=3600)
+        for method, path in (("POST", f"cancel?ids={number}"), ("POST", f"promote?ids={number}"),
+                             ("DELETE", f"messages/{number}")):
+            self.assertEqual(WEB.ask(token, method, f"/queues/look.q/{path}").status, 403)
+        (found,) = WEB.ask(token, "GET", "/queues/look.q/messages?find=see").json["messages"]
+        self.assertEqual((found["id"], found["state"]), (number, "delayed"))
+
+    def test_the_prefix_applies_to_single_messages(self):
+        token = WEB.token("single", "write", "single.")
+        own, foreign = WEB.root.queue("single.q"), WEB.root.queue("apart.q")
+        own.configure(dead_letter="apart.q")
+        dead = own.enqueue("hidden")
+        own.lease(600)[0].reject("hidden")
+        other = foreign.enqueue("hidden", delay_s=3600)
+
+        def ask(method, path, body=None):
+            answer = WEB.ask(token, method, path, body)
+            self.assertNotIn(b"hidden", answer.body)
+            return answer
+
+        for path in ("apart.q/messages", "apart.q/messages?find=hid", "apart.q/messages?state=dead",
+                     "single.q/messages?state=dead", "single.q/messages?state=dead&find=hid"):
+            self.assertEqual(ask("GET", f"/queues/{path}").status, 403, path)
+        page = ask("GET", "/queues/single.q/messages?find=hid").json
+        self.assertEqual((page["messages"], page["counts"]["dead"]), ([], None))
+        for number in (dead, other):
+            for name, absent, failed in (("apart.q", 403, 403), ("single.q", 404, 409)):
+                for method in ("GET", "DELETE"):
+                    self.assertEqual(ask(method, f"/queues/{name}/messages/{number}").status, absent)
+                for verb in ("cancel", "promote"):
+                    answer = ask("POST", f"/queues/{name}/{verb}?ids={number}")
+                    self.assertEqual(answer.status, failed)
+                    if failed == 409:
+                        self.assertEqual(answer.json["outcomes"][0]["outcome"], "unknown")
+                    step = f'[{{"{verb}": "{name}", "ids": [{number}]}}]'
+                    self.assertEqual(ask("POST", "/execute", step).status, failed)
+        self.assertEqual([(each.id, each.state) for each in foreign.inspect(state="all")[1]],
+                         [(dead, "ready"), (other, "delayed")])
+
+    def test_1000_of_the_longest_ids_fit_in_a_request(self):
+        ids = range(2**64 - 1000, 2**64)
+        answer = WEB.ask(WEB.token("many"), "POST",
+                         f"/queues/many/cancel?ids={'%2C'.join(map(str, ids))}")
+        self.assertEqual([each["id"] for each in answer.json["outcomes"]], list(ids))
+
     def test_two_tokens_with_one_key_never_see_each_others_reply(self):
         one, other = WEB.token("one"), WEB.token("other")
         take = ("POST", "/queues/keyed/take?wait=20")

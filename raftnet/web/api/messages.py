@@ -1,21 +1,191 @@
 """Routes for single messages: listing, searching, cancelling and promoting them."""
 
+from typing import Any, cast
+from urllib.parse import urlencode
+
 from raftnet.client.aio.queue import AsyncQueue
-from raftnet.client.values.messages import IdOutcomes
-from raftnet.config import MachineConfig
-from raftnet.report.jsonforms import id_outcome_objects
+from raftnet.client.calls.messages import STATES
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.messages import IdOutcomes, MessagePage
+from raftnet.client.values.statuses import is_too_old
+from raftnet.config import MachineConfig, WireConfig
+from raftnet.errors import ErrorCode, MalformedError, RefusedError
+from raftnet.report.jsonforms import (
+    Object,
+    default_dead_letter,
+    history_object,
+    id_outcome_objects,
+    inspected_object,
+    message_object,
+    printable,
+    text_object,
+)
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
-from raftnet.web.api.parameters import IDS
-from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Route
+from raftnet.web.api.parameters import IDS, SHORT, number, numbers, read_id, short
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, ref
 from raftnet.web.http.messages import Problem, Response
 from raftnet.wire.commands import Status
+from raftnet.wire.listings import Listed
+from raftnet.wire.queuecommands import Setting
 
+_DEAD = "dead"
+_STATES = (*STATES, _DEAD)
+_LISTED = 100               # default number of messages in a page
+_REQUESTS_MAX = 20          # to the cluster for one page; each examines at most page_work_max
+_BODIES_BYTES = WireConfig().result_bytes_max       # with more, a page gets no further request
+_ROW_BYTES = 200            # about the JSON of one message without its body, or of one event
 _IDS_MAX = MachineConfig().ids_per_command_max
 _NAMED = 10                 # failed ids in the text of an error
 _REASONS = {"unknown": "is not in this queue", "leased": "is leased", "ready": "is already ready",
             "behind": "is waiting for its turn in a group"}
+
+
+# --- reading
+
+
+async def list_messages(call: Call) -> Response:
+    """Return one page of the messages that the query selects."""
+    await call.service.acks.settled()
+    given, queue = call.given, call.queue
+    state = given.get("state", "all")
+    dead = await _dead_letter_queue(call, is_needed=state == _DEAD)
+    source = dead if dead is not None and state == _DEAD else queue
+    now_ms, page = await _page(source, given.get("limit", _LISTED),
+                               "ready" if state == _DEAD else state, given.get("find"),
+                               given.get("after") or None)
+    counts = page.counts if source is queue else (await _inspect(queue, 1, preview=1))[1].counts
+    summary = text_object("queue", to_bytes(source.name)) | {
+        "counts": counts._asdict() | {
+            _DEAD: None if dead is None else (await dead.size()).messages},
+        "after": page.after}
+    # A link with only a query also works behind a proxy that adds a prefix to the path.
+    link = {"Link": f'<?{urlencode(given | {"after": page.after})}>; rel="next"'}
+    return answers.stored(
+        lambda: summary | {"messages": [_listed_object(message, now_ms, state == _DEAD)
+                                        for message in page]},
+        sum(map(_json_bytes, page)), link if page.after else None)
+
+
+async def get_message(call: Call) -> Response:
+    """Return one message in any state, even if it has become a dead letter."""
+    found = await _locate(call, _id(call))
+    if found is None:
+        raise _absent(call)
+    queue, now_ms, message = found
+    return answers.stored(
+        lambda: text_object("queue", to_bytes(queue.name))
+        | _listed_object(message, now_ms, queue.name != call.queue.name), _json_bytes(message))
+
+
+async def peek(queue: AsyncQueue, count: int) -> Response:
+    """Return the first ready messages. Dead letters also have their origin and history."""
+    messages = await queue.peek(count)
+    now_ms, page = 0, MessagePage()
+    try:
+        if messages:
+            now_ms, page = await _page(queue, len(messages), "ready")
+    except RefusedError as error:
+        if not is_too_old(error):
+            raise
+    dead = {message.id: message for message in page if message.origin}
+    return answers.stored(
+        lambda: [message_object(message)
+                 | (history_object(dead[message.id], now_ms) if message.id in dead else {})
+                 for message in messages],
+        sum([len(message.data) for message in messages]) + sum(map(_json_bytes, dead.values())))
+
+
+async def _page(queue: AsyncQueue, limit: int, state: str, find: bytes | None = None,
+                after: str | None = None) -> tuple[int, MessagePage]:
+    """Return the cluster's time and up to `limit` messages, with bounded work and memory."""
+    found, body_bytes = MessagePage(), 0
+    for _ in range(_REQUESTS_MAX):
+        now_ms, page = await _inspect(queue, limit - len(found), state=state, find=find,
+                                      after=after)
+        found += page
+        found.counts, found.after = page.counts, page.after
+        after = page.after
+        body_bytes += sum([message.size for message in page])
+        if after is None or len(found) == limit or body_bytes >= _BODIES_BYTES:
+            break
+    return now_ms, found
+
+
+async def _inspect(queue: AsyncQueue, limit: int, **query: Any) -> tuple[int, MessagePage]:
+    """Read one page from the cluster."""
+    return cast(tuple[int, MessagePage], await queue.inspect(limit, requests_max=1, **query))
+
+
+async def _locate(call: Call, message_id: int) -> tuple[AsyncQueue, int, Listed] | None:
+    """Return the queue that holds a message of the call's queue, the time, and the message."""
+    await call.service.acks.settled()
+    queue = call.queue
+    now_ms, page = await _inspect(queue, 1, id=message_id)
+    if page:
+        return queue, now_ms, page[0]
+    dead = await _dead_letter_queue(call)
+    if dead is not None:
+        now_ms, page = await _inspect(dead, 1, id=message_id)
+        if page and page[0].origin == call.names["queue"]:      # other queues may share `dead`
+            return dead, now_ms, page[0]
+    return None
+
+
+async def _dead_letter_queue(call: Call, is_needed: bool = False) -> AsyncQueue | None:
+    """Return the dead-letter queue of the call's queue. If there is none, or if it is outside the
+    token's prefix, return None, or with `is_needed` raise Problem."""
+    configured = (await call.queue.describe()).settings[Setting.DEAD_LETTER]
+    assert isinstance(configured, bytes)
+    name, grant = configured or default_dead_letter(call.names["queue"]), call.service.grant
+    if name and (grant is None or name.startswith(grant.prefix)):
+        return call.client.queue(name.decode("utf-8", "surrogateescape"))
+    if not is_needed:
+        return None
+    if not name:
+        raise Problem(404, "this queue has no dead-letter queue: if it is one itself, list its "
+                      "dead letters with state=ready")
+    raise Problem(403, f"the dead-letter queue {printable(name)!r} is outside your token's prefix: "
+                  "use a token with more rights", code=ErrorCode.FORBIDDEN.name)
+
+
+def _listed_object(message: Listed, now_ms: int, is_dead: bool) -> Object:
+    return inspected_object(message, now_ms) | ({"state": _DEAD} if is_dead else {})
+
+
+def _json_bytes(message: Listed) -> int:
+    return len(message.message) + _ROW_BYTES * (1 + len(message.history))
+
+
+def _id(call: Call) -> int:
+    return read_id(call.names["id"].decode(errors="replace"))
+
+
+def _absent(call: Call) -> Problem:
+    return Problem(404, f"this queue has no message {_id(call)}: it was consumed or deleted, or "
+                   "the id belongs to another queue")
+
+
+def _state(text: str) -> str:
+    if text not in _STATES:
+        raise MalformedError(f"expected one of {', '.join(_STATES)}, got {text[:50]!a}")
+    return text
+
+
+# --- changing
+
+
+async def delete_message(call: Call) -> Response:
+    """Cancel the message that `get_message` returns."""
+    message_id = _id(call)
+    found = await _locate(call, message_id)
+    # The cancel is sent in any case, because a retry with an Idempotency-Key needs its reply.
+    outcomes = await (found[0] if found else call.queue).cancel(message_id)
+    if outcomes[message_id] == "unknown":
+        raise _absent(call)
+    _check(outcomes, "cancelled")
+    return Response(204)
 
 
 async def cancel(call: Call) -> Response:
@@ -46,13 +216,17 @@ async def _selection(call: Call) -> tuple[AsyncQueue, list[int]]:
     return call.queue, ids
 
 
-def _outcomes(call: Call, outcomes: IdOutcomes, done: str) -> Response:
-    """Return the outcome for each id. Raises Problem, with the outcomes, unless all succeeded."""
+def _check(outcomes: IdOutcomes, done: str) -> None:
+    """Raise Problem, with the outcome for each id, unless all succeeded."""
     if failed := outcomes.failed:
         reasons = ", ".join([f"message {number} {_REASONS[outcomes[number]]}"
                              for number in failed[:_NAMED]])
         raise Problem(409, f"{reasons}; {len(outcomes) - len(failed)} of {len(outcomes)} {done}",
                       code=Status.WRONG_STATE.name, outcomes=id_outcome_objects(outcomes))
+
+
+def _outcomes(call: Call, outcomes: IdOutcomes, done: str) -> Response:
+    _check(outcomes, done)
     if call.wants_json:
         return answers.document({"outcomes": id_outcome_objects(outcomes)})
     return answers.line("\n".join([f"{number} {word}" for number, word in outcomes.items()]))
@@ -65,8 +239,30 @@ def _changed(done: str) -> dict[int, Answer | str]:
 
 
 _KEY = (IDEMPOTENCY_KEY,)
-_IDS = IDS._replace(text=f"the ids of 1 to {_IDS_MAX} messages, such as `3,17`")
+_IDS = IDS._replace(text=f"the ids of 1 to {_IDS_MAX} messages, such as `3,17`",
+                    is_required=True)
+_ABSENT = "the queue has no such message"
 ROUTES = (
+    Route("GET", "/queues/{queue}/messages", list_messages,
+          "list or search a queue's messages, with their state and history",
+          {200: Answer("a page of messages, the cursor of the next page, and the count per state",
+                       as_json(ref("MessagePage")), ("Link",)),
+           404: "with `state=dead`: the queue has no dead-letter queue"},
+          (Parameter("state", _state, f"only messages in this state: {', '.join(_STATES)} "
+                     "(default: all, which does not include dead)", {"enum": list(_STATES)}),
+           Parameter("find", short, "only messages with this text in their body or in a failure "
+                     "reason; the case of ASCII letters is ignored", SHORT),
+           Parameter("after", str, "continue after this cursor or message id"),
+           Parameter("limit", number("shown_count_max"),
+                     f"maximum number of messages (default: {_LISTED})",
+                     numbers("shown_count_max")))),
+    Route("GET", "/queues/{queue}/messages/{id}", get_message,
+          "get a message in any state, including a dead letter of this queue",
+          {200: Answer("the message, with its state and history", as_json(ref("LocatedMessage"))),
+           404: _ABSENT}),
+    Route("DELETE", "/queues/{queue}/messages/{id}", delete_message,
+          "delete a message that is not leased, or a dead letter of this queue",
+          {204: "success", 404: _ABSENT, 409: "the message is leased"}, headers=_KEY),
     Route("POST", "/queues/{queue}/cancel", cancel, "delete messages that are not leased",
           _changed("cancelled"), (_IDS,), _KEY),
     Route("POST", "/queues/{queue}/promote", promote, "make delayed messages ready now",

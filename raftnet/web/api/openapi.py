@@ -21,7 +21,7 @@ _PARTS: dict[str, tuple[str, Schema]] = {
     "key": ("the key, 1 to 255 arbitrary bytes; slashes need no escaping", _NAME),
     "topic": ("the topic, 1 to 255 arbitrary bytes; write a slash as %2F", _NAME),
     "name": ("the schedule's name, 1 to 255 arbitrary bytes; write a slash as %2F", _NAME),
-    "id": ("the id that the job's enqueue returned",
+    "id": ("the id that the enqueue returned",
            {"type": "integer", "minimum": 1, "maximum": U64_MAX}),
     "address": ("HOST:PORT of a node", {"type": "string", "maxLength": 255}),
     "receipts": ("one or more receipts (ID:DELIVERY) from a lease, separated by commas",
@@ -50,6 +50,8 @@ _GIVEN: dict[str, tuple[str, Schema]] = {
                 {"type": "string"}),
     "Message-Id": ("", {"type": "integer"}),
     "Group": ("the message's group, percent-encoded, if it has one", {"type": "string"}),
+    "Link": ('the URL of the next page, as rel="next"; absent on the last page',
+             {"type": "string"}),
     "Applied-Index": ("index of the last log entry that the node had applied",
                       {"type": "integer"})}
 _SCHEMES: dict[str, Schema] = {
@@ -104,7 +106,7 @@ def _parts(route: Route) -> list[dict[str, Any]]:
 
 def _parameter(parameter: Parameter) -> dict[str, Any]:
     return {"name": parameter.name, "in": "query", "description": parameter.text,
-            "schema": parameter.schema}
+            "schema": parameter.schema} | ({"required": True} if parameter.is_required else {})
 
 
 def _headers(route: Route) -> list[dict[str, Any]]:

@@ -12,12 +12,11 @@ from raftnet.errors import MalformedError
 from raftnet.report.jsonforms import (
     description_object,
     listed_object,
-    message_object,
     settings_object,
     text_object,
 )
 from raftnet.report.textrows import description_rows
-from raftnet.web.api import answers
+from raftnet.web.api import answers, messages
 from raftnet.web.api.bodies import JSON_BYTES_MAX, read_document
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import (
@@ -44,7 +43,7 @@ async def describe_queue(call: Call) -> Response:
     """Return a queue's counts and settings, or with `peek` its first messages."""
     await call.service.acks.settled()
     if "peek" in call.given:
-        return answers.messages(await call.queue.peek(call.given["peek"]), message_object)
+        return await messages.peek(call.queue, call.given["peek"])
     queue = call.queue
     found = await queue.describe()
     if call.wants_json:
@@ -185,7 +184,7 @@ _ABSENT = "there is no such queue"
 ROUTES = (
     Route("GET", "/queues/{queue}", describe_queue, "get a queue's message counts and settings",
           {200: Answer("one name and value per line; with `peek`, a list of messages",
-                       LINES | as_json({"anyOf": [ref("Queue"), listed("Message")]}))},
+                       LINES | as_json({"anyOf": [ref("Queue"), listed("PeekedMessage")]}))},
           (Parameter("peek", _peeked, "return this many messages from the front of the queue "
                      f"without removing them ({_PEEKED} if no number is given)",
                      numbers("dequeue_count_max")),)),

@@ -25,7 +25,7 @@ RULES = {name: rule for rule, names in {
     Rule(Role.READ): (
         "GET /queues", "GET /queues/{queue}", "GET /kv/", "GET /kv/{key*}", "GET /watch",
         "GET /queues/{queue}/jobs/{id}", "GET /subscriptions", "GET /schedules",
-        "GET /openapi.json"),
+        "GET /queues/{queue}/messages", "GET /queues/{queue}/messages/{id}", "GET /openapi.json"),
     Rule(Role.READ, allows_prefix=False): (
         "GET /status", "GET /metrics", "GET /log", "GET /", PAGE),
     Rule(Role.WRITE): (
@@ -36,7 +36,7 @@ RULES = {name: rule for rule, names in {
         "POST /execute", "PUT /queues/{queue}/topics/{topic}",
         "DELETE /queues/{queue}/topics/{topic}", "PUT /queues/{queue}/schedules/{name}",
         "DELETE /queues/{queue}/schedules/{name}", "POST /queues/{queue}/cancel",
-        "POST /queues/{queue}/promote"),
+        "POST /queues/{queue}/promote", "DELETE /queues/{queue}/messages/{id}"),
     Rule(Role.ADMIN): (
         "PUT /cluster/members/{address}", "DELETE /cluster/members/{address}",
         "POST /cluster/leader", "POST /cluster/snapshot"),

@@ -30,6 +30,7 @@ class Parameter(NamedTuple):
     text: str                           # description for the manual
     schema: Mapping[str, object] = {"type": "string"}   # never modified
     body_bytes_max: int = 0             # body limit if this parameter is present
+    is_required: bool = False           # for OpenAPI; the route's handler checks it
 
 
 class Answer(NamedTuple):
@@ -108,11 +109,10 @@ class Router:
         """Return a hint if the path lacks a name after its last slash, has a trailing slash too
         many or too few, or has a misspelled word."""
         words = path.split("/")[1:] or [path]
-        if words[-1] == "" and any(
-                len(route.words) == len(words) and route.words[:-1] == tuple(words[:-1])
-                and route.words[-1][:1] == "{" and method in ("", route.method)
-                for route in self.routes):
-            return "; a name is missing after the last slash"
+        for route, _ in self._matches(f"{path}-") if words[-1] == "" else ():
+            if len(route.words) == len(words) and method in ("", route.method):
+                what = "an id" if route.words[-1] == "{id}" else "a name"
+                return f"; {what} is missing after the last slash"
         if method:
             return ""
         for other in (path.rstrip("/"), f"{path}/"):

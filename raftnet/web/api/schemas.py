@@ -9,6 +9,7 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.input.rates import DAY_S, RATE_MAX
 from raftnet.web.api.routes import Schema
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
+from raftnet.wire.listings import Counts
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Description, Outcome
 
@@ -136,8 +137,33 @@ _CONDITIONS: list[Schema] = [
     _exactly({"queue": _NAME, "at_most": _U64}), _exactly({"leased": _RECEIPT}),
 ]
 
+_MAYBE_TEXT: dict[str, Any] = {"type": ["string", "null"]}
+_HISTORY: dict[str, Schema] = {
+    "origin": _MAYBE_TEXT | {"description": "the queue in which it first became a dead letter"},
+    "history": listed("Event") | {"description": "oldest first"}}
+_LISTED: dict[str, Schema] = _HISTORY | {
+    "state": {"enum": ["ready", "delayed", "leased", "behind", "dead"]},
+    "retrying": {"type": "boolean", "description": "whether it is delayed after a delivery"},
+    "priority": _NUMBER, "deliveries": _NUMBER, "sent_ms_ago": _MAYBE_NUMBER,
+    "due_in_ms": _MAYBE_NUMBER, "expires_in_ms": _MAYBE_NUMBER,
+    "lease": {"anyOf": [ref("Lease"), {"type": "null"}]}}
+
 COMPONENTS: dict[str, Schema] = {
     "Message": record(_MESSAGE, ("id", "text")),
+    "PeekedMessage": record(_MESSAGE | _HISTORY, ("id", "text")) | {
+        "description": "only dead letters have `origin` and `history`"},
+    "ListedMessage": record(_MESSAGE | _LISTED, ("id", "text", *_LISTED)),
+    "LocatedMessage": record(_texts("queue") | _MESSAGE | _LISTED,
+                             ("queue", "id", "text", *_LISTED)),
+    "MessagePage": record(_texts("queue") | {
+        "counts": record(dict.fromkeys(Counts._fields, _NUMBER) | {"dead": _MAYBE_NUMBER}),
+        "after": _MAYBE_TEXT | {"description": "the cursor of the next page; null at the end"},
+        "messages": listed("ListedMessage")}, ("queue", "counts", "after", "messages")),
+    "Event": record({"reason": _TEXT, "text": _TEXT, "consumer": _TEXT, "deliveries": _NUMBER,
+                     "index": _NUMBER, "ms_ago": _NUMBER, "taken_ms_ago": _MAYBE_NUMBER}),
+    "Lease": record(_texts("consumer") | {
+        "receipt": _TEXT, "deliveries": _NUMBER, "taken_ms_ago": _NUMBER, "ends_in_ms": _NUMBER},
+        ("consumer", "receipt", "deliveries", "taken_ms_ago", "ends_in_ms")),
     "LeasedMessage": record(_MESSAGE | {
         "receipt": _TEXT, "deliveries": _NUMBER, "sent": _MAYBE_NUMBER},
         ("id", "text", "receipt", "deliveries", "sent")),

@@ -35,9 +35,9 @@ async def describe_api(call: Call) -> Response:
 
 
 ROUTES: tuple[Route, ...] = (
-    *enqueueing.ROUTES, *consuming.ROUTES, *queues.ROUTES, *keys.ROUTES, *lists.ROUTES,
-    *jobs.ROUTES, *topics.ROUTES, *schedules.ROUTES, *changes.ROUTES, *logs.ROUTES,
-    *messages.ROUTES, *monitoring.ROUTES, *operating.ROUTES,
+    *enqueueing.ROUTES, *consuming.ROUTES, *queues.ROUTES, *messages.ROUTES, *keys.ROUTES,
+    *lists.ROUTES, *jobs.ROUTES, *topics.ROUTES, *schedules.ROUTES, *changes.ROUTES, *logs.ROUTES,
+    *monitoring.ROUTES, *operating.ROUTES,
     Route("GET", "/openapi.json", describe_api, "get the OpenAPI 3.1 description of this API",
           {200: Answer("the OpenAPI document", as_json({"type": "object"}))}),
 )
