@@ -203,7 +203,8 @@ class Routes(unittest.TestCase):
         for number in (dead, other):
             for name, absent, failed in (("apart.q", 403, 403), ("single.q", 404, 409)):
                 for method in ("GET", "DELETE"):
-                    self.assertEqual(ask(method, f"/queues/{name}/messages/{number}").status, absent)
+                    answer = ask(method, f"/queues/{name}/messages/{number}")
+                    self.assertEqual(answer.status, absent)
                 for verb in ("cancel", "promote"):
                     answer = ask("POST", f"/queues/{name}/{verb}?ids={number}")
                     self.assertEqual(answer.status, failed)

@@ -5,6 +5,8 @@ from unittest import mock
 from urllib.parse import quote, urljoin
 
 from raftnet.web.api import messages
+from raftnet.web.guards import Guard
+from raftnet.web.http.messages import Problem, Request
 from tests.web.api.asking import ApiCase
 
 JSON = {"accept": "application/json"}
@@ -113,6 +115,15 @@ class ChangeTest(MessagesCase):
         found = await self.ask("DELETE", f"{self.path}/messages/")
         self.assertIn("an id is missing", found.detail)     # and no hint at the route that purges
         self.assertEqual(await self.states(), {a: "ready"})
+
+    def test_a_read_only_web_process_only_lists(self):
+        check = Guard(True, is_read_only=True).check
+        for route in messages.ROUTES:
+            request = Request(route.method, route.path, "", {"host": "localhost"})
+            if route.method == "GET":
+                check(request)
+            else:
+                self.assertRaisesRegex(Problem, "read-only", check, request)
 
     async def test_transactions(self):
         a, b = await self.queue.enqueue_batch(["a", "b"], delay_s=3600)
