@@ -4,6 +4,7 @@ Rules: each takes the text and gives the value, or raises ArgumentTypeError, who
 """
 
 import argparse
+import re
 import sys
 
 from raftnet import CLIENT_NAME
@@ -11,9 +12,9 @@ from raftnet.client.admin.changes import is_node_id
 from raftnet.client.values.checks import COUNT_MAX, bounded_milliseconds, reason_text
 from raftnet.client.values.receipts import format_receipt, parse_receipt
 from raftnet.client.values.statuses import LIMIT_MEANING
-from raftnet.config import MachineConfig
+from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
-from raftnet.input.addresses import INVISIBLE, QUOTES, read_address, read_addresses
+from raftnet.input.addresses import AROUND, INVISIBLE, QUOTES, read_address, read_addresses
 from raftnet.input.paths import read_path
 from raftnet.input.quantities import read_size, read_time, read_whole
 from raftnet.input.redaction import hide_tokens
@@ -135,6 +136,26 @@ def receipt(text: str) -> str:
         raise argparse.ArgumentTypeError(str(error)) from error
 
 
+def message_id(text: str) -> int:
+    """Parse a message id, or take it from a receipt. Thousands separators are refused, because
+    1,234,567 may be three ids."""
+    found = re.fullmatch(r"([0-9]{1,20})(:[0-9]{1,20})?", text.strip(AROUND))
+    if found is None or not 1 <= int(found[1]) <= SEQUENCE_MAX:
+        advice = ("; to read ids from stdin, use xargs" if text == "-" else
+                  "; pass each id as a separate argument" if re.search(r"\d[,;\s]", text) else "")
+        raise argparse.ArgumentTypeError("expected a message id, as printed by enqueue and "
+                                         f"inspect, got {text[:100]!r}{advice}")
+    return int(found[1])
+
+
+def search_text(text: str) -> str:
+    """Parse the text of a search. An empty text would match every message."""
+    size, most = len(text.encode("utf-8", "surrogateescape")), WireConfig().queue_name_bytes_max
+    if not 1 <= size <= most:
+        raise argparse.ArgumentTypeError(f"expected a text of 1 to {most} bytes, got {size}")
+    return text
+
+
 def dedup_id(text: str) -> str:
     """A deduplication id."""
     if not text:
@@ -223,6 +244,11 @@ def message_count(text: str) -> int:
 def taken_count(text: str) -> int | None:
     """So many messages, in as many requests as that needs; None: all."""
     return None if text == "all" else _whole(text, 1, COUNT_MAX, "of at least 1, or 'all'")
+
+
+def listed_count(text: str) -> int:
+    """Parse the number of messages to list, which may be "all"."""
+    return taken_count(text) or COUNT_MAX
 
 
 def shown_count(text: str) -> int:

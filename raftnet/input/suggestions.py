@@ -12,6 +12,7 @@ _ELSEWHERE = {
     "sub": "subscribe", "unbind": "unsubscribe", "topics": "subscriptions", "pub": "enqueue",
     "bindings": "subscriptions", "limit": "configure", "rate": "configure --rate",
     "get": "kv get", "put": "kv put", "set": "kv put", "del": "kv delete", "cas": "kv cas",
+    "find": "inspect --find", "search": "inspect --find",
     "count": "size", "ls": "queues", "list": "queues", "info": "stats", "health": "why"}
 # The same after `kv`.
 _ELSEWHERE_IN_KV = {"set": "put", "del": "delete", "rm": "delete", "remove": "delete",

@@ -71,7 +71,7 @@ class OutOfTheParsers(unittest.TestCase):
         """A new one with a name in the cluster has one of these words in its help."""
         plain = {"MESSAGE", "TIME", "SIZE", "COUNT", "N", "TOKEN", "ID", "0..7", "NAME", "RECEIPT",
                  "TEXT", "INDEX", "VALUE", "OLD", "NEW", "V", "MODULE:FUNCTION", "COMMAND",
-                 "NEW_NAME", "GROUP", "RATE", "RULE"}
+                 "NEW_NAME", "GROUP", "RATE", "RULE", "CURSOR"}
         for parser in all_parsers():
             for action in parser._actions:
                 if action.nargs != 0 and action.choices is None and action.help != "==SUPPRESS==":
@@ -96,6 +96,8 @@ class OutOfTheCluster(CommandLineCase):
         for line, found in (
                 ("size -q jobs:p", ["jobs:pay "]), ("size -q m", ["my\\ queue "]),
                 ("size -q 'm", ["'my queue' "]), ("size -q 队", ["队列 "]), ("size -q new", []),
+                ("cancel -q jobs:p", ["jobs:pay "]),
+                ("inspect --state re", ["ready ", "retrying "]),
                 ("redrive --to jobs:m", ["jobs:mail "]), ("kv get cos", ["cost "]),
                 ("kv get cost ", []), ("watch queue my", ["my\\ queue "]),
                 ("watch key col", ["colour "]), ("kv list c", ["colour ", "cost "]),

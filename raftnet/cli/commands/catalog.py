@@ -16,14 +16,15 @@ from raftnet.cli.commands import (
     results,
     schedules,
     security,
+    singlemessages,
     topics,
     watch,
     work,
     zatt,
 )
 
-_FILES = (messages, queues, results, topics, schedules, execute, keys, log, watch, lock, cluster,
-          security, work, zatt, helptopics, completion)
+_FILES = (messages, singlemessages, queues, results, topics, schedules, execute, keys, log, watch,
+          lock, cluster, security, work, zatt, helptopics, completion)
 COMMANDS = {command.name: command for file in _FILES for command in file.COMMANDS}
 _COLUMNS = 79
 

@@ -19,8 +19,8 @@ from raftnet.report.jsonforms import outcome_object
 
 COMMANDS = Commands()
 EXECUTE_FILE_BYTES_MAX = 16 * 1024 * 1024
-_NAMED = ("enqueue", "dequeue", "lease", "put", "get", "delete", "peek", "size", "purge", "kv",
-          "queue")          # what an operation or a condition has beside the name of a queue or key
+_NAMED = ("enqueue", "dequeue", "lease", "put", "get", "delete", "peek", "size", "purge", "cancel",
+          "promote", "kv", "queue")     # the fields that hold the name of a queue or key
 _JSON = """\
 FILE contains a JSON list of operations, or an object of the form
 {"when": [conditions], "do": [operations]}. The operations run only if all
@@ -44,9 +44,12 @@ operations, with their optional fields:
   {"size": QUEUE}
   {"purge": QUEUE}                   "limit" (maximum number of messages),
                                      "leased": true (also leased messages)
+  {"cancel": QUEUE, "ids": [ID, ...]}
+  {"promote": QUEUE, "ids": [ID, ...]}
 
 The operations ack, nack, reject and extend also accept a list of receipts.
-One transaction can purge and lease at most 10000 messages in total.
+One transaction can purge, lease, cancel and promote at most 10000 messages in
+total.
 
 conditions:
   {"kv": KEY, "equals": TEXT}        the key has this value
@@ -58,9 +61,9 @@ conditions:
   {"leased": RECEIPT}                the lease is still active
 
 The command changes nothing and exits with status 1 if a condition does not
-hold, a receipt is stale, a queue is full or the transaction is too large. The
-error message names the cause. A purge that stops at its limit does not make
-the transaction fail."""
+hold, a receipt is stale, a queue is full, a message cannot be cancelled or
+promoted, or the transaction is too large. The error message names the cause. A
+purge that stops at its limit does not make the transaction fail."""
 
 
 @COMMANDS.add(

@@ -3,11 +3,12 @@
 import argparse
 
 from raftnet.cli import arguments as kinds
-from raftnet.cli.commands import (QUEUE, Argument, Commands, Section, argument, local_option,
-                                  one_of, resume_option)
+from raftnet.cli.commands import (QUEUE, Argument, Commands, Section, argument, listing,
+                                  local_option, one_of, resume_option)
+from raftnet.cli.display.deadletterhint import say_dead_letters
+from raftnet.cli.display.messagelines import inspected_lines
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
-from raftnet.cli.terminal.text import one_line
 from raftnet.client.client import Client
 from raftnet.client.queue import Moved, Queue
 from raftnet.client.values.checks import to_bytes
@@ -17,13 +18,12 @@ from raftnet.client.values.units import seconds_text
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError
 from raftnet.report.jsonforms import (default_dead_letter, description_object, inspected_object,
-                                      lease_object, listed_object, reason_name, settings_object)
+                                      lease_object, listed_object, settings_object)
 from raftnet.report.textrows import Row, description_rows, setting_rows, settings_for_scripts
-from raftnet.wire.describevalues import describe_name
 from raftnet.wire.queuecommands import Setting
-from raftnet.wire.queueresults import Event, Inspected
 
 COMMANDS = Commands()
+_SHOWN_MAX = MachineConfig().shown_count_max
 # The options of `configure`, by the names that Queue.configure has for them.
 SETTING_OPTIONS = {name: name.replace("_", "-") for name in NAMES}
 _ZERO_MEANS = {"delivery-limit": "unlimited", "ttl": "never expire", "max-messages": "unlimited",
@@ -125,52 +125,36 @@ def leases(client: Client, arguments: argparse.Namespace, output: Output) -> int
 
 
 @COMMANDS.add(
-    "inspect", (Section.QUEUES, 6, "show messages with their delivery history"),
-    "Show the first ready messages of a queue in detail. Each message is printed with its id, "
-    "priority, delivery count, group and original queue, followed by its delivery history. Use "
-    "this command to see why messages are in a dead-letter queue.",
-    QUEUE, _shown_count("messages", 10),
+    "inspect", (Section.QUEUES, 6, "list or search messages, with their delivery history"),
+    "Show the first ready messages of a queue in detail, or the messages selected with --state, "
+    "--id or --find. Each message is printed with its id, priority, delivery count, group and "
+    "original queue, followed by its delivery history. Selected messages also show their state, "
+    "and their due time or lease. Exits with status 3 if no message is found.", QUEUE,
+    argument("-n", dest="count", metavar="COUNT", type=kinds.listed_count, default=10,
+             help=f'maximum number of messages (default: 10); more than {_SHOWN_MAX}, or "all", '
+             "needs --state or --find"),
+    *listing.OPTIONS,
     argument("--sent", action="store_true", help="also show when each message was enqueued"),
-    _LOCAL_WITH_TIME, stray_word="queue", dead_letter_hint=(DONE, NOTHING_THERE),
-    examples=("inspect -q jobs.dead",))
+    local_option(more="; times may be relative to that log entry"), stray_word="queue",
+    epilog=listing.EPILOG,
+    examples=("inspect -q jobs.dead", "inspect -q jobs --state delayed -n 100",
+              "inspect -q jobs --state dead --find KeyError", "inspect -q jobs --id 17"))
 def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print the first messages with what is known of them, their history in lines under them."""
+    """Print messages, each followed by its history."""
+    if listing.is_wanted(arguments):
+        return listing.Listing(client, arguments, output).run()
+    if arguments.count > _SHOWN_MAX:
+        raise MalformedError(f"-n must be from 1 to {_SHOWN_MAX}; to list more messages, add "
+                             "--state ready")
     now_ms, found = client.queue(arguments.queue).inspect(arguments.count, arguments.local)
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
         output.document([inspected_object(message, now_ms) for message in found])
     else:
         for message in found:
-            first, *events = _inspected_lines(message, now_ms, arguments.sent)
-            if output.readable:         # a reason may quote whatever a job has received
-                events = [one_line(line.decode("utf-8", "backslashreplace")) for line in events]
-            output.lines([first, *events])
+            output.lines(inspected_lines(message, now_ms, arguments.sent, output.readable))
+    say_dead_letters(client, arguments, output)
     return DONE if found else NOTHING_THERE
-
-
-def _inspected_lines(message: Inspected, now_ms: int, tells_sent: bool) -> list[bytes]:
-    words = f"{message.id}\tpriority {message.priority}\tdeliveries {message.deliveries}\t"
-    if tells_sent and message.sent_ms:
-        words += f"sent {seconds_text(now_ms - message.sent_ms)} s ago\t"
-    if message.expires_ms:
-        words += f"expires in {seconds_text(max(message.expires_ms - now_ms, 0))} s\t"
-    if message.group:
-        words += f"group {describe_name(message.group)}\t"
-    head = words.encode()
-    if message.origin:
-        head += b"from " + message.origin + b"\t"
-    return [head + message.message] + [_event_line(event, now_ms) for event in message.history]
-
-
-def _event_line(event: Event, now_ms: int) -> bytes:
-    line = (f"    {reason_name(event)} {seconds_text(now_ms - event.ended_ms)} s ago, entry "
-            f"{event.index}")
-    if event.deliveries:
-        line += f", delivery {event.deliveries}"
-    if event.taken_ms:
-        line += f", held {seconds_text(event.ended_ms - event.taken_ms)} s"
-    return (line.encode() + (b", by " + event.consumer if event.consumer else b"")
-            + (b": " + event.text if event.text else b""))
 
 
 @COMMANDS.add(

@@ -13,7 +13,7 @@ COMMANDS = Commands()
 
 
 @COMMANDS.add(
-    "work", (Section.MESSAGES, 7, "run a worker pool"),
+    "work", (Section.MESSAGES, 9, "run a worker pool"),
     "Run a pool of worker processes that call a Python function for each message in one or more "
     "queues. The pool runs until Ctrl-C or SIGTERM, and logs one line per job on stderr.\n\nThe "
     "function receives the message, which has .text, .data, .json() and .queue. If the function "

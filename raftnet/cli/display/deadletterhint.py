@@ -17,24 +17,35 @@ from raftnet.wire.queuecommands import Setting
 
 def say_hint(client: Client, arguments: argparse.Namespace, output: Output, status: int) -> None:
     """Name the dead-letter queue if it holds messages, after a command ended with `status`."""
-    if status not in arguments.command.dead_letter_hint:
-        return
+    if status in arguments.command.dead_letter_hint:
+        say_dead_letters(client, arguments, output)
+
+
+def say_dead_letters(client: Client, arguments: argparse.Namespace, output: Output,
+                     advice: str = "") -> None:
+    """Name the dead-letter queue if it holds messages. `advice` replaces the usual commands."""
     if (output.as_json or arguments.command.is_polled) and not output.stderr.isatty():
         return
+    local = getattr(arguments, "local", None)
     try:
-        name, count = _dead_letters(client, arguments.queue, getattr(arguments, "local", None))
+        name = dead_letter_queue(client, arguments.queue, local)
+        count = client.queue(name).size(local).messages if name else 0
     except RaftnetError:
         return
     if count:
-        option = f"{'--queue=' if name.startswith('-') else '-q '}{shlex.quote(name)}"
+        option = queue_option(name)
+        advice = advice or f"show with `inspect {option}`, retry with `redrive {option}`"
         output.say_command(f"the dead-letter queue of {shlex.quote(arguments.queue)} holds {count} "
-                           f"message{'s' * (count != 1)}: show with `inspect {option}`, retry with "
-                           f"`redrive {option}`")
+                           f"message{'s' * (count != 1)}: {advice}")
 
 
-def _dead_letters(client: Client, queue: str, local: str | None) -> tuple[str, int]:
-    """Return the name of the queue's dead-letter queue and its number of ready messages."""
+def queue_option(name: str) -> str:
+    """Return the option that selects this queue, quoted for a shell."""
+    return f"{'--queue=' if name.startswith('-') else '-q '}{shlex.quote(name)}"
+
+
+def dead_letter_queue(client: Client, queue: str, local: str | None) -> str:
+    """Return the name of the queue's dead-letter queue, or "" if it has none."""
     configured = client.queue(queue).describe(local).settings[Setting.DEAD_LETTER]
     name = configured if isinstance(configured, bytes) else b""
-    text = (name or default_dead_letter(to_bytes(queue))).decode("utf-8", "surrogateescape")
-    return text, client.queue(text).size(local).messages if text else 0
+    return (name or default_dead_letter(to_bytes(queue))).decode("utf-8", "surrogateescape")

@@ -64,7 +64,7 @@ def listing(queue: bytes, limit: int, local: str | None, state: str | None, id: 
         # Do not search all delayed messages for more retries than there are.
         is_last = page.following == START or is_whole and page.counts.of(query.states) == len(
             found) == len(page.messages)
-        found.counts, found.after = page.counts, None if is_last else _cursor(page.following)
+        found.counts, found.after = page.counts, None if is_last else cursor_of(page.following)
         if is_last or len(found) == limit:
             break
         query = query._replace(after=page.following)
@@ -81,7 +81,8 @@ def _state_name(position: Position) -> str:
     return next((name for name in _CURSOR_STATES if STATES[name] & position.state), "ready")
 
 
-def _cursor(position: Position) -> str:
+def cursor_of(position: Position) -> str:
+    """Return the text that continues a listing after this position."""
     return (f"{_state_name(position)}.{position.number}.{position.place}"
             + (f".{position.group.hex()}" if position.group else ""))
 

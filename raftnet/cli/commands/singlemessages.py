@@ -1,0 +1,121 @@
+"""The commands that change messages by their ids: cancel and promote."""
+
+import argparse
+import contextlib
+from collections.abc import Callable
+
+from raftnet.cli import arguments as kinds
+from raftnet.cli.commands import QUEUE, Commands, Section, argument, resume_option
+from raftnet.cli.display.deadletterhint import dead_letter_queue, queue_option
+from raftnet.cli.exitstatus import DONE, REFUSED
+from raftnet.cli.output import Output
+from raftnet.client.client import Client
+from raftnet.client.core.resume import is_of
+from raftnet.client.values.checks import queue_name
+from raftnet.client.values.messages import IdOutcomes
+from raftnet.config import MachineConfig
+from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
+from raftnet.report.jsonforms import id_outcome_objects
+from raftnet.wire.messagecommands import encode_cancel_messages, encode_promote
+
+COMMANDS = Commands()
+REQUEST_IDS_MAX = MachineConfig().ids_per_command_max
+_LOOKUPS_MAX = 20       # unknown ids to look up in the dead-letter queue, with one read each
+_IDS = argument("ids", metavar="ID", nargs="+", type=kinds.message_id,
+                help="a message id, as printed by enqueue and inspect, or a receipt")
+_MEANINGS = {
+    "leased": "in flight; try again after a nack or the end of the lease (`leases` shows the "
+              "consumer)",
+    "ready": "only delayed messages can be promoted",
+    "behind": "waiting for an earlier message of the same group, which must finish or be cancelled "
+              "first"}
+
+
+@COMMANDS.add(
+    "cancel", (Section.MESSAGES, 7, "remove messages by id"),
+    "Remove messages from a queue, unless they are leased. Prints each id with its outcome: "
+    "cancelled, leased or unknown. Exits with status 1 unless all messages were cancelled. A "
+    'cancelled job fails with the reason "cancelled", and its group continues. To delete dead '
+    "letters, select the dead-letter queue with -q.", QUEUE, _IDS, resume_option(),
+    examples=("cancel -q jobs 4 7", "cancel -q jobs.dead 12"))
+def cancel(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Remove messages that are not leased."""
+    return _change(client, arguments, output, client.queue(arguments.queue).cancel,
+                   encode_cancel_messages)
+
+
+@COMMANDS.add(
+    "promote", (Section.MESSAGES, 8, "make delayed messages ready now"),
+    "End the delay of scheduled or retrying messages now. Prints each id with its outcome: "
+    "promoted, ready, leased, behind or unknown. Exits with status 1 unless all messages were "
+    "promoted. To retry dead letters, use redrive.", QUEUE, _IDS, resume_option(),
+    examples=("promote -q jobs 4 7",))
+def promote(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Make delayed messages ready."""
+    return _change(client, arguments, output, client.queue(arguments.queue).promote, encode_promote)
+
+
+def _change(client: Client, arguments: argparse.Namespace, output: Output,
+            send: Callable[[list[int]], IdOutcomes],
+            encode: Callable[[bytes, list[int]], bytes]) -> int:
+    """Print the outcomes of each request before sending the next, so that any can be resumed."""
+    ids = list(dict.fromkeys(arguments.ids))
+    requests = [ids[at:at + REQUEST_IDS_MAX] for at in range(0, len(ids), REQUEST_IDS_MAX)]
+    first = 0
+    if arguments.resume is not None:        # if no request matches, the client refuses the token
+        name = queue_name(arguments.queue)
+        first = next((place for place, some in enumerate(requests)
+                      if is_of(arguments.resume[2], encode(name, some))), 0)
+    listed, outcomes = output.json_list(), IdOutcomes()
+    try:
+        for some in requests[first:]:
+            found = send(some)
+            if output.as_json:
+                listed.add(id_outcome_objects(found))
+            else:
+                output.lines([f"{number} {word}" for number, word in found.items()])
+            outcomes.update(found)
+    except (NoAnswerError, RefusedError, KeyboardInterrupt):
+        if outcomes and output.as_json:
+            listed.end()        # the outcomes so far must be readable
+        raise
+    if output.as_json:
+        listed.end()
+    output.printed_token = client.resume_token
+    _explain(client, arguments.queue, outcomes, output)
+    return REFUSED if outcomes.failed else DONE
+
+
+def _explain(client: Client, queue: str, outcomes: IdOutcomes, output: Output) -> None:
+    """Print one line on stderr for each kind of failure."""
+    def say(word: str, count: int, meaning: str) -> None:
+        if count:
+            output.say(f"{count} of {len(outcomes)} messages {'is' if count == 1 else 'are'} "
+                       f"{word}: {meaning}")
+
+    for word, meaning in _MEANINGS.items():
+        say(word, list(outcomes.values()).count(word), meaning)
+    unknown = [number for number, word in outcomes.items() if word == "unknown"]
+    name, dead = _dead_letters(client, queue, unknown[:_LOOKUPS_MAX])
+    if len(dead) < min(len(unknown), _LOOKUPS_MAX):
+        say("unknown", len(unknown), f"not in queue {queue!r} (already completed or removed, or in "
+            "another queue; select one with -q)")
+    if dead:
+        option, ids = queue_option(name), " ".join(map(str, dead))
+        which = f"{len(dead)} of {len(outcomes)} messages " + (
+            "is a dead letter" if len(dead) == 1 else "are dead letters")
+        if len(unknown) > _LOOKUPS_MAX:
+            which, ids = f"at least {which}", "ID..."
+        output.say_command(f"{which}: retry with `redrive {option} --id {ids}`, delete with "
+                           f"`cancel {option} {ids}`")
+
+
+def _dead_letters(client: Client, queue: str, ids: list[int]) -> tuple[str, list[int]]:
+    """Return the queue's dead-letter queue, and those ids that have moved there from the queue."""
+    name, found = "", []
+    with contextlib.suppress(RaftnetError):     # a hint must not change the exit status
+        name = dead_letter_queue(client, queue, None) if ids else ""
+        for number in ids if name else ():
+            _, page = client.queue(name).inspect(id=number, preview=1)
+            found += [each.id for each in page if each.origin == queue_name(queue)]
+    return name, found

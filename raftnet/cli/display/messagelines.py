@@ -1,0 +1,79 @@
+"""The lines that `inspect` prints for one message: the message, then its history."""
+
+from collections.abc import Callable
+
+from raftnet.cli.terminal.text import one_line
+from raftnet.client.values.receipts import format_receipt
+from raftnet.client.values.units import seconds_text
+from raftnet.report.jsonforms import printable, reason_name
+from raftnet.wire.describevalues import describe_name, readable_duration
+from raftnet.wire.listings import Listed
+from raftnet.wire.queueresults import Event, Inspected
+
+Duration = Callable[[int], str]     # formats milliseconds
+
+
+def inspected_lines(message: Inspected, now_ms: int, with_sent: bool,
+                    readable: bool) -> list[str | bytes]:
+    """Return the lines of a plain `inspect`, which prints the body byte for byte."""
+    cells = [str(message.id), *_details(message, now_ms, with_sent, _seconds)]
+    first = b"\t".join([*(cell.encode() for cell in cells), *_origin_and_body(message)])
+    events = [_event_line(event, now_ms, _seconds) for event in message.history]
+    # A reason may quote whatever a job has received.
+    return [first, *map(_escaped, events)] if readable else [first, *events]
+
+
+def listed_lines(message: Listed, state: str, now_ms: int, with_sent: bool,
+                 readable: bool) -> list[str | bytes]:
+    """Return the lines of a listing by state, id or text. Control characters are escaped in a pipe
+    too, because a script that cancels the listed ids must not mistake a line of a body for one."""
+    duration = _with_units if readable else _seconds
+    cells = [str(message.id), state, *_details(message, now_ms, with_sent, duration)]
+    left = duration(max(message.due_ms - now_ms, 0))
+    if message.state == "delayed":
+        cells.append(f"due in {left}")
+    elif message.state == "leased":
+        cells += [f"receipt {format_receipt(message.id, message.delivery)}",
+                  f"held {duration(now_ms - message.taken_ms)}", f"lease ends in {left}"]
+        if message.consumer:
+            cells.append(f"by {_escaped(message.consumer)}")
+    return ["\t".join([*cells, *map(_escaped, _origin_and_body(message))]),
+            *(_escaped(_event_line(event, now_ms, duration)) for event in message.history)]
+
+
+def _details(message: Inspected, now_ms: int, with_sent: bool, duration: Duration) -> list[str]:
+    cells = [f"priority {message.priority}", f"deliveries {message.deliveries}"]
+    if with_sent and message.sent_ms:
+        cells.append(f"sent {duration(now_ms - message.sent_ms)} ago")
+    if message.expires_ms:
+        cells.append(f"expires in {duration(max(message.expires_ms - now_ms, 0))}")
+    if message.group:
+        cells.append(f"group {describe_name(message.group)}")
+    return cells
+
+
+def _origin_and_body(message: Inspected) -> list[bytes]:
+    return [b"from " + message.origin, message.message] if message.origin else [message.message]
+
+
+def _event_line(event: Event, now_ms: int, duration: Duration) -> bytes:
+    line = f"    {reason_name(event)} {duration(now_ms - event.ended_ms)} ago, entry {event.index}"
+    if event.deliveries:
+        line += f", delivery {event.deliveries}"
+    if event.taken_ms:
+        line += f", held {duration(event.ended_ms - event.taken_ms)}"
+    return (line.encode() + (b", by " + event.consumer if event.consumer else b"")
+            + (b": " + event.text if event.text else b""))
+
+
+def _escaped(data: bytes) -> str:
+    return one_line(printable(data))
+
+
+def _seconds(ms: int) -> str:
+    return f"{seconds_text(ms)} s"
+
+
+def _with_units(ms: int) -> str:
+    """Return a duration such as 250ms or 1h30m, rounded to seconds if it is longer than one."""
+    return readable_duration(round(ms, -3) if ms > 1_000 else max(ms, 0))
