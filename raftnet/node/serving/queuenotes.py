@@ -4,6 +4,7 @@ A note depends only on the queue's current state and the cluster time, so nothin
 scans and nothing is written to the log. The work per queue does not grow with its messages.
 """
 
+from bisect import insort
 from typing import Any
 
 from raftnet.machine.machine import Machine
@@ -24,6 +25,9 @@ _EMPTY = Queue()            # never changed
 def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
     """Return the age, without delays, of the oldest message that may be next: of each priority the
     first plain one, and the first of the others. 0: nothing is ready; or NOT_KNOWN."""
+    if queue.ordinary and queue.ids:
+        oldest = queue.sent_ms(queue.ids[0], 0)
+        return max(0, now_ms - oldest) if oldest else NOT_KNOWN
     sent = []
     for priority, level in ((0, queue), *(queue.levels or {}).items()):
         if level.ids:
@@ -46,9 +50,28 @@ def _newest_dead_letter(queue: Queue) -> Message | None:
     return message if message is not None and message.origin and message.history else None
 
 
-def _rank(note: QueueNote) -> tuple[int, bytes]:
-    """Return a key that sorts the worst note first, and does not change as time passes."""
-    return -(note.messages if note.kind == NoteKind.NEW_DEAD_LETTERS else note.age_ms), note.queue
+class _Worst:
+    """The queues with one kind of note. The largest size is the worst, then the first name."""
+
+    def __init__(self) -> None:
+        self.names: set[bytes] = set()
+        self._kept: list[tuple[int, QueueNote]] = []        # the negative size, and the note
+
+    def count(self, name: bytes, size: int) -> bool:
+        """Count a queue, and return whether its note is among the worst so far."""
+        self.names.add(name)
+        kept = self._kept
+        return len(kept) < _KEPT or (-size, name) < (kept[-1][0], kept[-1][1].queue)
+
+    def add(self, size: int, note: QueueNote) -> None:
+        """Keep a note that is among the worst."""
+        insort(self._kept, (-size, note))
+        del self._kept[_KEPT:]
+
+    def notes(self) -> list[QueueNote]:
+        """Return the worst notes."""
+        return [note._replace(queues=len(self.names)) for _, note in self._kept
+                if note.queue in self.names][:NAMED_MAX]
 
 
 class NoteFinder:
@@ -56,15 +79,14 @@ class NoteFinder:
 
     def __init__(self, now_ms: int) -> None:
         self._now_ms = now_ms
-        self._worst: dict[int, list[QueueNote]] = {kind: [] for kind in NoteKind}
-        self._noted: dict[int, set[bytes]] = {kind: set() for kind in NoteKind}
+        self._dead, self._idle, self._long = _Worst(), _Worst(), _Worst()
         self._configured_dead: set[bytes] = set()
 
     def check(self, name: bytes, queue: Queue, ready: int, machine: Machine) -> None:
         """Record the notes of a queue that has `ready` ready messages."""
         if queue.settings is not None and (dead := queue.settings.dead_letter):
             self._configured_dead.add(dead)
-            self._noted[NoteKind.NO_CONSUMER].discard(dead)
+            self._idle.names.discard(dead)
         if queue.leased:
             self._check_leases(name, queue, machine)
         if not ready:
@@ -74,41 +96,29 @@ class NoteFinder:
         elif not (queue.leased or queue.waiters or self._now_ms - queue.used_ms <= NO_CONSUMER_MS
                   or name.endswith(DEAD_LETTER_ENDING) or name in self._configured_dead):
             age_ms = oldest_ready_ms(queue, self._now_ms)
-            if NO_CONSUMER_MS < age_ms != NOT_KNOWN:
-                self._add(QueueNote(name, b"", b"", NoteKind.NO_CONSUMER, ready, age_ms))
+            if NO_CONSUMER_MS < age_ms != NOT_KNOWN and self._idle.count(name, age_ms):
+                self._idle.add(age_ms, QueueNote(name, b"", b"", NoteKind.NO_CONSUMER, ready,
+                                                 age_ms))
 
     def _check_leases(self, name: bytes, queue: Queue, machine: Machine) -> None:
         lease = next(queue.leases(machine.executor.leases))     # the oldest
         age_ms = self._now_ms - lease.taken_ms
-        if age_ms > LONG_JOB_MS:
-            self._add(QueueNote(name, b"", lease.consumer, NoteKind.LONG_JOB,
-                                len(queue.leased or ()), age_ms, lease.message.id))
+        if age_ms > LONG_JOB_MS and self._long.count(name, age_ms):
+            self._long.add(age_ms, QueueNote(name, b"", lease.consumer, NoteKind.LONG_JOB,
+                                             len(queue.leased or ()), age_ms, lease.message.id))
 
     def _check_dead_letter(self, name: bytes, letter: Message, ready: int,
                            machine: Machine) -> None:
         # Each failed delivery from the dead-letter queue has added an event after the arrival.
         arrival = letter.history[max(0, len(letter.history) - 1 - letter.deliveries)]
         age_ms = max(0, self._now_ms - arrival.ended_ms)
-        if age_ms <= DEAD_LETTERS_NEW_MS:
+        if age_ms <= DEAD_LETTERS_NEW_MS and self._dead.count(name, ready):
             executor, origin = machine.executor, letter.origin
             is_direct = name == executor.deliveries.dead_letters_of(
                 origin, executor.queues.by_name.get(origin, _EMPTY))
-            self._add(QueueNote(name, origin, arrival.text,
-                                NoteKind.NEW_DEAD_LETTERS, ready, age_ms, letter.id, arrival.reason,
-                                is_direct))
-
-    def _add(self, note: QueueNote) -> None:
-        self._noted[note.kind].add(note.queue)
-        worst = self._worst[note.kind]
-        worst.append(note)
-        if len(worst) > 10 * _KEPT:
-            worst.sort(key=_rank)
-            del worst[_KEPT:]
+            self._dead.add(ready, QueueNote(name, origin, arrival.text, NoteKind.NEW_DEAD_LETTERS,
+                                            ready, age_ms, letter.id, arrival.reason, is_direct))
 
     def notes(self) -> list[QueueNote]:
         """Return the worst notes of each kind, after all queues were checked."""
-        found = []
-        for kind, noted in self._noted.items():
-            worst = sorted((note for note in self._worst[kind] if note.queue in noted), key=_rank)
-            found += [note._replace(queues=len(noted)) for note in worst[:NAMED_MAX]]
-        return found
+        return [*self._dead.notes(), *self._idle.notes(), *self._long.notes()]
