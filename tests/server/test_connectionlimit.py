@@ -3,6 +3,7 @@
 import errno
 import resource
 import socket
+import time
 import unittest
 from unittest import mock
 
@@ -128,7 +129,8 @@ class FullNodeTest(LoneLeaderCase):
         for _ in range(CLIENTS + 1):
             self.connect()
         self.server._began -= 10        # what was said so far is long ago
-        with mock.patch.object(self.server, "now_ms", return_value=self.server.now_ms()):
+        stopped = mock.Mock(wraps=time, monotonic=mock.Mock(return_value=time.monotonic()))
+        with mock.patch("raftnet.server.server.time", stopped):
             first, second = self.connect(), self.connect()
             socks = [socket.create_connection(parse_address(self.address), LIMIT_S)
                      for _ in range(3)]
