@@ -1,5 +1,6 @@
 """What the page asks of the web process, without a browser."""
 
+import gzip
 import os
 import re
 import time
@@ -23,11 +24,21 @@ setUpModule = forks.instead_of_starts
 
 ODD = "a/b <i>ü</i> \udcff"
 ODD_PATH = quote(os.fsencode(ODD), "")
-BYTES_MAX = 100_000
+BYTES_MAX = 100_000         # that a browser downloads
 
 
 class FilesTest(unittest.TestCase):
     """Those of static/."""
+
+    def serve(self, name, encodings):
+        return files.serve(name, mock.Mock(headers={"accept-encoding": encodings}))
+
+    def test_they_are_compressed_only_on_request(self):
+        for encodings, wanted in (("", None), ("identity", None), ("gzip;q=0", None),
+                                  ("br, gzip;q=0.5", "gzip"), ("gzip", "gzip")):
+            response = self.serve(files.INDEX, encodings)
+            self.assertEqual(response.headers.get("Content-Encoding"), wanted, encodings)
+            self.assertEqual(response.body.startswith(b"<!doctype"), not wanted)
 
     def test_they_are_small_and_complete(self):
         names = os.listdir(files.FOLDER)
@@ -35,7 +46,9 @@ class FilesTest(unittest.TestCase):
         for name in names:
             with open(os.path.join(files.FOLDER, name), encoding="utf-8") as file:
                 texts[name] = file.read()
-        self.assertLess(sum(len(text.encode()) for text in texts.values()), BYTES_MAX)
+        sent = {name: self.serve(name, "gzip, deflate, br").body for name in names}
+        self.assertLess(sum(map(len, sent.values())), BYTES_MAX)
+        self.assertEqual({name: gzip.decompress(sent[name]).decode() for name in names}, texts)
         found = set()
 
         class Links(HTMLParser):
