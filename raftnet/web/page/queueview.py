@@ -1,133 +1,256 @@
-"""The data and routes for the dashboard's view of one queue."""
+"""The data and routes for the dashboard's view of one queue.
+
+Everything is read from the leader's own state, which writes no log entry. While a cluster has nodes
+that cannot list messages, the results have `limited` and only the first messages.
+"""
 
 import asyncio
 import time
+from collections import Counter
+from collections.abc import Awaitable
+from typing import TypeVar
 
-from raftnet.client.aio.client import AsyncClient
-from raftnet.client.values.receipts import format_receipt
+from raftnet.client.aio.queue import AsyncQueue
+from raftnet.client.values.checks import U64_MAX, short_text, to_bytes
+from raftnet.client.values.statuses import is_too_old
+from raftnet.errors import MalformedError, RefusedError
 from raftnet.report.jsonforms import Object, default_dead_letter, printable
 from raftnet.report.textrows import setting_rows
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
+from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Problem, Response
+from raftnet.web.page import deadletters
 from raftnet.web.page.jobs import jobs_object
+from raftnet.web.page.messagelist import (
+    PAGE_MAX,
+    REQUESTS_MAX,
+    STATES,
+    Clock,
+    Selection,
+    event_object,
+    lease_object,
+    list_page,
+    message_object,
+    select,
+    tab_of,
+)
 from raftnet.web.page.queues import figures, path_of
 from raftnet.web.page.routing import number_up_to, page_route, stream_of
 from raftnet.web.page.stream import Stream
 from raftnet.wire.queuecommands import Setting
-from raftnet.wire.queueresults import Event, Inspected, Reason
+from raftnet.wire.queueresults import Bound, Description, Inspected
 
-_SHOWN = 20                 # messages shown per queue
-_LEASES = 50
-_TEXT_MAX = 600             # characters in the preview of a message
-_REASONS: dict[int, str] = {
-    Reason.LEASE_EXPIRED: "The lease expired.",
-    Reason.NACKED: "The consumer returned the message (nack).",
-    Reason.REJECTED: "The consumer rejected the message.",
-    Reason.TTL_EXPIRED: "The time to live (TTL) expired.",
-    Reason.OVERFLOW: "The queue was full.",
-    Reason.REDRIVEN: "Retried from the dead-letter queue."}
+_SHOWN = 25                 # messages per page
+_T = TypeVar("_T")
 
 
-class _Clock:
-    """A converter from replicated time to wall-clock time."""
-
-    def __init__(self, stream: Stream, now_ms: int) -> None:
-        self.now = time.time()
-        report = stream.report
-        told = report.leader.numbers.get("replicated_ms") if report and report.leader else None
-        if report is not None and told is not None:
-            now_ms = max(now_ms, told + int(1000 * (self.now - report.moment.time)))
-        self._start = self.now - now_ms / 1000
-
-    def time(self, ms: int) -> float | None:
-        """Return seconds since 1970, or None if the time is unknown."""
-        return round(self._start + ms / 1000, 1) if ms else None
+async def _if_supported(listing: Awaitable[_T]) -> _T | None:
+    """Return the listing's result, or None if a node is too old for it."""
+    try:
+        return await listing
+    except RefusedError as error:
+        if not is_too_old(error):
+            raise
+        return None
 
 
-async def one_queue(stream: Stream, client: AsyncClient, name: bytes) -> Object:
-    """Return a queue's counts, first messages, leases and dead letters. They are read from the
-    leader's own state, which writes no log entry."""
-    leader = await stream.leader()
-    text = name.decode("utf-8", "surrogateescape")
-    queue = client.queue(text)
-    description, numbers, (now_ms, messages), (_, leases) = await asyncio.gather(
-        queue.describe(leader), figures(stream, name),
-        queue.inspect(_SHOWN, leader), queue.leases(_LEASES, leader))
-    clock = _Clock(stream, now_ms)
-    dead_name = description.settings[Setting.DEAD_LETTER] or default_dead_letter(name)
-    assert isinstance(dead_name, bytes)
-    dead = (None if dead_name in (b"", name)
-            else await _dead_letters(stream, client, dead_name, leader))
-    told = stream.report and stream.report.leader
-    jobs = await jobs_object(client, text, description, leader, told.numbers if told else {},
-                             clock.now - (clock.time(now_ms) or clock.now))
-    return jobs | numbers | {
-        "name": printable(name), "path": path_of(name), "now": clock.now,
-        "configured": description.configured, "ready": description.ready,
-        "leased": description.leased, "delayed": description.delayed,
-        "waiting": description.waiting,
-        "dead_letters": dead["count"] if dead else 0,
-        "settings": {option: printable(value) if isinstance(value, bytes) else value
-                     for option, value in setting_rows(description.settings, text, readable=True)},
-        "messages": [_message(message, clock) for message in messages],
-        "leases": [{"receipt": format_receipt(lease.id, lease.delivery), "id": lease.id,
-                    "consumer": printable(lease.consumer), "deliveries": lease.deliveries,
-                    "since": clock.time(lease.taken_ms), "until": clock.time(lease.deadline_ms)}
-                   for lease in leases],
-        "dead": dead}
+def _current_ms(stream: Stream, entry_ms: int) -> int:
+    """Estimate the replicated time from the time of the last log entry."""
+    report = stream.report
+    told = report.leader.numbers.get("replicated_ms") if report and report.leader else None
+    if report is None or told is None:
+        return entry_ms
+    return max(entry_ms, told + int(1000 * (time.time() - report.moment.time)))
 
 
-async def _dead_letters(stream: Stream, client: AsyncClient, name: bytes, leader: str) -> Object:
-    queue = client.queue(name.decode("utf-8", "surrogateescape"))
-    size, (now_ms, messages) = await asyncio.gather(queue.size(leader),
-                                                    queue.inspect(_SHOWN, leader))
-    clock = _Clock(stream, now_ms)
-    return {"name": printable(name), "path": path_of(name), "count": size.messages,
-            "messages": [_message(message, clock) for message in messages]}
+def _dead_queue(call: Call, name: bytes, description: Description) -> AsyncQueue | None:
+    """Return the dead-letter queue of the queue with this name and description."""
+    dead = description.settings[Setting.DEAD_LETTER] or default_dead_letter(name)
+    assert isinstance(dead, bytes)
+    return None if dead in (b"", name) else call.client.queue(_text(dead))
 
 
-def _message(message: Inspected, clock: _Clock) -> Object:
-    text = printable(message.message)
-    last = message.history[-1] if message.history else None
-    return {"id": message.id, "text": text[:_TEXT_MAX], "size": len(message.message),
-            "cut": len(text) > _TEXT_MAX, "priority": message.priority,
-            "deliveries": message.deliveries, "sent": clock.time(message.sent_ms),
-            "expires": clock.time(message.expires_ms),
-            "group": printable(message.group) if message.group else None,
-            "origin": printable(message.origin) if message.origin else None,
-            "reason": _reason(last) if last else None,
-            "consumer": printable(last.consumer) if last and last.consumer else None}
+def _text(name: bytes) -> str:
+    return name.decode("utf-8", "surrogateescape")
 
 
-def _reason(event: Event) -> str:
-    return printable(event.text) or _REASONS.get(event.reason, f"Reason {event.reason}.")
+def _link(queue: AsyncQueue) -> Object:
+    return {"name": printable(to_bytes(queue.name)), "path": path_of(to_bytes(queue.name))}
 
 
-async def whole_message(stream: Stream, client: AsyncClient, name: bytes,
-                        number: int) -> str | None:
-    """Return a message's full text, or None if it is no longer among the first in its queue."""
-    leader = await stream.leader()
-    _, messages = await client.queue(name.decode("utf-8", "surrogateescape")).inspect(_SHOWN,
-                                                                                       leader)
-    return next((printable(each.message) for each in messages if each.id == number), None)
+# --- the queue
 
 
 async def get_queue(call: Call) -> Response:
-    """Return the details of one queue."""
-    return answers.document(await one_queue(stream_of(call), call.client, call.names["queue"]))
+    """Return a queue's figures, the counts of its tabs, and its settings."""
+    stream, queue, name = stream_of(call), call.queue, call.names["queue"]
+    leader = await stream.leader()
+    description, numbers, listed = await asyncio.gather(
+        queue.describe(leader), figures(stream, name),
+        _if_supported(list_page(queue, 1, leader, state="ready", preview=1)))
+    first: list[Inspected] = list(listed[1]) if listed else []
+    idle_s = 0.0
+    if not listed or description.bound == Bound.RATE:
+        entry_ms, first = await queue.inspect(1, leader)
+        idle_s = (_current_ms(stream, entry_ms) - entry_ms) / 1000 if entry_ms else 0.0
+    dead = _dead_queue(call, name, description)
+    dead_letters = (await dead.size(leader)).messages if dead else 0
+    told = stream.report and stream.report.leader
+    jobs = await jobs_object(call.client, queue.name, description, leader,
+                             told.numbers if told else {}, idle_s)
+    holds_dead = any(each.origin for each in first)
+    return answers.document(jobs | numbers | _link(queue) | {
+        "now": time.time(), "configured": description.configured, "ready": description.ready,
+        "leased": description.leased, "delayed": description.delayed,
+        "waiting": description.waiting, "dead_letters": dead_letters, "limited": not listed,
+        "tabs": {"ready": description.ready, "running": description.leased,
+                 "scheduled": listed and listed[1].counts.scheduled,
+                 "retrying": listed and listed[1].counts.retrying,
+                 "behind": description.behind, "dead": dead_letters},
+        "settings": {option: printable(value) if isinstance(value, bytes) else value
+                     for option, value in setting_rows(description.settings, queue.name, True)},
+        "dead": dead and _link(dead) | {"count": dead_letters},
+        "holds_dead": holds_dead,
+        "owner": await _owner(call, leader) if holds_dead or not first else None})
+
+
+async def _owner(call: Call, leader: str) -> Object | None:
+    """Return the queue NAME, if the call names NAME.dead and that is its dead-letter queue."""
+    name = call.names["queue"].rpartition(b".")[0]
+    if not name or default_dead_letter(name) != call.names["queue"]:
+        return None
+    owner = call.client.queue(_text(name))
+    dead = _dead_queue(call, name, await owner.describe(leader))
+    return _link(owner) if dead and dead.name == call.queue.name else None
+
+
+# --- its messages
+
+
+def _selection(call: Call) -> Selection:
+    given = call.given
+    return Selection(given.get("tab", "ready"), given.get("find", ""), given.get("reason", ""),
+                     given.get("origin", b""), given.get("until", 0))
+
+
+async def _source(call: Call, tab: str, leader: str) -> AsyncQueue:
+    """Return the queue that stores the messages of a tab. Raises Problem if there is none."""
+    if tab != "dead":
+        return call.queue
+    dead = _dead_queue(call, call.names["queue"], await call.queue.describe(leader))
+    if dead is None:
+        raise Problem(404, "this queue has no dead-letter queue")
+    return dead
+
+
+async def list_messages(call: Call) -> Response:
+    """Return the next messages of a tab. There may be fewer than `limit` before the end."""
+    stream, selection, after = stream_of(call), _selection(call), call.given.get("after") or None
+    leader = await stream.leader()
+    queue = await _source(call, selection.tab, leader)
+    found = await _if_supported(select(queue, leader, selection, after,
+                                       call.given.get("limit") or _SHOWN))
+    if found is None:
+        return answers.document({
+            "queue": _link(queue), "limited": True, "after": None,
+            "messages": await _first_messages(stream, queue, selection.tab, leader)})
+    clock = Clock(found.now_ms)
+    return answers.document({
+        "queue": _link(queue), "after": found.after, "total": found.total, "share": found.share,
+        "messages": [message_object(each, clock) for each in found.messages],
+        "elsewhere": None if after else await _elsewhere(call, selection, leader)})
+
+
+async def _first_messages(stream: Stream, queue: AsyncQueue, tab: str, leader: str) -> list[Object]:
+    """Return as much of a tab as older nodes can list."""
+    if tab == "running":
+        entry_ms, leases = await queue.leases(_SHOWN, leader)
+        return [lease_object(each, Clock(_current_ms(stream, entry_ms))) for each in leases]
+    if STATES[tab] == "ready":
+        entry_ms, first = await queue.inspect(_SHOWN, leader)
+        return [message_object(each, Clock(_current_ms(stream, entry_ms))) for each in first]
+    return []
+
+
+async def _elsewhere(call: Call, selection: Selection, leader: str) -> str | None:
+    """Return the other tab that has the message with the selection's id."""
+    if selection.id is None:
+        return None
+    _, page = await list_page(call.queue, 1, leader, id=selection.id, preview=1)
+    tab = tab_of(page[0]) if page else None
+    if not page and (dead := _dead_queue(call, call.names["queue"],
+                                         await call.queue.describe(leader))):
+        _, page = await list_page(dead, 1, leader, state="ready", id=selection.id, preview=1)
+        tab = "dead" if page else None
+    return None if tab == selection.tab else tab
+
+
+async def list_ids(call: Call) -> Response:
+    """Return the next ids for a bulk action, and how many of them come from each queue. Pass
+    `until` of the first result to the later requests, to leave out newer messages."""
+    selection = _selection(call)
+    leader = await stream_of(call).leader()
+    queue = await _source(call, selection.tab, leader)
+    if not selection.until_ms:
+        now_ms, _ = await list_page(queue, 1, leader, state="ready", preview=1)
+        selection = selection._replace(until_ms=now_ms)
+    found = await select(queue, leader, selection, call.given.get("after") or None,
+                         REQUESTS_MAX * PAGE_MAX + 1)
+    origins = Counter(each.origin for each in found.messages if each.origin)
+    return answers.document({
+        "queue": _link(queue), "after": found.after, "until": selection.until_ms,
+        "share": found.share, "ids": [each.id for each in found.messages],
+        "origins": [[printable(name), count] for name, count in origins.items()]})
+
+
+async def get_reasons(call: Call) -> Response:
+    """Return the counts of a tab's dead letters by reason."""
+    stream, selection = stream_of(call), _selection(call)
+    queue = await _source(call, selection.tab, await stream.leader())
+    return answers.document(
+        await _if_supported(deadletters.summary(stream, queue, selection.origin)))
 
 
 async def get_message(call: Call) -> Response:
-    """Return the full text of a message."""
-    text = await whole_message(stream_of(call), call.client, call.names["queue"],
-                               number_up_to(2**64)(call.names["id"].decode(errors="replace")))
-    if text is None:
-        raise Problem(404, "this message is no longer near the front of its queue")
-    return answers.document({"text": text})
+    """Return the whole body and history of a message in any state."""
+    stream, queue = stream_of(call), call.queue
+    number = number_up_to(U64_MAX)(call.names["id"].decode(errors="replace"))
+    leader = await stream.leader()
+    listed = await _if_supported(queue.inspect(1, leader, id=number))
+    now_ms, messages = listed or await queue.inspect(_SHOWN, leader)
+    message = next((each for each in messages if each.id == number), None)
+    if message is None:
+        raise Problem(404, f"Message {number} is no longer in this queue.")
+    clock = Clock(now_ms if listed else _current_ms(stream, now_ms))
+    return answers.document({"text": printable(message.message),
+                             "history": [event_object(each, clock) for each in message.history]})
 
+
+def _tab(text: str) -> str:
+    if text not in STATES:
+        raise MalformedError(f"expected one of {', '.join(STATES)}, got {text[:50]!a}")
+    return text
+
+
+def _find(text: str) -> str:
+    short_text(text, "the search text is too long")
+    return text
+
+
+_TAB = Parameter("tab", _tab, "the tab whose messages are listed")
+_ORIGIN = Parameter("origin", to_bytes, "only the dead letters of this queue")
+_SELECTION = (_TAB, _ORIGIN,
+              Parameter("find", _find, "only messages with this text or id"),
+              Parameter("reason", str, "only messages in the group with this key"),
+              Parameter("after", str, "the `after` value of the previous result"))
 
 ROUTES = (
     page_route("/page/queues/{queue}", get_queue),
+    page_route("/page/queues/{queue}/messages", list_messages, *_SELECTION,
+               Parameter("limit", number_up_to(100), "maximum number of messages")),
     page_route("/page/queues/{queue}/messages/{id}", get_message),
+    page_route("/page/queues/{queue}/ids", list_ids, *_SELECTION,
+               Parameter("until", number_up_to(U64_MAX), "the `until` value of the first result")),
+    page_route("/page/queues/{queue}/reasons", get_reasons, _TAB, _ORIGIN),
 )

@@ -156,7 +156,8 @@ export async function act(method, path, {body, headers, done, refused} = {}) {
 const typeable = text => text.replace(/[\s\p{Cc}]/gu, "");
 
 // Asks before something is lost. With `name`, that must be typed. Resolves to true or false.
-export function sure({title, text, name, button}) {
+// `no` labels the button that declines. With `isSafe`, nothing is lost and nothing is red.
+export function sure({title, text, name, button, no = "Cancel", isSafe = false}) {
   const dialog = document.getElementById("question");
   return new Promise(resolve => {
     let typed = "";
@@ -199,8 +200,8 @@ export function sure({title, text, name, button}) {
           h(
             "p",
             {class: "buttons"},
-            h("button", {type: "button", onclick: () => end(false)}, "Cancel"),
-            h("button", {class: "danger", disabled: !isSure()}, button),
+            h("button", {type: "button", onclick: () => end(false)}, no),
+            h("button", {class: isSafe ? "main" : "danger", disabled: !isSure()}, button),
           ),
         ),
       );

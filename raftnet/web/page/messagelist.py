@@ -1,0 +1,163 @@
+"""The messages in the tabs of a queue's view: pages, searches, and the ids for a bulk action.
+
+Everything is read from the leader's own state, which writes no log entry. Each call does a bounded
+amount of work and returns a cursor, with which the dashboard continues.
+"""
+
+import codecs
+import time
+from typing import Any, NamedTuple, cast
+
+from raftnet.client.aio.queue import AsyncQueue
+from raftnet.client.values.checks import U64_MAX, to_bytes
+from raftnet.client.values.messages import MessagePage
+from raftnet.config import MachineConfig
+from raftnet.report.jsonforms import Object, printable
+from raftnet.web.page.queues import path_of
+from raftnet.web.page.reasons import keys_of, last_reason, reason_of, search_text
+from raftnet.wire.listings import Listed
+from raftnet.wire.queueresults import Event, Inspected, LeaseUnderWay, Reason
+
+STATES = {"ready": "ready", "scheduled": "scheduled", "retrying": "retrying", "running": "leased",
+          "behind": "behind", "dead": "ready"}      # by tab; "dead" is in the dead-letter queue
+PAGE_MAX = MachineConfig().shown_count_max
+REQUESTS_MAX = 10           # to the node, for one HTTP request
+_PREVIEW_BYTES, _PREVIEW_LINES = 300, 3
+
+
+async def list_page(queue: AsyncQueue, limit: int, leader: str,
+                    **options: Any) -> tuple[int, MessagePage]:
+    """Call `inspect` with options, for which it returns a MessagePage."""
+    return cast(tuple[int, MessagePage], await queue.inspect(limit, leader, **options))
+
+
+class Clock:
+    """A converter from replicated time to wall-clock time."""
+
+    def __init__(self, now_ms: int) -> None:
+        self._start = time.time() - now_ms / 1000
+
+    def time(self, ms: int) -> float | None:
+        """Return seconds since 1970, or None if the time is unknown."""
+        return round(self._start + ms / 1000, 1) if ms else None
+
+
+class Selection(NamedTuple):
+    """Some messages of a tab. Empty fields select all."""
+
+    tab: str
+    find: str = ""          # in the body or a reason; a number also selects that id
+    reason: str = ""        # the key of a group (reasons.py)
+    origin: bytes = b""
+    until_ms: int = 0       # only messages that were enqueued, and last failed, by this time
+
+    @property
+    def id(self) -> int | None:
+        """The id that `find` names, if it is a number."""
+        is_number = self.find.isascii() and self.find.isdecimal() and len(self.find) <= 20
+        return int(self.find) if is_number and 0 < int(self.find) <= U64_MAX else None
+
+    def admits(self, message: Listed) -> bool:
+        """Apply the conditions that the node does not."""
+        changed_ms = message.history[-1].ended_ms if message.history else message.sent_ms
+        return (self.origin in (b"", message.origin) and changed_ms <= (self.until_ms or U64_MAX)
+                and (not self.reason or self.reason in keys_of(last_reason(message))))
+
+
+class Selected(NamedTuple):
+    """The result of one step of a listing."""
+
+    now_ms: int
+    messages: list[Listed]
+    after: str | None       # the cursor for the next step; None at the end
+    total: int              # all messages of the tab
+    share: float            # about this part of the tab was examined; 0 unless it must continue
+
+
+async def select(queue: AsyncQueue, leader: str, selection: Selection, after: str | None,
+                 limit: int) -> Selected:
+    """Return up to `limit` selected messages after the cursor. The message with the selection's id
+    comes first, in addition to them."""
+    state, number = STATES[selection.tab], selection.id
+    options = {"state": state, "preview": _PREVIEW_BYTES, "requests_max": 1,
+               "find": to_bytes(selection.find) or search_text(selection.reason) or None}
+    found: list[Listed] = []
+    if number and after is None:
+        _, page = await list_page(queue, 1, leader, state=state, id=number, preview=_PREVIEW_BYTES)
+        found += filter(selection.admits, page)
+        limit += len(found)
+    is_filtered = selection.reason or selection.origin
+    full = partial = 0          # messages in full pages, and pages that the node ended early
+    for _ in range(REQUESTS_MAX):
+        wanted = limit - len(found)
+        size = PAGE_MAX if is_filtered else min(wanted, PAGE_MAX)
+        now_ms, page = await list_page(queue, size, leader, after=after, **options)
+        places = [at for at, each in enumerate(page)
+                  if each.id != number and selection.admits(each)]
+        if len(places) > wanted:    # only a page's end has a cursor
+            _, page = await list_page(queue, places[wanted - 1] + 1, leader, after=after, **options)
+        found += [each for each in page if each.id != number and selection.admits(each)]
+        after = page.after
+        full, partial = (full + size, partial) if len(page) == size else (full, partial + 1)
+        if after is None or len(found) >= limit:
+            return Selected(now_ms, found, after, getattr(page.counts, state), 0)
+    return Selected(now_ms, found, after, getattr(page.counts, state),
+                    await _share(queue, leader, after, full, partial))
+
+
+async def _share(queue: AsyncQueue, leader: str, after: str | None, full: int,
+                 partial: int) -> float:
+    """Estimate a search's progress. The node does not say how many messages it examined, so assume
+    that each took as much of a page's work limit as the next one will."""
+    _, page = await list_page(queue, 1, leader, after=after)
+    if not page:
+        return 0
+    (sample,), counts = page, page.counts
+    work = 1 + sample.size // 1_024 + len(sample.history)
+    total = (counts.scheduled + counts.retrying if sample.state == "delayed"
+             else getattr(counts, sample.state))
+    return (full + partial * MachineConfig().page_work_max / work) / total
+
+
+def tab_of(message: Listed) -> str:
+    """Return the tab that shows a message of the queue itself."""
+    if message.state == "delayed":
+        return "retrying" if message.retrying else "scheduled"
+    return "running" if message.state == "leased" else message.state
+
+
+def message_object(message: Inspected, clock: Clock) -> Object:
+    """Return a message's row, with the start of its body."""
+    size = message.size if isinstance(message, Listed) else len(message.message)
+    start = b"\n".join(message.message[:_PREVIEW_BYTES].split(b"\n")[:_PREVIEW_LINES])
+    is_cut = len(start) < size
+    last = message.history[-1] if message.history else None
+    found = {
+        "id": message.id, "size": size, "cut": is_cut,
+        "text": codecs.getincrementaldecoder("utf-8")("backslashreplace").decode(start, not is_cut),
+        "priority": message.priority,
+        # A dead letter's own count starts at 0 again.
+        "attempts": message.deliveries or (last.deliveries if last and message.origin else 0),
+        "sent": clock.time(message.sent_ms), "expires": clock.time(message.expires_ms),
+        "group": printable(message.group) if message.group else None,
+        "origin": {"name": printable(message.origin), "path": path_of(message.origin)}
+        if message.origin else None,
+        "last": event_object(last, clock) if last else None}
+    if isinstance(message, Listed):
+        found |= {"due": clock.time(message.due_ms), "taken": clock.time(message.taken_ms),
+                  "consumer": printable(message.consumer)}
+    return found
+
+
+def lease_object(lease: LeaseUnderWay, clock: Clock) -> Object:
+    """Return the row of a running message in a cluster that cannot list its body."""
+    return {"id": lease.id, "attempts": lease.deliveries, "due": clock.time(lease.deadline_ms),
+            "taken": clock.time(lease.taken_ms), "consumer": printable(lease.consumer)}
+
+
+def event_object(event: Event, clock: Clock) -> Object:
+    """Return one step of a message's history."""
+    return {"time": clock.time(event.ended_ms), "consumer": printable(event.consumer),
+            "attempt": event.deliveries if event.taken_ms else None,
+            "held": (event.ended_ms - event.taken_ms) / 1000 if event.taken_ms else None,
+            "reason": reason_of(event), "failed": event.reason != Reason.REDRIVEN}

@@ -1,0 +1,107 @@
+"""Groups failure reasons, so that the dashboard can count and select dead letters by reason.
+
+A reason belongs to three groups of growing size, each with a key:
+
+    text:KeyError: 'a' (jobs.py:7)      exactly this text
+    pattern:KeyError: … (jobs.py:7)     the text without numbers, addresses and quoted strings
+    type:KeyError                       the exception type, if the text starts with one
+
+Each reason is counted in exactly one of them: the smallest, unless it has many variants.
+"""
+
+import re
+from collections import Counter
+
+from raftnet.report.jsonforms import Object, printable
+from raftnet.wire.queueresults import Event, Inspected, Reason
+
+VARIANTS_MAX = 5            # more variants of a pattern or type are merged
+KINDS_MAX = 1_000           # types and patterns without a type that are counted
+GROUPS_MAX = 50             # that are reported
+_GAP = "…"
+_NO_REASON = "No failure was recorded."
+_NAMES: dict[int, str] = {
+    Reason.LEASE_EXPIRED: "The lease expired.",
+    Reason.NACKED: "The consumer returned the message (nack).",
+    Reason.REJECTED: "The consumer rejected the message.",
+    Reason.TTL_EXPIRED: "The time to live (TTL) expired.",
+    Reason.OVERFLOW: "The queue was full.",
+    Reason.REDRIVEN: "Retried from the dead-letter queue."}
+_TYPE = re.compile(r"[A-Za-z_][\w.]*(?=: | \(|\Z)")
+# The line number that the worker pool adds is kept, because another line is another failure.
+_VARIABLE = re.compile(r"""(?<!\w)'[^']*'|"[^"]*"|(?<![\w.-])(?<!\.py:)[\w.-]*[\d@][\w.@-]*""")
+_NOT_LITERAL = re.compile(rf"{_GAP}|\\x..")
+
+
+def reason_of(event: Event) -> str:
+    """Return an event's text, or else the name of its reason."""
+    return printable(event.text) or _NAMES.get(event.reason, f"Reason {event.reason}.")
+
+
+def last_reason(message: Inspected) -> str:
+    """Return the reason by which a dead letter is grouped."""
+    return reason_of(message.history[-1]) if message.history else _NO_REASON
+
+
+def keys_of(reason: str) -> list[str]:
+    """Return the keys of the groups that may contain this reason, the largest group first."""
+    found = _TYPE.match(reason)
+    keys, end = ([f"type:{found[0]}"], found.end()) if found else ([], 0)
+    return [*keys, f"pattern:{reason[:end]}{_VARIABLE.sub(_GAP, reason[end:])}", f"text:{reason}"]
+
+
+def search_text(key: str) -> bytes:
+    """Return a text that a search finds in all messages of a group, so that the node can skip most
+    others. It is empty if there is no such text."""
+    label = key.partition(":")[2]
+    if label in (_NO_REASON, *_NAMES.values()) or label.startswith("Reason "):
+        return b""
+    return max(_NOT_LITERAL.split(label), key=len).encode("utf-8", "surrogateescape")[:255]
+
+
+class _Group:
+    """A count, and its variants until there are too many."""
+
+    __slots__ = ("count", "variants")
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.variants: dict[str, _Group] | None = {}
+
+    def add(self, keys: list[str], count: int) -> None:
+        """Count reasons with these keys of smaller groups."""
+        self.count += count
+        if keys and self.variants is not None:
+            self.variants.setdefault(keys[0], _Group()).add(keys[1:], count)
+            if len(self.variants) > VARIANTS_MAX:
+                self.variants = None
+
+    def counts(self, key: str) -> dict[str, int]:
+        """Return the counts of the smallest groups that were kept apart."""
+        if not self.variants:
+            return {key: self.count}
+        return {found: count for its_key, variant in self.variants.items()
+                for found, count in variant.counts(its_key).items()}
+
+
+class Reasons:
+    """A counter of reasons that needs a bounded amount of memory."""
+
+    def __init__(self) -> None:
+        self.total = 0
+        self._kinds: dict[str, _Group] = {}
+
+    def add(self, reasons: Counter[str]) -> None:
+        """Count these reasons."""
+        self.total += reasons.total()
+        for reason, count in reasons.items():
+            kind, *keys = keys_of(reason)
+            if kind in self._kinds or len(self._kinds) < KINDS_MAX:
+                self._kinds.setdefault(kind, _Group()).add(keys, count)
+
+    def groups(self) -> list[Object]:
+        """Return the largest groups, the largest first."""
+        counts = [pair for key, kind in self._kinds.items() for pair in kind.counts(key).items()]
+        counts.sort(key=lambda pair: (-pair[1], pair[0]))
+        return [{"key": key, "label": key.partition(":")[2], "count": count,
+                 "merged": not key.startswith("text:")} for key, count in counts[:GROUPS_MAX]]

@@ -1,0 +1,151 @@
+// Actions on messages: on one, or on all that a tab's filters select.
+
+import {h} from "./dom.js";
+import {get, problemOf, say, sure} from "./ask.js";
+import {count, number} from "./text.js";
+
+const BATCH = 1000; // ids per request
+const action = (verb, done, route, one, isFinal) => ({verb, done, route, one, isFinal});
+const CANCEL = action("Cancel", "Cancelled", "cancel", "Cancel", true);
+export const ACTIONS = {
+  ready: [CANCEL],
+  scheduled: [action("Run", "Made ready", "promote", "Run now"), CANCEL],
+  retrying: [action("Retry", "Made ready", "promote", "Retry now"), CANCEL],
+  running: [],
+  behind: [CANCEL],
+  dead: [
+    action("Retry", "Retried", "redrive", "Retry now"),
+    action("Delete", "Deleted", "cancel", "Delete", true),
+  ],
+};
+const EFFECTS = {
+  redrive: "Each goes back to the queue in which it failed.",
+  promote: "They become ready without waiting until they are due.",
+  cancel: "They are removed for good. This cannot be undone.",
+};
+const SKIPPED = {
+  leased: "already running",
+  unknown: "no longer in the queue",
+  ready: "already ready",
+  behind: "already waiting for a turn in the group",
+  unmoved: "no longer waiting as a dead letter",
+};
+
+// Returns the outcome of each message for which the action failed. Throws if the request failed.
+async function send({route}, path, ids) {
+  const headers = {Accept: "application/json"};
+  const response = await fetch(`queues/${path}/${route}?ids=${ids}`, {
+    method: "POST",
+    headers,
+  }).catch(() => {
+    throw new Error("No response. The action may have succeeded, so check before you retry.");
+  });
+  const found = await response
+    .clone()
+    .json()
+    .catch(() => null);
+  if (!response.ok && !found?.outcomes) throw new Error(`Failed: ${await problemOf(response)}`);
+  if (route === "redrive") return Array(Math.max(0, ids.length - found)).fill("unmoved");
+  return found.outcomes.map(each => each.outcome).filter(word => word in SKIPPED);
+}
+
+// Returns the word to show in the message's row, or nothing if the message is unchanged.
+export async function actOnOne(action, path, id) {
+  const question = {
+    title: `${action.verb} message ${id}?`,
+    text: "The message is removed for good. This cannot be undone.",
+    button: `${action.verb} message`,
+    no: "Keep it",
+  };
+  if (action.isFinal && !(await sure(question))) return;
+  try {
+    const [skipped] = await send(action, path, [id]);
+    if (skipped) return say(`Nothing was changed: message ${id} is ${SKIPPED[skipped]}.`, true);
+    if (action.route === "redrive") say(`Moved message ${id} back to its queue.`);
+    else say(action.isFinal ? `${action.done} message ${id}.` : `Message ${id} is ready now.`);
+    return action.done;
+  } catch (error) {
+    say(error.message, true);
+  }
+}
+
+// Collects all ids before it changes anything, so the user confirms the exact number, and a message
+// that arrives or fails again meanwhile is left alone.
+async function collect(url, job, redraw) {
+  const all = {ids: [], origins: new Map()};
+  let found = {after: "", until: 0};
+  while (found.after !== null && !job.isStopped) {
+    found = await get(`${url}&after=${found.after}&until=${found.until}`);
+    if (all.queue && all.queue.path !== found.queue.path)
+      throw new Error("The dead-letter queue was changed meanwhile. Try again.");
+    all.queue = found.queue;
+    all.ids.push(...found.ids);
+    for (const [name, some] of found.origins)
+      all.origins.set(name, some + (all.origins.get(name) ?? 0));
+    job.text = `Finding messages: ${number(all.ids.length)} so far`;
+    job.share += found.share;
+    redraw();
+  }
+  return {...all, ids: [...new Set(all.ids)]};
+}
+
+function confirm(action, {ids, origins}, {name, noun, scope}) {
+  const from = [...origins].map(([queue, some]) => `${number(some)} from ${queue}`);
+  const isShared = [...origins.keys()].some(queue => queue !== name);
+  const others = from.length > 5 ? `, and more from ${count(from.length - 5, "queue")}` : "";
+  return sure({
+    title: `${action.verb} ${count(ids.length, noun)}?`,
+    text: [
+      scope,
+      isShared &&
+        `This includes dead letters of other queues: ${from.slice(0, 5).join(", ")}${others}.`,
+      EFFECTS[action.route],
+    ]
+      .filter(Boolean)
+      .map(line => h("span", {class: "sentence-line"}, line)),
+    name: action.isFinal && ids.length > 1 && name,
+    button: `${action.verb} ${number(ids.length)}`,
+    no: "Go back",
+    isSafe: !action.isFinal,
+  });
+}
+
+// `job` has the progress (`text`, `share`), and the caller may set its `isStopped`.
+export async function actOnAll(action, url, about, job, redraw) {
+  const skipped = {};
+  const warn = event => event.preventDefault();
+  let done = 0,
+    sent = 0,
+    problem = "";
+  try {
+    const all = await collect(url, job, redraw),
+      {ids} = all;
+    if (job.isStopped) return;
+    if (!ids.length) return say("No messages match any more.");
+    if (!(await confirm(action, all, about))) return;
+    job.isConfirmed = true;
+    addEventListener("beforeunload", warn);
+    while (sent < ids.length && !job.isStopped) {
+      job.text = `${action.done} ${number(done)} of ${number(ids.length)}`;
+      job.share = sent / ids.length;
+      redraw();
+      const some = ids.slice(sent, sent + BATCH);
+      const failed = await send(action, all.queue.path, some);
+      for (const word of failed) skipped[word] = (skipped[word] ?? 0) + 1;
+      sent += some.length;
+      done += some.length - failed.length;
+    }
+    if (sent < ids.length) problem = `Stopped before the other ${number(ids.length - sent)}.`;
+  } catch (error) {
+    problem = error.message;
+  } finally {
+    removeEventListener("beforeunload", warn);
+  }
+  const notes = Object.entries(skipped).map(
+    ([word, some]) => `Skipped ${number(some)}: ${SKIPPED[word]}.`,
+  );
+  if (problem) notes.push(problem);
+  const some = count(done, about.noun);
+  const result = action.route === "promote" ? `Made ${some} ready.` : `${action.done} ${some}.`;
+  say([...(sent ? [result] : []), ...notes].join(" "), notes.length > 0);
+}

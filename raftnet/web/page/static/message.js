@@ -1,0 +1,92 @@
+// One message in a tab: its body, state and history.
+
+import {h} from "./dom.js";
+import {count, duration, moment as time, name, size} from "./text.js";
+
+const span = seconds => duration(Math.max(1, seconds));
+
+// The most important fact about the message in its state.
+function state({due, taken, sent, last}, kind, now) {
+  if (taken) return `running for ${span(now - taken)}`;
+  if (due) return due > now ? `due in ${span(due - now)}` : "due now";
+  if (kind === "dead" && last) return `failed ${span(now - last.time)} ago`;
+  return sent && `enqueued ${span(now - sent)} ago`;
+}
+
+function facts(message, path) {
+  const {attempts, taken, due, sent, expires, priority, group, origin, last} = message;
+  const consumer = message.consumer || last?.consumer;
+  return [
+    attempts > 0 && (taken ? `attempt ${attempts}` : count(attempts, "attempt")),
+    consumer && [taken ? "consumer " : "last consumer ", name(consumer)],
+    due && `${taken ? "lease expires" : "due"} ${time(due)}`,
+    sent && `enqueued ${time(sent)}`,
+    expires && `expires ${time(expires)}`,
+    priority > 0 && `priority ${priority}`,
+    group && ["group ", name(group)],
+    origin &&
+      origin.path !== path && [
+        "from ",
+        h("a", {href: `#/queues/${origin.path}`}, name(origin.name)),
+      ],
+  ]
+    .filter(Boolean)
+    .map((fact, at) => [at > 0 && " · ", fact]);
+}
+
+const step = (event, at, all) =>
+  h(
+    "li",
+    {},
+    event.attempt > (at ? (all[at - 1].attempt ?? 0) : Infinity) + 1 &&
+      h("p", {class: "about"}, "The attempts in between were not kept."),
+    h(
+      "p",
+      {class: "about"},
+      time(event.time),
+      event.attempt && ` · attempt ${event.attempt}`,
+      event.consumer !== "" && [" · consumer ", name(event.consumer)],
+      event.held !== null && ` · held for ${duration(event.held)}`,
+    ),
+    h("p", {class: "text", dir: "auto"}, event.reason),
+  );
+
+// `opened` has the parts that the user has expanded with `toggle`: "text" and "history".
+export function row(message, {kind, path, now, opened, toggle, buttons, isGone}) {
+  const {id, last, cut} = message;
+  const expander = (part, label) =>
+    h(
+      "button",
+      {
+        key: part,
+        class: `plain ${part}-button`,
+        "aria-expanded": String(part in opened),
+        onclick: () => toggle(part),
+      },
+      label,
+    );
+  return h(
+    "li",
+    {key: id, id: `message-${id}`, class: isGone ? "row gone" : "row", tabindex: -1},
+    h(
+      "div",
+      {},
+      h("p", {class: "id"}, h("b", {}, `#${id}`), " ", h("span", {}, state(message, kind, now))),
+      last && h("p", {class: last.failed ? "reason" : "about", dir: "auto"}, last.reason),
+      "text" in opened
+        ? h("p", {class: "text body whole", dir: "auto", tabindex: 0}, opened.text)
+        : message.size === 0
+          ? h("p", {class: "empty"}, "(empty)")
+          : h("p", {class: "text body", dir: "auto"}, message.text, cut && "…"),
+      h("p", {class: "about"}, facts(message, path)),
+      h(
+        "p",
+        {class: "expanders"},
+        last && expander("history", "History"),
+        cut && expander("text", "text" in opened ? "Show less" : `Show all ${size(message.size)}`),
+      ),
+      opened.history && h("ol", {class: "history"}, opened.history.map(step)),
+    ),
+    h("p", {class: "actions"}, buttons),
+  );
+}
