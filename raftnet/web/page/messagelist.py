@@ -22,7 +22,7 @@ STATES = {"ready": "ready", "scheduled": "scheduled", "retrying": "retrying", "r
           "behind": "behind", "dead": "ready"}      # by tab; "dead" is in the dead-letter queue
 PAGE_MAX = MachineConfig().shown_count_max
 REQUESTS_MAX = 10           # to the node, for one HTTP request
-_PREVIEW_BYTES, _PREVIEW_LINES = 300, 3
+_PREVIEW_BYTES, _PREVIEW_LINES = 200, 3
 
 
 async def list_page(queue: AsyncQueue, limit: int, leader: str,

@@ -172,7 +172,7 @@ class TabsTest(unittest.TestCase):
         page.click("text=Show all 3.7 kB")
         self.shows("document.querySelector('.whole')?.textContent", body)
         page.click("text=Retry all 3")
-        page.sees(f"includes dead letters of other queues: 2 from {MARKUP}, 1 from mine.")
+        page.sees(f"includes dead letters of other queues. There are 2 from {MARKUP}, 1 from mine.")
         page.click("text=Go back")
         page.click("text=Only from this queue")
         page.click("text=Retry all 1")

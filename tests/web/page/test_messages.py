@@ -116,7 +116,7 @@ class RoutesTest(unittest.TestCase):
     def test_a_long_body_is_cut_between_characters(self):
         number = self.client.queue("long").enqueue("x" + "é" * 5_000, delay_s=600)
         (row,) = self.get("long/messages", tab="scheduled")["messages"]
-        self.assertEqual((row["text"], row["cut"], row["size"]), ("x" + "é" * 149, True, 10_001))
+        self.assertEqual((row["text"], row["cut"], row["size"]), ("x" + "é" * 99, True, 10_001))
         self.assertEqual(self.get(f"long/messages/{number}"),
                          {"text": "x" + "é" * 5_000, "history": []})
 

@@ -82,7 +82,7 @@ async function collect(url, job, redraw) {
     all.ids.push(...found.ids);
     for (const [name, some] of found.origins)
       all.origins.set(name, some + (all.origins.get(name) ?? 0));
-    job.text = `Finding messages: ${number(all.ids.length)} so far`;
+    job.text = `Found ${count(all.ids.length, "message")}`;
     job.share += found.share;
     redraw();
   }
@@ -90,7 +90,9 @@ async function collect(url, job, redraw) {
 }
 
 function confirm(action, {ids, origins}, {name, noun, scope}) {
-  const from = [...origins].map(([queue, some]) => `${number(some)} from ${queue}`);
+  const from = [...origins]
+    .sort((a, b) => b[1] - a[1])
+    .map(([queue, some]) => `${number(some)} from ${queue}`);
   const isShared = [...origins.keys()].some(queue => queue !== name);
   const others = from.length > 5 ? `, and more from ${count(from.length - 5, "queue")}` : "";
   return sure({
@@ -98,7 +100,7 @@ function confirm(action, {ids, origins}, {name, noun, scope}) {
     text: [
       scope,
       isShared &&
-        `This includes dead letters of other queues: ${from.slice(0, 5).join(", ")}${others}.`,
+        `This includes dead letters of other queues. There are ${from.slice(0, 5).join(", ")}${others}.`,
       EFFECTS[action.route],
     ]
       .filter(Boolean)

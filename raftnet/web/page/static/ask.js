@@ -19,7 +19,7 @@ export async function problemOf(response) {
   }
 }
 
-const isLed = ({nodes}) => !nodes || nodes.some(node => node.leads);
+export const isLed = ({nodes}) => !nodes || nodes.some(node => node.leads);
 
 // Figures of that time are shown, and nobody tells newer ones.
 export const outdated = (moment, time) =>

@@ -1,14 +1,17 @@
 // One page of a tab's messages. A search continues over as many requests as it needs.
 
-import {get, question} from "./ask.js";
+import {get, isLed, question} from "./ask.js";
 
 const SHOWN = 25;
-const REST = 20; // a search of several requests is repeated after this many times its duration
+// A search is repeated after REST times its duration, and at most once in REST_MS.
+const REST = 20;
+const REST_MS = 5000;
 
 // `page` is the last result, and `isNew` is true until there is one for the current `url`.
 // `progress` is the share that has been searched, while the user waits for a search.
 export function listing(redraw) {
   let url,
+    isSearch,
     cursors = [], // the start of each page after the first, and the number of messages before it
     isWatched = false,
     isEnded = false,
@@ -29,8 +32,9 @@ export function listing(redraw) {
       Object.assign(page, found, {messages, elsewhere: page.elsewhere ?? found.elsewhere});
       if (page.isFirst && messages.length >= page.total) page.after = null;
       if (page.after === null || messages.length >= SHOWN) {
+        const took = performance.now() - began;
         page.searched = requests > 1 && Date.now() / 1000;
-        restUntil = performance.now() + (performance.now() - began) * (requests > 1 ? REST : 3);
+        restUntil = began + (isSearch || requests > 1 ? Math.max(REST_MS, REST * took) : 2 * took);
         break;
       }
       share += found.share;
@@ -59,9 +63,9 @@ export function listing(redraw) {
     redraw();
   }
 
-  function ask(wanted) {
+  function ask(wanted, hasText) {
     if (wanted === url) return;
-    [url, cursors] = [wanted, []];
+    [url, cursors, isSearch] = [wanted, [], hasText];
     restart();
   }
 
@@ -85,7 +89,7 @@ export function listing(redraw) {
     hasChanged = moment.index !== index;
     isDue ||= hasChanged;
     index = moment.index;
-    if (!url || !isDue || asked.busy || performance.now() < restUntil) return;
+    if (!url || !isDue || !isLed(moment) || asked.busy || performance.now() < restUntil) return;
     isDue = false;
     asked.load();
   }

@@ -78,10 +78,10 @@ export function row(message, {kind, path, now, opened, toggle, buttons, isGone})
         : message.size === 0
           ? h("p", {class: "empty"}, "(empty)")
           : h("p", {class: "text body", dir: "auto"}, message.text, cut && "…"),
-      h("p", {class: "about"}, facts(message, path)),
       h(
         "p",
-        {class: "expanders"},
+        {class: "about facts-line"},
+        h("span", {}, facts(message, path)),
         last && expander("history", "History"),
         cut && expander("text", "text" in opened ? "Show less" : `Show all ${size(message.size)}`),
       ),

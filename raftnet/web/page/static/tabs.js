@@ -2,7 +2,7 @@
 
 import {h} from "./dom.js";
 import {ACTIONS, actOnAll, actOnOne} from "./actions.js";
-import {act, feed, get, say} from "./ask.js";
+import {act, feed, get, say, sure} from "./ask.js";
 import {listing} from "./listing.js";
 import {row} from "./message.js";
 import {reasonList, storage} from "./reasons.js";
@@ -66,7 +66,7 @@ export function tabs(path, wanted, redraw, changed) {
   });
 
   function ask() {
-    list.ask(`${api}/messages?${query()}`);
+    list.ask(`${api}/messages?${query()}`, Boolean(find));
     const url = kind() === "dead" && !found.limited && `${api}/reasons?${source()}`;
     if (url === (summary?.url ?? false)) return;
     summary?.end();
@@ -117,7 +117,11 @@ export function tabs(path, wanted, redraw, changed) {
     const url = query(),
       noun = kind() === "dead" ? "dead letter" : `${tab === "behind" ? "waiting" : tab} message`;
     if (found.limited) {
-      await act("POST", `queues/${shown.queue.path}/redrive?limit=${found.tabs[tab]}`, {
+      const [{queue}, some] = [shown, found.tabs[tab]];
+      const title = `Retry ${count(some, noun)}?`,
+        text = `These are all in ${queue.name}, from any queue that uses it.`;
+      if (!(await sure({title, text, button: "Retry", no: "Go back", isSafe: true}))) return;
+      await act("POST", `queues/${queue.path}/redrive?limit=${some}`, {
         done: moved => `Retried ${count(Number(moved), noun)}.`,
       });
     } else {
@@ -253,7 +257,7 @@ export function tabs(path, wanted, redraw, changed) {
 
   function tools(canAct) {
     const some = selected();
-    const isReady = some !== 0 && !list.isNew && !list.error && typed.trim() === find && !job;
+    const isReady = some !== 0 && !list.isNew && !list.error && typed.trim() === find;
     const button = action =>
       h(
         "button",
@@ -261,7 +265,8 @@ export function tabs(path, wanted, redraw, changed) {
           key: action.one,
           class: action.isFinal ? "danger" : null,
           disabled: !isReady || !isAllowed(action, canAct),
-          onclick: () => all(action),
+          "aria-disabled": job && "true", // not disabled, to keep the focus
+          onclick: () => job || all(action),
         },
         `${action.verb} all${some === null ? " matches" : some ? ` ${number(some)}` : ""}`,
         action.route === "promote" && " now",
