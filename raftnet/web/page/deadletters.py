@@ -16,6 +16,7 @@ from raftnet.web.page.stream import Stream
 
 SCANNED_MAX = 100_000       # dead letters of one scan
 _REQUESTS_MAX = 500         # of one scan; a page has few messages if they are large
+_SCAN_S_MAX = 20            # so that the dashboard gets an answer over a slow connection
 _ORIGINS_MAX = 20
 _CACHED_MAX = 32
 _REST = 9                   # after a scan, the next one waits this many times its duration
@@ -65,7 +66,7 @@ async def _version(stream: Stream, queue: AsyncQueue, leader: str) -> tuple:
 
 async def _scan(queue: AsyncQueue, leader: str, origin: bytes) -> Object:
     reasons, origins = Reasons(), Counter[bytes]()
-    scanned, after = 0, None
+    scanned, after, deadline = 0, None, time.monotonic() + _SCAN_S_MAX
     for _ in range(_REQUESTS_MAX):
         _, page = await list_page(queue, min(PAGE_MAX, SCANNED_MAX - scanned), leader,
                                   state="ready", after=after, preview=1, requests_max=1)
@@ -74,7 +75,7 @@ async def _scan(queue: AsyncQueue, leader: str, origin: bytes) -> Object:
             if name in origins or name == origin or len(origins) < _ORIGINS_MAX:
                 origins[name] += count
         scanned, after = scanned + len(page), page.after
-        if after is None or scanned == SCANNED_MAX:
+        if after is None or scanned == SCANNED_MAX or time.monotonic() > deadline:
             break
     groups = reasons.groups()
     return {"time": time.time(), "scanned": scanned, "complete": after is None,

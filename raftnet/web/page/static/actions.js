@@ -100,7 +100,8 @@ function confirm(action, {ids, origins}, {name, noun, scope}) {
     text: [
       scope,
       isShared &&
-        `This includes dead letters of other queues. There are ${from.slice(0, 5).join(", ")}${others}.`,
+        "This includes dead letters of other queues. " +
+          `There are ${from.slice(0, 5).join(", ")}${others}.`,
       EFFECTS[action.route],
     ]
       .filter(Boolean)
