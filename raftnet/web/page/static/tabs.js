@@ -268,7 +268,7 @@ export function tabs(path, wanted, redraw, changed) {
           "aria-disabled": job && "true", // not disabled, to keep the focus
           onclick: () => job || all(action),
         },
-        `${action.verb} all${some === null ? " matches" : some ? ` ${number(some)}` : ""}`,
+        `${action.verb} all${some === null && !found.limited ? " matches" : some ? ` ${number(some)}` : ""}`,
         action.route === "promote" && " now",
       );
     return h(
