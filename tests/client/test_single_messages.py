@@ -72,7 +72,7 @@ class SingleMessagesTest(unittest.TestCase):
         for _ in range(7):
             _, page = self.queue.inspect(1, state="all", after=after)
             found, after = [*found, page[0].id], page.after
-            if page[0].id != 3:         # 4 would take its place in the group
+            if not page[0].group:       # 4 would take the place of 3 in the group
                 self.queue.cancel(page[0].id)
         self.assertEqual((found, after), ([3, 7, 2, 6, 1, 4, 5], None))
 
