@@ -45,6 +45,7 @@ _REMEMBERED_MAX = 10_000    # pairs of a consumer and a queue
 _PREVIEW_BYTES = 120
 _FRESH_S = 0.9              # a little less than the time between two requests of a dashboard
 _REST = 10                  # the pause after a survey, as a multiple of its duration
+_REST_MAX_S = 10
 _SURVEYS_MAX = 8            # the survey of all queues, and those of searches
 
 
@@ -104,7 +105,9 @@ class Survey:
                 leader = await stream.leader()
                 began = time.monotonic()
                 await self._read(stream, client, leader)
-                self._fresh_until = began + max(_FRESH_S, _REST * (time.monotonic() - began))
+                now = time.monotonic()
+                self._fresh_until = max(began + _FRESH_S,
+                                        now + min(_REST * (now - began), _REST_MAX_S))
 
     async def _read(self, stream: Stream, client: AsyncClient, leader: str) -> None:
         pages = await asyncio.gather(*(stream.observer.queues(QUEUES_MAX, order, part=self._part)
