@@ -46,7 +46,9 @@ function state() {
 
 // Hidden tabs have one too, which tells of problems.
 function drawTitle() {
-  const wrong = moment ? moment.findings.filter(each => each.level !== "well").length : 0;
+  // Advice below a green headline, such as to add nodes, is no problem.
+  const findings = !moment || moment.findings[0].level === "well" ? [] : moment.findings;
+  const wrong = findings.filter(each => each.level !== "well").length;
   const title = view.title === "Overview" ? "raftnet" : `${view.title} – raftnet`;
   document.title = (moment && !isLive ? "(stale) " : wrong ? `(${wrong}) ` : "") + title;
 }

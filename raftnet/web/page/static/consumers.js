@@ -125,15 +125,18 @@ function limits({consumers, count: all, left_out: {leased, waiting}, old}) {
   ].map(text => text && h("p", {class: "left-out"}, text));
 }
 
-const summary = data =>
+// A plus sign marks a figure that may be too low, because leases or waits were left out.
+const summary = ({busy, idle, held, left_out: {leased, waiting}}) =>
   h(
     "dl",
     {class: "figures"},
     [
-      ["busy", data.busy],
-      ["idle", data.idle],
-      ["messages held", data.held],
-    ].map(([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, figure(value)))),
+      ["busy", busy, leased],
+      ["idle", idle, waiting],
+      ["messages held", held, leased],
+    ].map(([label, value, unread]) =>
+      h("div", {}, h("dt", {}, label), h("dd", {}, figure(value), unread > 0 && "+")),
+    ),
   );
 
 export function open(_, redraw) {
