@@ -81,7 +81,8 @@ def _parser() -> argparse.ArgumentParser:
                         "plain queues (default: 2 or 3, depending on the seed)")
     parser.add_argument("--workers", type=int, metavar="N", help="number of additional clients "
                         "that use leases, retries, keys, transactions, groups, limits, results, "
-                        "topics and schedules (default: depends on the seed)")
+                        "topics and schedules, and that cancel, promote and list messages "
+                        "(default: depends on the seed)")
     parser.add_argument("--profile", metavar="WORDS", help="network profile in tc netem syntax, "
                         'such as "delay 1000ms 50ms reorder 8%% corrupt 5%% duplicate 2%% loss '
                         '5%%" (default: depends on the seed)')

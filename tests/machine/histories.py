@@ -55,6 +55,7 @@ class Work:
                                           "looking", "key", "key", "release", "release", "reject"])
         if self.single_messages:
             kinds += ["cancel", "cancel", "promote", "promote", "message_listing"]
+            kinds += ["enqueue_with"] * 3       # without these, queues would seldom be full
             kinds += [] if listed else ["message_transaction"] * 3
         kind = choose(kinds if listed else kinds + ["list"] * 8)
         return getattr(self, f"_{kind}")(choose(QUEUES))

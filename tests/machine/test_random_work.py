@@ -145,7 +145,8 @@ class RandomWorkTest(HistoryCase):
 
     def compare_listings(self, work: Work) -> None:
         """Read a page and some waiters from both. Later commands continue from the page."""
-        waiters, listing = work.picks.waiters(), work.picks.listing()
+        waiters = work.picks.waiters([wait.queue for wait in self.model.state.waits])
+        listing = work.picks.listing()
         self.assertEqual(self.machine.read(waiters), self.model.read(waiters))
         status, payload = self.model.read(listing)
         self.assertEqual(self.machine.read(listing), (status, payload))

@@ -48,6 +48,7 @@ class Variant:
     workers: int = 0                        # without them the replicated state stays at version 1
     with_endings: bool = False              # the workers also send RELEASE and REJECT
     with_jobs: bool = False                 # and use groups, limits, results, topics, schedules
+    with_messages: bool = False             # and cancel, promote and list single messages
 
     @contextmanager
     def applied(self) -> Iterator[None]:
@@ -69,7 +70,7 @@ class Variant:
                 profile = Profile(NetworkProfile(**network), every_ms, kinds)
             cluster = SimulatedCluster(seed, self.nodes, profile=profile, workers=self.workers,
                                        with_tokens=False, with_endings=self.with_endings,
-                                       with_jobs=self.with_jobs)
+                                       with_jobs=self.with_jobs, with_messages=self.with_messages)
             try:
                 cluster.run(run_ms)
             except AssertionError as error:

@@ -24,13 +24,13 @@ from raftnet.wire.queueresults import encode_tags
 from tests.simulation.breaking import Variant, wrapped
 
 _QUICK = {"delay_ms": 2, "jitter_ms": 2}
-_CALM = (_QUICK, 3_000, ("crash", "pause"))
+CALM = (_QUICK, 3_000, ("crash", "pause"))
 _RESTARTS = (_QUICK, 700, ("crash", "left behind"))
 _SNAPSHOTS = {"log_bytes_min": 2_500, "log_per_snapshot": 0, "tail_bytes": 0, "retry_ms": 1_000}
-_RUN_MS = 8_000
+RUN_MS = 8_000
 
 
-def _during(owner, name: str, *patched):
+def during(owner, name: str, *patched):
     """Return a patch that applies `patch.object(*patched)` while `owner.name` runs."""
     def make(real):
         def broken(*arguments):
@@ -143,22 +143,22 @@ def _moves_on(real):
     return tick
 
 
-def _jobs(name: str, broken: str, make_patch, profile=_CALM, **settings) -> Variant:
-    return Variant(name, broken, lambda: [make_patch()], run_ms=_RUN_MS, profile=profile,
+def _jobs(name: str, broken: str, make_patch, profile=CALM, **settings) -> Variant:
+    return Variant(name, broken, lambda: [make_patch()], run_ms=RUN_MS, profile=profile,
                    limits=settings, workers=4, with_endings=True, with_jobs=True)
 
 
 VARIANTS = [
     _jobs("the old place is kept", "a message that is let into its group passes other groups",
-          lambda: _during(Admission, "_let_in", Message, "at", lambda message, *_: message)),
+          lambda: during(Admission, "_let_in", Message, "at", lambda message, *_: message)),
     _jobs("back-off frees the group", "the next message is let in while one waits for a retry",
           lambda: wrapped(Deliveries, "delay", _frees_the_group)),
     _jobs("expiry lets nobody in", "a message that expires leaves the rest of its group behind",
-          lambda: _during(Deliveries, "_time_out", Queue, "take_behind", lambda *_: None)),
+          lambda: during(Deliveries, "_time_out", Queue, "take_behind", lambda *_: None)),
     _jobs("undo forgets a gate", "a message of an aborted transaction still holds its group",
           lambda: wrapped(Admission, "_count", _stays_closed)),
     _jobs("waiters pass the limit", "max-leased and rate bind only those who do not wait",
-          lambda: _during(Limits, "serve", limits, "permitted", lambda *_: 1_000)),
+          lambda: during(Limits, "serve", limits, "permitted", lambda *_: 1_000)),
     _jobs("free is not in the snapshot", "a node that loads a snapshot starts each rate afresh",
           lambda: wrapped(queuesections, "_LIMITS", _without_free), _RESTARTS, **_SNAPSHOTS),
     _jobs("a part is copied", "the subscribers before a full one keep their copies",

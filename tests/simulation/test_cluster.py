@@ -15,6 +15,7 @@ from tests.thorough import only_thorough
 from tools.simulation.cluster import Profile, SimulatedCluster
 from tools.simulation.faults import KINDS
 from tools.simulation.jobinvariants import FEATURES
+from tools.simulation.messageinvariants import CANCELLED, PROMOTED
 from tools.simulation.network import NetworkProfile
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -62,10 +63,11 @@ class ClusterTest(unittest.TestCase):
         self.assertEqual(cluster.invariants.elections, 1)
         self.assertGreater(len(cluster.clients[0].acknowledged), 50)
 
-    def test_a_short_run_uses_groups_limits_results_topics_and_schedules(self):
+    def test_a_short_run_uses_the_job_features_and_cancels_and_promotes(self):
         cluster = SimulatedCluster(1, clients=1, profile=self.quiet, workers=1, with_jobs=True)
         cluster.run(4_000)
-        self.assertEqual([name for name in FEATURES if not cluster.job_invariants.used[name]], [])
+        used = cluster.job_invariants.used
+        self.assertEqual([name for name in (*FEATURES, CANCELLED, PROMOTED) if not used[name]], [])
 
     @only_thorough
     def test_workers_and_watchers_do_everything(self):

@@ -15,7 +15,8 @@ VARIANTS_MIN = 24
 MEDIAN_MAX = 2_000      # seeds
 SAMPLE = ("vote granted before the sync", "duplicate append written again",
           "membership counted at commit", "proposing during a transfer",
-          "replies dropped too early", "base above the snapshot", "waiting lease served plainly")
+          "replies dropped too early", "base above the snapshot", "waiting lease served plainly",
+          "cancel is not undone")
 
 
 class RecordTest(unittest.TestCase):

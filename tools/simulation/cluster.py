@@ -28,8 +28,10 @@ from tools.simulation.faults import Faults
 from tools.simulation.invariants import InvariantError, Invariants
 from tools.simulation.jobinvariants import JobInvariants
 from tools.simulation.jobworkers import JobWorker
-from tools.simulation.limits import draw_config, draw_job_limits, draw_slices, draw_work_limits
+from tools.simulation.limits import (
+    draw_config, draw_job_limits, draw_message_limits, draw_slices, draw_work_limits)
 from tools.simulation.memberfaults import MOVE_ALL, MOVE_ALL_PERCENT
+from tools.simulation.messageworkers import MessageWorker
 from tools.simulation.network import NetworkProfile, SimulatedNetwork
 from tools.simulation.node import SimulatedNode
 from tools.simulation.operators import SimulatedOperator
@@ -75,14 +77,15 @@ class SimulatedCluster:
     """A cluster of `count` founders, some clients and some workers, from one seed.
 
     `workers` None: drawn too. `with_jobs`: the workers also use groups, limits, results, topics and
-    schedules, and wall clocks jump.
+    schedules, and wall clocks jump. Unless `with_messages` is false, they then also cancel, promote
+    and list single messages.
     """
 
     def __init__(self, seed: int, count: int = 3, clients: int = 3, profile: Profile | None = None,
                  network: NetworkProfile | None = None,
                  echo: Callable[[str], None] | None = None, workers: int | None = None,
                  with_tokens: bool = True, with_endings: bool | None = None,
-                 with_jobs: bool = False):
+                 with_jobs: bool = False, with_messages: bool = True):
         self.seed = seed
         # Workers also change the table of tokens. With the other seeds, recorded runs stay equal.
         self.has_tokens = with_tokens and seed % 4 == 3
@@ -96,6 +99,7 @@ class SimulatedCluster:
         self.has_jobs = with_jobs and workers > 0
         if self.has_jobs:
             draw_job_limits(self.config, seed)
+            draw_message_limits(self.config, seed)
         if workers:
             draw_work_limits(self.config, seed)
         self.job_invariants = JobInvariants(Machine(self.config.machine, self.config.wire))
@@ -122,7 +126,8 @@ class SimulatedCluster:
         for address in addresses:
             self.add(Start(address, founders=list(addresses)))
         self.clients = [SimulatedClient(self, number) for number in range(clients)]
-        worker = JobWorker if self.has_jobs else SimulatedWorker
+        job_worker = MessageWorker if with_messages else JobWorker
+        worker = job_worker if self.has_jobs else SimulatedWorker
         self.workers = [worker(self, number) for number in range(workers)]
         self.watchers = [SimulatedWatcher(self, number)
                          for number in range(self._draw_watchers() if workers else 0)]

@@ -1,4 +1,5 @@
-"""The invariants of groups, limits, topics and results. Schedules are in tickinvariants.py.
+"""The invariants of groups, limits, topics and results. Schedules are in tickinvariants.py, and
+cancel and promote in messageinvariants.py.
 
 A real Machine applies each committed entry. Its replies and contents are then checked against the
 promises to users, without the reference model, so a mistake that both share is still found. Equal
@@ -18,6 +19,7 @@ from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Event
 from raftnet.wire.watches import EventType
 from tools.simulation.calendars import SimulatedCalendar
+from tools.simulation.messageinvariants import MessageInvariants
 from tools.simulation.observations import (
     BEHIND,
     DELAYED,
@@ -45,7 +47,8 @@ class JobInvariants:
     def __init__(self, machine: Machine) -> None:
         self.used: Counter[str] = Counter()
         self.ticks = TickInvariants()
-        self._machine = machine
+        self.machine = machine
+        self._messages = MessageInvariants(machine, self.used)
         self._requests = Requests()
         self._next_id = 1                                   # ids from this one on are new
         self._delivered: set[tuple[bytes, int]] = set()     # queue, id
@@ -63,29 +66,33 @@ class JobInvariants:
     def apply(self, entry: Entry, now_ms: int = 0,
               leader: SimulatedCalendar | None = None) -> Applied:
         """Apply and check the next entry, which that leader proposed. Raises InvariantError."""
-        applied = self._machine.apply(entry)
+        self._messages.prepare(entry)
+        applied = self.machine.apply(entry)
         if entry.kind != EntryKind.BATCH:
             return applied
         executed = list(self._requests.executed(entry, applied))
-        held = held_by(self._machine, self._next_id)
+        held = held_by(self.machine, self._next_id)
         given = [(one.name, *row) for one in executed for row in one.delivered()]
         # The limits of these queues may have had any value during the entry.
         changed = {one.name for one in executed
                    if one.did(Operation.CONFIGURE, Operation.DELETE_QUEUE)}
+        self._touched_keys |= {one.name for one in executed
+                               if one.did(Operation.KV_PUT, Operation.KV_DELETE)}
+        self._messages.check(executed, held, applied, self._touched_keys)
         self._check_copies(self._expected_copies(executed, now_ms, leader), executed, held, given)
         self._check_groups(held, {(name, number) for name, number, _ in given}, changed)
         self._check_limits(executed, held, changed)
         self._check_waiters(held)
-        self._check_results(executed, held, applied)
-        self.ticks.check(self._machine)
-        self._next_id = self._machine.executor.next_message_id
+        self._check_results(held, applied)
+        self.ticks.check(self.machine)
+        self._next_id = self.machine.executor.next_message_id
         return applied
 
     def _fail(self, invariant: str, text: str) -> None:
-        raise InvariantError(f"{invariant}: {text}, at index {self._machine.applied_index}")
+        raise InvariantError(f"{invariant}: {text}, at index {self.machine.applied_index}")
 
     def _settings(self, name: bytes) -> Settings:
-        queue = self._machine.executor.queues.by_name.get(name)
+        queue = self.machine.executor.queues.by_name.get(name)
         return queue and queue.settings or defaults_of(name)
 
     # --- topics
@@ -100,7 +107,7 @@ class JobInvariants:
                 name, topic, _ = topics.decode_subscribe(one.command)
                 self._subscribers[topic] ^= {name}
             elif one.did(Operation.SCHEDULE):
-                self.ticks.set(schedules.decode_schedule(one.command), self._machine.applied_index,
+                self.ticks.set(schedules.decode_schedule(one.command), self.machine.applied_index,
                                now_ms)
             elif one.did(Operation.TICK):
                 tick = schedules.decode_tick(one.command)
@@ -138,14 +145,15 @@ class JobInvariants:
 
     def _check_copies(self, expected: Counter[tuple[bytes, bytes]], executed: list[Executed],
                       held: list[Held], given: list[tuple[bytes, int, bytes]]) -> None:
-        """Check the new messages. Some may have been delivered, moved or purged already."""
+        """Check the new messages. Some may have been delivered, moved or removed already."""
         new = [one for one in held if one.message.id >= self._next_id]
         bodies = {number: body for _, number, body in given if number >= self._next_id}
         bodies |= {one.message.id: one.message.body for one in new}
         found, wanted = Counter(bodies.values()), Counter(body for _, body in expected.elements())
         wrong = list(found - wanted)
-        if not any(one.did(Operation.PURGE, Operation.PURGE_WITH, Operation.CANCEL_MESSAGES)
-                   for one in executed):
+        cancelled = sum(number >= self._next_id for number in self._messages.cancelled)
+        if (wanted - found).total() > cancelled and not any(
+                one.did(Operation.PURGE, Operation.PURGE_WITH) for one in executed):
             wrong += wanted - found
         if not any(one.did(Operation.REDRIVE, Operation.REDRIVE_WITH) for one in executed):
             placed = Counter((one.message.origin or one.queue, one.message.body) for one in new)
@@ -197,7 +205,7 @@ class JobInvariants:
 
     def _check_limits(self, executed: list[Executed], held: list[Held],
                       changed: set[bytes]) -> None:
-        now_ms = self._machine.time_ms
+        now_ms = self.machine.time_ms
         for one in executed:
             if count := len(one.delivered()):
                 name, settings = one.name, self._settings(one.name)
@@ -226,14 +234,14 @@ class JobInvariants:
 
     def _check_waiters(self, held: list[Held]) -> None:
         """Check that a queue that could serve a waiter is due no later than its rate demands."""
-        executor = self._machine.executor
+        executor = self.machine.executor
         for name in {wait.queue for wait in executor.waits.pending.values()}:
             settings = self._settings(name)
             if not executor.queues.by_name[name].ready() or (
                     0 < settings.leased_max <= _leased(held, name)):
                 continue
             pause_ms = settings.rate_per_day and -(-_DAY_MS // settings.rate_per_day)
-            latest_ms = max(self._machine.time_ms, self._last_delivery_ms.get(name, 0) + pause_ms)
+            latest_ms = max(self.machine.time_ms, self._last_delivery_ms.get(name, 0) + pause_ms)
             due = executor.limits.due.noted.get(name)
             if due is None or due[0] > latest_ms:
                 self._fail("a waiter is served when the queue may give",
@@ -241,9 +249,7 @@ class JobInvariants:
 
     # --- results
 
-    def _check_results(self, executed: list[Executed], held: list[Held], applied: Applied) -> None:
-        self._touched_keys |= {one.name for one in executed
-                               if one.did(Operation.KV_PUT, Operation.KV_DELETE)}
+    def _check_results(self, held: list[Held], applied: Applied) -> None:
         for kind, key, _, value in applied.changes:
             if key in self._touched_keys:
                 continue
@@ -256,7 +262,7 @@ class JobInvariants:
                 self.used[OUTCOMES] += is_pending
         in_queues = {jobs.job_key(one.queue, one.message.id) for one in held
                      if one.message.keep_ms and not one.message.origin}
-        pending = {key for key, item in self._machine.executor.kv.by_key.items()
+        pending = {key for key, item in self.machine.executor.kv.by_key.items()
                    if item.value == jobs.PENDING}
         if wrong := (in_queues ^ pending) - self._touched_keys:
             self._fail("a key is pending while its job is in the queue",

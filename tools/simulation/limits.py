@@ -35,6 +35,14 @@ def draw_job_limits(config: Config, seed: int) -> None:
         config.machine.served_per_entry_max = chosen.randint(1, 3)
 
 
+def draw_message_limits(config: Config, seed: int) -> None:
+    """Draw the limits of a cluster that cancels, promotes and lists single messages."""
+    chosen = random.Random(f"message limits {seed}")
+    if chosen.randrange(100) >= _LARGE_PERCENT:
+        config.machine.page_work_max = chosen.randint(1, 12)
+        config.machine.ids_per_command_max = chosen.randint(3, 5)
+
+
 def draw_slices(config: Config, seed: int) -> None:
     """How many entries, each of which takes a millisecond, a node applies in a turn; from how much
     work on it applies them beside its loop, and a request lets others go first."""

@@ -75,10 +75,10 @@ class MessagePicks:
         state = self._random.choice(sorted({one.state for one in targets}))
         return self._random.choice([one for one in targets if one.state == state])
 
-    def waiters(self) -> bytes:
-        """Return a WAITERS."""
+    def waiters(self, awaited: Sequence[bytes] = ()) -> bytes:
+        """Return a WAITERS, if possible for one of these queues, which have waiters."""
         choose = self._random.choice
-        return listings.encode_waiters(choose(self._queues), choose((1, 2, 9, 9, 9, 9, 9, 0)))
+        return listings.encode_waiters(choose(awaited or self._queues), choose((1, 2, 9, 9, 9, 0)))
 
     def listing(self) -> bytes:
         """Return a LIST_MESSAGES, which often continues an earlier one."""

@@ -51,7 +51,7 @@ class Held(NamedTuple):
     queue: bytes
     state: str
     message: Message
-    due_ms: int = 0     # the end of its delay
+    due_ms: int = 0     # the end of its delay or its lease
 
     @property
     def listed_state(self) -> State:
@@ -103,7 +103,7 @@ def held_by(machine: Machine, new_from: int) -> list[Held]:
         held += [Held(name, DELAYED, message, due_ms) for due_ms, _, message in queue.delayed or ()]
         if queue.groups is not None:
             held += [Held(name, BEHIND, message) for _, _, message in queue.groups.behind]
-    return held + [Held(lease.queue, LEASED, lease.message)
+    return held + [Held(lease.queue, LEASED, lease.message, lease.deadline_ms)
                    for lease in machine.executor.leases.by_delivery.values()]
 
 

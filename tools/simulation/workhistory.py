@@ -11,13 +11,14 @@ message is with two at a time), "work conservation" (one is lost, doubled, inven
 history), "key-value register"; "real time order"; "watch order" (watchhistory.py).
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError
 from raftnet.raft.entry import Entry
-from raftnet.wire import commands, kvcommands, queuecommands, queueresults, schedules, topics
+from raftnet.wire import (
+    commands, kvcommands, listings, queuecommands, queueresults, schedules, topics)
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import describe_command, describe_result
 from raftnet.wire.operations import Operation
@@ -113,7 +114,8 @@ class WorkHistory:
             asked += [commands.encode_size(name),
                       queuecommands.newest_form(queuecommands.encode_describe(name)),
                       queuecommands.encode_leases(name, _NODE_LIMIT),
-                      queuecommands.newest_form(queuecommands.encode_inspect(name, _NODE_LIMIT))]
+                      queuecommands.newest_form(queuecommands.encode_inspect(name, _NODE_LIMIT)),
+                      listings.encode_waiters(name, _NODE_LIMIT), *_pages(machine, name)]
         return asked
 
     # --- the judge
@@ -208,6 +210,9 @@ class WorkHistory:
             raise _broken(_REAL_TIME, f"{read.caller} read at entry {read.index} at {read.at_ms} "
                           f"ms, but that entry was not committed until {now_ms} ms")
         right = model.read(read.command)
+        if read.command[4] == Operation.LIST_MESSAGES and read.status == right[0] == Status.OK:
+            # The node puts its current cluster time into the page, which is never earlier.
+            right = right[0], max(read.payload[:8], right[1][:8]) + right[1][8:]
         if (read.status, read.payload) != right:
             told = (read.status, read.payload)
             name = _name_of(read.command, told, model.leased())
@@ -234,6 +239,19 @@ class WorkHistory:
                               f"returned index {read.index}, although a client had already seen "
                               f"index {highest}: {_text(read.command)}")
         return known
+
+
+def _pages(machine, name: bytes) -> Iterator[bytes]:
+    """Yield the commands that list all messages of a queue."""
+    asked, after = set(), listings.START
+    while after not in asked:       # the last page points to the start
+        asked.add(after)
+        command = listings.encode_list_messages(
+            listings.Query(name, after=after, limit=_NODE_LIMIT))
+        yield command
+        status, payload = machine.read(command)
+        if status == Status.OK:
+            after = listings.decode_page(payload).following
 
 
 def _broken(name: str, text: str) -> InvariantError:
