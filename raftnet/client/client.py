@@ -301,13 +301,14 @@ class Client(Runner):
 
     def statistics(self, address: str | None = None, queues: int = 0, order: str = "ready",
                    prefix: str | bytes = b"", part: str | bytes = b"", has_ready: bool = False,
-                   after: QueueStatistics | None = None) -> Statistics:
+                   after: QueueStatistics | None = None, *, fold_dead: bool = False) -> Statistics:
         """Counters, limits and peers of that node, or of the leader. With `queues`, also so many
         queues that it holds: those with the largest number in the column `order` first, or by
         "name". `prefix`, `part`: of their names; `has_ready`: only those with ready messages;
-        `after`: those behind that one of an earlier answer. An older node refuses."""
+        `after`: those behind that one of an earlier answer; `fold_dead`: list NAME in place of its
+        dead-letter queue NAME.dead, even if NAME is empty. An older node refuses."""
         return self._perform(cluster.statistics(
-            address, queues, order, prefix, part, has_ready, after))
+            address, queues, order, prefix, part, has_ready, after, fold_dead))
 
     # Changes raise RefusedError (surely not done, with the reason and what to do) or NoAnswerError.
     # With `wait`, they return when all is done, however long that takes while something moves;

@@ -17,6 +17,7 @@ NOT_KNOWN = 2**64 - 1           # in the place of a number
 NUMBERS, LIMITS, PEERS, DURATIONS, QUEUES, ALL_QUEUES = (
     "numbers", "limits", "peers", "durations", "queues", "all_queues")
 OUTDATED_CALLERS = "outdated_callers"
+DEAD_READY = "dead_ready"       # a column of ALL_QUEUES: the part of `ready` that is in NAME.dead
 
 _PAGE = struct.Struct(">IB")
 _U16 = struct.Struct(">H")
@@ -34,6 +35,7 @@ class Page(NamedTuple):
     part: bytes = b""           # the same, anywhere in them
     after: bytes = b""          # only those behind this queue ...
     after_number: int = 0       # ... which had that number in the column of the order
+    fold_dead: bool = False     # list NAME in place of its dead-letter queue NAME.dead
 
 
 NO_QUEUES = Page()
@@ -188,7 +190,7 @@ def encode_statistics(page: Page = NO_QUEUES) -> bytes:
     return b"".join((
         _PAGE.pack(page.limit, page.has_ready), encode_text(page.order.encode()),
         encode_text(page.prefix), encode_text(page.part), encode_text(page.after),
-        _U64.pack(page.after_number)))
+        _U64.pack(page.after_number), b"\1" * page.fold_dead))
 
 
 def decode_statistics(body: bytes) -> Page:
@@ -198,9 +200,9 @@ def decode_statistics(body: bytes) -> Page:
     prefix, offset = take_text(body, offset)
     part, offset = take_text(body, offset)
     after, offset = take_text(body, offset)
-    (after_number,), _ = take(_U64, body, offset)
+    (after_number,), offset = take(_U64, body, offset)
     return Page(limit, unpack_flag(has_ready), order.decode(errors="replace"), prefix, part, after,
-                after_number)
+                after_number, body[offset:offset + 1] == b"\1")
 
 
 def encode_statistics_reply(statistics: Statistics) -> bytes:

@@ -401,6 +401,7 @@ def _statistics(body: bytes) -> str:
         return "without queues"
     return (f"queues {page.limit} by {page.order or 'name'}"
             + " with ready messages" * page.has_ready
+            + " with dead-letter queues folded" * page.fold_dead
             + (f" prefix {describe_name(page.prefix)}" if page.prefix else "")
             + (f" part {describe_name(page.part)}" if page.part else "")
             + (f" after {describe_name(page.after)} {page.after_number}" if page.after else ""))

@@ -38,9 +38,9 @@ def leader_status() -> Question[NodeStatus]:
 
 def statistics(address: str | None, queues: int, order: str, prefix: str | bytes,
                part: str | bytes, has_ready: bool,
-               after: QueueStatistics | None) -> Steps[Statistics]:
+               after: QueueStatistics | None, fold_dead: bool = False) -> Steps[Statistics]:
     """Ask the node at `address`, or the leader, for its statistics."""
-    question = encode_question(queues, order, prefix, part, has_ready, after)
+    question = encode_question(queues, order, prefix, part, has_ready, after, fold_dead)
     if address is None:
         address = (yield leader_status()).address
     try:

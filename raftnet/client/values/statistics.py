@@ -14,7 +14,8 @@ ORDERS = (*QUEUE_COLUMNS, BY_NAME)
 
 
 def encode_question(queues: int, order: str, prefix: str | bytes, part: str | bytes,
-                    has_ready: bool, after: QueueStatistics | None) -> bytes:
+                    has_ready: bool, after: QueueStatistics | None,
+                    fold_dead: bool = False) -> bytes:
     """Return the body of a STATISTICS. Raises MalformedError for invalid arguments."""
     if not 0 <= queues <= COUNT_MAX:
         raise MalformedError(f"queues must be from 0 to {COUNT_MAX}, not {queues!r}")
@@ -26,4 +27,4 @@ def encode_question(queues: int, order: str, prefix: str | bytes, part: str | by
         number = 0 if order == BY_NAME else getattr(after, order) or 0
     return encode_statistics(Page(
         queues, has_ready, "" if order == BY_NAME else order, short_text(prefix, "prefix"),
-        short_text(part, "part"), behind, number))
+        short_text(part, "part"), behind, number, bool(fold_dead)))

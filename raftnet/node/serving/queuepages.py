@@ -15,11 +15,13 @@ from itertools import chain
 from raftnet.machine.eventcounts import NO_EVENTS, numbers
 from raftnet.machine.machine import Machine
 from raftnet.machine.queue import Queue
+from raftnet.machine.settings import DEAD_LETTER_ENDING
 from raftnet.node.serving.queuenotes import NoteFinder, oldest_ready_ms
 from raftnet.wire.queuenotes import note_tables
 from raftnet.wire.statistics import (
     ALL_QUEUES,
     BEHIND,
+    DEAD_READY,
     EVENT_COLUMNS,
     NOT_KNOWN,
     OLDEST_READY_MS,
@@ -31,7 +33,7 @@ from raftnet.wire.statistics import (
 
 QUEUES_A_STEP = 250         # some 0.4 ms
 _COUNTED = 6                # of QUEUE_COLUMNS the first: those that make sense as sums
-_ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS, BEHIND)
+_ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS, BEHIND, DEAD_READY)
 _EMPTY = Queue()            # never changed
 
 
@@ -52,6 +54,16 @@ def dead_letters_of(name: bytes, queue: Queue, machine: Machine) -> int:
     executor = machine.executor
     dead = executor.queues.by_name.get(executor.deliveries.dead_letters_of(name, queue))
     return 0 if dead is None else dead.held()
+
+
+def _owner(name: bytes, machine: Machine) -> bytes:
+    """Return NAME if `name` is NAME.dead and receives NAME's dead letters; else return `name`."""
+    owner = name.removesuffix(DEAD_LETTER_ENDING)
+    if owner == name or not owner or owner.endswith(DEAD_LETTER_ENDING):
+        return name
+    executor = machine.executor
+    queue = executor.queues.by_name.get(owner, _EMPTY)
+    return owner if executor.deliveries.dead_letters_of(owner, queue) == name else name
 
 
 def _vacant(name: bytes, machine: Machine) -> Queue | None:
@@ -89,22 +101,33 @@ class QueuePage:
         self._count = 0                             # of those that were asked for
         self._sums: Sequence[int] = counts_of(_EMPTY)
         self._events: Sequence[int] = NO_EVENTS     # sums as well
-        is_whole = not (page.prefix or page.part or page.has_ready or page.after)
+        self._dead_ready = 0
+        self._seen: set[bytes] = set()              # names so far, with `fold_dead`
+        is_whole = not (page.prefix or page.part or page.has_ready or page.after or page.fold_dead)
         self._finder = NoteFinder(now_ms) if is_whole else None
 
     def go_on(self, machine: Machine) -> bool:
         """Look at some more queues; False: all have been."""
         if self._names is None:
             self._names = self._begin(machine)
-        names = self._names[self._place:self._place + QUEUES_A_STEP]
+        names = self._matching(self._names[self._place:self._place + QUEUES_A_STEP])
         self._place += QUEUES_A_STEP
+        if self._page.fold_dead:
+            # NAME.dead matches whenever NAME does, so the first filter has lost no row.
+            owners = dict.fromkeys([_owner(name, machine) if name.endswith(DEAD_LETTER_ENDING)
+                                    else name for name in names])
+            names = self._matching([name for name in owners if name not in self._seen])
+            self._seen.update(names)
+        self._look_at(names, machine)
+        return self._place < len(self._names)
+
+    def _matching(self, names: list[bytes]) -> list[bytes]:
         prefix, part = self._page.prefix, self._page.part
         if prefix:
             names = [name for name in names if name.startswith(prefix)]
         if part:
             names = [name for name in names if part in name]
-        self._look_at(names, machine)
-        return self._place < len(self._names)
+        return names
 
     def _begin(self, machine: Machine) -> list[bytes]:
         """Return the names of all queues that may be wanted."""
@@ -123,11 +146,19 @@ class QueuePage:
         fed = {name for name, _ in chain(executor.topics.by_queue, executor.schedules.keys)}
         return [*queues.gone, *queues.by_name, *fed.difference(queues.by_name, queues.gone)]
 
+    def _absent(self, name: bytes, machine: Machine) -> Queue | None:
+        """Return an empty queue for a name that is listed although it does not exist."""
+        queue = _vacant(name, machine)
+        if (queue is None and self._page.fold_dead
+                and name + DEAD_LETTER_ENDING in machine.executor.queues.by_name):
+            return _EMPTY
+        return queue
+
     def _look_at(self, names: list[bytes], machine: Machine) -> None:
         queues, column, has_ready = machine.executor.queues, self._column, self._page.has_ready
         counted, events = [], []
         for name in names:
-            queue = queues.by_name.get(name) or _vacant(name, machine)
+            queue = queues.by_name.get(name) or self._absent(name, machine)
             if queue is None:
                 continue
             counts = counts_of(queue)
@@ -135,6 +166,8 @@ class QueuePage:
                 continue
             if self._finder is not None:
                 self._finder.check(name, queue, counts[0], machine)
+            if name.endswith(DEAD_LETTER_ENDING) and _owner(name, machine) != name:
+                self._dead_ready += counts[0]
             counted.append(counts)
             events.append(queue.events)
             number = 0 if column is None else counts[column] if column < _COUNTED else (
@@ -174,7 +207,7 @@ class QueuePage:
         queues = machine.executor.queues
         rows = []
         for _, name in self._best:
-            queue = queues.by_name.get(name) or _vacant(name, machine)
+            queue = queues.by_name.get(name) or self._absent(name, machine)
             if queue is not None:
                 rows.append((name, self._row(name, queue, machine)))
         column = self._column
@@ -183,7 +216,8 @@ class QueuePage:
         return [Table(QUEUES, QUEUE_COLUMNS, rows),
                 Table(ALL_QUEUES, _ALL_COLUMNS, [(b"", (
                     self._count, *self._sums[:_COUNTED],
-                    *_happened(self._sums, self._events, machine), self._sums[-1]))]),
+                    *_happened(self._sums, self._events, machine), self._sums[-1],
+                    self._dead_ready))]),
                 *note_tables([] if self._finder is None else self._finder.notes())]
 
 

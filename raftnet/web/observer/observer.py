@@ -160,14 +160,14 @@ class Observer:
 
     async def queues(self, count: int = 100, order: str = "ready", prefix: str = "",
                      part: str = "", has_ready: bool = False,
-                     after: QueueStatistics | None = None) -> Object:
+                     after: QueueStatistics | None = None, fold_dead: bool = False) -> Object:
         """Return the queues that the leader selects for these arguments of Client.statistics.
 
         Each of `queues` has the columns of `stats` (peers.md, Queue statistics), `queue_base64`
         if its name is not UTF-8, and `rates`: events per second, null if not known yet.
         `all_queues` has the sums of all queues, their number (`queues`) and their `rates`. `time`
         is in seconds since 1970. Raises NoAnswerError if no leader answers."""
-        question = count, order, prefix, part, has_ready, after
+        question = count, order, prefix, part, has_ready, after, fold_dead
         page = self._pages.pop(question, None) or _Page()
         self._pages[question] = page
         if len(self._pages) > _PAGES_MAX:
@@ -182,12 +182,14 @@ class Observer:
                 "all_queues": counted.sums | {"rates": counted.all_rates}}
 
     async def _ask_queues(self, page: _Page, count: int, order: str, prefix: str, part: str,
-                          has_ready: bool, after: QueueStatistics | None) -> tuple[Moment, Counted]:
+                          has_ready: bool, after: QueueStatistics | None,
+                          fold_dead: bool) -> tuple[Moment, Counted]:
         leader = self._leader if clock() - self._led_at <= _LED_S_MAX else None
         address = (leader or await self._client.leader_status()).address
         moment = Moment(clock(), time.time())
         told = await self._asking.statistics(address, count, order=order, prefix=prefix,
-                                             part=part, has_ready=has_ready, after=after)
+                                             part=part, has_ready=has_ready, after=after,
+                                             fold_dead=fold_dead)
         if isinstance(told, str):
             raise NoAnswerError(told, True)
         counted = Counted(told, page.past.before(moment.at), moment.at)

@@ -30,9 +30,10 @@ async def list_queues(stream: Stream, limit: int, order: str, find: str, backlog
                       after: str) -> Object:
     """Return a page of queues. `after` is the previous page's `more`. Raises MalformedError."""
     await stream.leader()
-    # The extra queue shows whether there is a next page.
-    found = await stream.observer.queues(limit + 1, order, part=find, has_ready=backlog,
-                                         after=_behind(after, order) if after else None)
+    # The extra queue shows whether there is a next page. A search for NAME.dead finds NAME.
+    found = await stream.observer.queues(
+        limit + 1, order, part=find.removesuffix(_DEAD.decode()) or find, has_ready=backlog,
+        after=_behind(after, order) if after else None, fold_dead=True)
     shown = found["queues"][:limit]
     last = shown[-1] if 0 < limit < len(found["queues"]) else None
     return {"time": found["time"], "count": found["all_queues"].get("queues") or 0,

@@ -21,6 +21,7 @@ from raftnet.web.observer.observer import Observer
 from raftnet.web.page.events import Events
 from raftnet.web.page.moment import moment_object
 from raftnet.web.page.rings import ALL, STEPS, Point, Rings
+from raftnet.wire.statistics import DEAD_READY
 
 PAUSE_S = 1.0               # between two moments
 _HASTE_S = 0.2              # between two moments during an election
@@ -105,11 +106,12 @@ class Stream:
                 f"process served cluster {first.hex()}: restart it to serve the new cluster")
 
     def _record(self, report: ClusterReport) -> None:
-        """Record points for the plots. An idle queue needs none."""
+        """Record points for the plots. An idle queue needs none. Dead letters are no backlog."""
         counted = report.queues
         if counted is None or counted.all_rates["enqueued"] is None:
             return
-        points = [(ALL, _point(counted.sums, counted.all_rates))]
+        whole = _point(counted.sums, counted.all_rates)
+        points = [(ALL, whole._replace(ready=whole.ready - (counted.sums.get(DEAD_READY) or 0)))]
         points += [(name.encode("utf-8", "surrogateescape"), point)
                    for name, queue in counted.queues.items()
                    if any(point := _point(queue._asdict(), counted.rates(queue)))]

@@ -92,6 +92,7 @@ class QueuesTest(unittest.TestCase):
                                 (".acknowledged", "^3\n0/s$"), (".returned", "^1\n0/s$"),
                                 (".dead_letters a[href$=dead]", "^1$")):
             self.shows(self.cell("mail", column), pattern)
+        self.assertNotIn("mail.dead", page.text)
         page.sees("Totals are since the cluster was created")
         page.click("text=Failed")
         page.wait("document.querySelector('.queues tbody th').innerText === 'mail'")

@@ -133,7 +133,7 @@ class QuestionsTest(unittest.TestCase):
             more = page["more"]
         self.assertEqual([(each["path"], each["ready"], each["leased"], each["dead_letters"])
                           for each in pages],
-                         [(ODD_PATH, 1, 1, 1), (f"{ODD_PATH}.dead", 1, 0, 0)])
+                         [(ODD_PATH, 1, 1, 1)])
         found = self.get(f"page/queues/{ODD_PATH}")
         self.assertEqual((found["ready"], found["leased"], found["configured"]), (1, 1, True))
         self.assertEqual([each["text"] for each in found["messages"]], ["third"])
@@ -169,6 +169,7 @@ class QuestionsTest(unittest.TestCase):
         queue.configure(max_leased=1, rate="6000/m")
         queue.enqueue_many(["1", "2", "3"], group=ODD)
         queue.enqueue("4", group="other")
+        self.whole.client.queue("next page").enqueue("x")
         self.assertIsNone(self.get("page/queues/grouped")["bound"])
         queue.lease(3_600)
         found = self.get("page/queues/grouped")

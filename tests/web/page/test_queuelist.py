@@ -6,13 +6,16 @@ from types import SimpleNamespace
 from unittest import mock
 
 from raftnet.client.values.statistics import encode_question
-from raftnet.node.serving.queuepages import QueuePage
+from raftnet.node.serving.queuepages import QUEUES_A_STEP, QueuePage
 from raftnet.web.observer import observer
+from raftnet.web.observer.past import Counted
 from raftnet.web.page import queues
-from raftnet.web.page.rings import ALL, Point, Rings
+from raftnet.web.page.rings import ALL, STEPS, Point, Rings
+from raftnet.web.page.stream import Stream
 from raftnet.wire import commands, queuecommands
-from raftnet.wire.statistics import Statistics, decode_statistics
+from raftnet.wire.statistics import Page, Statistics, decode_statistics
 from tests.machine.driver import A
+from tests.machine.test_eventcounts import told
 from tests.machine.test_leases import QueueCase
 
 HOUR_MS = 3_600_000
@@ -112,3 +115,63 @@ class PoolTest(ListCase):
             point = Point(1, 0, 0, 0.1)
             self.stream.rings.add([(ALL, point), (b"q", point)], time.time() - ago_s)
             self.assertEqual(self.column("pool"), {"q": pool})
+
+
+class DeadLetterTest(ListCase):
+    """`live` has messages and dead letters. `lost` has only dead letters, as after a restart."""
+
+    def setUp(self):
+        super().setUp()
+        self.put(b"x", queue=b"live")
+        self.put(b"1", b"2", queue=b"live.dead")
+        self.put(b"1", b"2", b"3", queue=b"lost.dead")
+
+    def test_they_are_in_the_row_of_their_queue(self):
+        self.assertEqual(list(self.column("dead_letters", order="dead_letters").items()),
+                         [("lost", 3), ("live", 2)])
+        self.assertEqual(self.page()["count"], 2)
+        self.assertEqual(self.column("ready", backlog=True), {"live": 1})
+        for find, names in (("los", ["lost"]), ("lost.dead", ["lost"]), ("d", [])):
+            self.assertEqual(list(self.column("ready", find=find)), names)
+
+    def test_other_readers_still_see_them(self):
+        self.assertEqual([queue.name for queue in told(self.machine).queues],
+                         ["live", "live.dead", "lost.dead"])
+        self.clock(3_000)
+        self.assertEqual(self.figures(b"lost.dead")["oldest_ready_ms"], 2_000)
+
+    def test_a_queue_that_no_row_would_show_keeps_its_own(self):
+        self.configure(b"live", dead_letter=b"graveyard")
+        for name in (b"graveyard", b".dead", b"lost.dead.dead"):
+            self.put(b"x", queue=name)
+        self.assertEqual(self.column("ready"), {
+            ".dead": 1, "graveyard": 1, "live": 1, "live.dead": 2, "lost": 0, "lost.dead.dead": 1})
+
+    def test_the_plot_of_all_queues_leaves_them_out(self):
+        counted = Counted(told(self.machine), (0, Counted(told(self.machine), None, 0)), 2)
+        Stream._record(self.stream, SimpleNamespace(queues=counted, moment=mock.Mock(time=50)))
+        self.assertEqual([self.stream.rings.line(name, STEPS[0], 50)[-1].ready
+                          for name in (ALL, b"lost.dead")], [1, 3])
+
+    def test_pages_are_full_and_have_each_queue_once(self):
+        rows = {"live": (1, 2), "lost": (0, 3)} | {
+            f"q{number}": (number % 3, number % 4) for number in range(400) if number % 12}
+        for place, ending in enumerate(("", ".dead")):
+            for name, sizes in rows.items():
+                if name.startswith("q") and sizes[place]:
+                    self.put(*[b"x"] * sizes[place], queue=f"{name}{ending}".encode())
+        for order, key in (("name", str), ("ready", lambda name: (-rows[name][0], name)),
+                           ("dead_letters", lambda name: (-rows[name][1], name))):
+            names = sorted(rows, key=key)
+            self.assertEqual(self.pages(100, order=order),
+                             [names[at:at + 100] for at in range(0, len(names), 100)])
+
+    def test_a_queue_that_appears_during_the_scan_is_listed_once(self):
+        for number in range(QUEUES_A_STEP):
+            self.put(b"x", queue=b"%d" % number)
+        self.put(b"x", queue=b"new.dead")
+        page = QueuePage(Page(9, prefix=b"new", fold_dead=True), 9, self.machine.time_ms)
+        self.assertTrue(page.go_on(self.machine))
+        self.put(b"x", queue=b"new")
+        self.assertFalse(page.go_on(self.machine))
+        self.assertEqual([name for name, _ in page.tables(self.machine)[0].rows], [b"new"])
