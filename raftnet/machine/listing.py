@@ -118,7 +118,7 @@ def _by_id(queue: Queue, message_id: int) -> list[Found]:
     entry = queue.indexed(message_id)
     if entry is None:
         return [(_READY, place, priority, body, 0)
-                for place, body, priority in middle.find(queue, [message_id])]
+                for place, body, priority in middle.find(queue, message_id)]
     if isinstance(entry, Lease):
         return [_leased(entry)]
     if isinstance(entry, tuple):
@@ -173,9 +173,10 @@ def _contains(what: bytes | Message, text: bytes) -> bool:
     """Return whether the body or a failure reason contains the text, which is in lower case."""
     if isinstance(what, bytes):
         return text in what.lower()
-    return text in what.body.lower() or any(
-        text in (event.text.lower() or _REASON_WORDS.get(event.reason, b""))
-        for event in what.history)
+    for event in what.history:
+        if text in (event.text.lower() or _REASON_WORDS.get(event.reason, b"")):
+            return True
+    return text in what.body.lower()
 
 
 def _position(found: Found) -> Position:

@@ -98,8 +98,7 @@ class MessageOperations:
             admission.leave(name, queue, message, jobs.FAILED, _CANCELLED, is_inside)
 
     def _promote(self, name: bytes, queue: Queue, ids: list[int]) -> dict[int, IdOutcome]:
-        found = {place: IdOutcome.READY
-                 for place, _, _ in middle.find(queue, _not_indexed(queue, ids))}
+        found = dict.fromkeys(middle.present(queue, _not_indexed(queue, ids)), IdOutcome.READY)
         for message_id in ids:
             entry = queue.indexed(message_id)
             if isinstance(entry, tuple):

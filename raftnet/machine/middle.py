@@ -1,39 +1,50 @@
 """Plain messages in the middle of a queue: finding, removing and restoring them by id.
 
-Plain messages are stored in deques (queue.py), in the order of their ids, so a binary search finds
-one. Reaching the middle of a deque takes a few milliseconds for a million messages, whether one
-message or a thousand are wanted there. So each function handles all of its ids in one pass.
+Plain messages are stored in deques (queue.py), in the order of their ids, so they need no index.
+Each access to the middle of a long deque walks through its blocks. So each function rotates the
+deque once to pass all of its ids, and then back: a few milliseconds for a million messages.
 """
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from raftnet.machine.queue import Level, Queue
 
 PlainItem = tuple[int, bytes, int]      # place, the message, priority
-_PROBED_IDS_MAX = 4                     # for more ids, a copy as a list is faster than the deque
+_STEP = 2_048                           # a search rotates by so many, and bisects only among these
 
 
-def find(queue: Queue, ids: list[int]) -> list[PlainItem]:
-    """Return the plain messages that have one of these ascending ids."""
-    return [(place, level.messages[at], priority)
-            for priority, level in [(0, queue), *(queue.levels or {}).items()]
-            for at, place in _found(level.ids, ids)]
+def find(queue: Queue, message_id: int) -> list[PlainItem]:
+    """Return a list with the plain message that has this id, or an empty list."""
+    return [(message_id, level.messages[at], priority) for priority, level in _levels(queue)
+            for at, _ in _found(level.ids, [message_id])]
+
+
+def present(queue: Queue, ids: list[int]) -> list[int]:
+    """Return those of these ascending ids that belong to plain messages."""
+    return [place for _, level in _levels(queue) for _, place in _found(level.ids, ids)]
 
 
 def starting_at(level: Level, place: int, count: int) -> Iterator[tuple[int, bytes]]:
     """Return (place, body) of up to `count` plain messages, from that place on."""
-    at = _position(level.ids, place)
-    count = min(count, len(level.ids) - at)
-    return zip(_slice(level.ids, at, count), _slice(level.messages, at, count), strict=True)
+    ids, bodies = level.ids, level.messages
+    if not ids or place > ids[-1]:
+        return iter(())
+    turned, at = _advance(ids, 0, place)
+    end = min(at + count, len(ids) - turned)
+    bodies.rotate(-turned)
+    found = list(islice(ids, at, end)), list(islice(bodies, at, end))
+    ids.rotate(turned)
+    bodies.rotate(turned)
+    return zip(*found, strict=True)
 
 
 def take_out(queue: Queue, ids: list[int]) -> list[PlainItem]:
     """Remove those plain messages of a queue that have one of these ids, which ascend."""
     taken: list[PlainItem] = []
-    for priority, level in [(0, queue), *(queue.levels or {}).items()]:
+    for priority, level in _levels(queue):
         positions = [at for at, _ in _found(level.ids, ids)]
         if positions:
             for place, body in zip(_remove(level.ids, positions),
@@ -53,43 +64,48 @@ def put_back(queue: Queue, taken: list[PlainItem]) -> None:
         queue.size_bytes += len(body)
     for priority, missing in bodies.items():
         level: Level = queue.level(priority)
-        places = _searchable(level.ids, len(missing))
-        positions = [_position(places, place) + number for number, place in enumerate(missing)]
+        positions = [at + number for number, (at, _) in enumerate(_search(level.ids, missing))]
         _insert(level.ids, positions, list(missing))
         _insert(level.messages, positions, list(missing.values()))
     queue.update_ordinary()
 
 
-def _found(held: deque[int], ids: list[int]) -> Iterator[tuple[int, int]]:
-    """(position, id) of those that are there."""
-    places = _searchable(held, len(ids))
-    for message_id in ids:
-        at = _position(places, message_id)
-        if at < len(places) and places[at] == message_id:
-            yield at, message_id
+def _levels(queue: Queue) -> list[tuple[int, Level]]:
+    return [(0, queue), *(queue.levels or {}).items()]
 
 
-def _searchable(held: deque[int], searches: int) -> Sequence[int]:
-    return held if searches <= _PROBED_IDS_MAX else list(held)
+def _found(held: deque[int], ids: list[int]) -> list[tuple[int, int]]:
+    """Return (position, id) of those of these ascending ids that are in the deque."""
+    return [(at, place) for place, (at, is_there) in zip(ids, _search(held, ids), strict=True)
+            if is_there] if held else []
 
 
-def _position(places: Sequence[int], place: int) -> int:
-    """Return the number of lower places. They are distinct integers, which narrows the search."""
-    if not places or place <= places[0]:
-        return 0
-    if place > places[-1]:
-        return len(places)
-    last = len(places) - 1
-    return bisect_left(places, place, max(0, last - (places[-1] - place)),
-                       min(last, place - places[0]))
-
-
-def _slice(column: deque, at: int, count: int) -> list:
-    """Return column[at:at + count]. Rotating is many times faster than iterating up to there."""
-    column.rotate(-at)
-    found = list(islice(column, count))
-    column.rotate(at)
+def _search(held: deque[int], places: Iterable[int]) -> list[tuple[int, bool]]:
+    """Return, for each of these ascending places, the number of lower ones in the deque, and
+    whether the place itself is there."""
+    found = []
+    last, turned = held[-1] if held else -1, 0
+    for place in places:
+        if place > last:
+            found.append((len(held), False))
+        else:
+            turned, at = _advance(held, turned, place)
+            found.append((turned + at, held[at] == place))
+    held.rotate(turned)
     return found
+
+
+def _advance(held: deque[int], turned: int, place: int) -> tuple[int, int]:
+    """Rotate the deque until the place, which is not above all others, is near the front.
+
+    `turned` of the first items are at the end already. Returns their new number, and the index of
+    the first item that is not below the place. The caller must rotate the deque back.
+    """
+    size = len(held)
+    while turned + _STEP < size and held[_STEP] <= place:
+        held.rotate(-_STEP)
+        turned += _STEP
+    return turned, bisect_left(held, place, 0, min(_STEP, size - turned))
 
 
 def _remove(column: deque, positions: list[int]) -> list:

@@ -200,12 +200,12 @@ class Moves:
         to, limit, after, ids = choice
         wanted = frozenset(ids)
         found: list[Item] = []
-        last = b""
+        last = None
         for message in queue.special_behind(after):
-            if not executor.moves or len(found) == limit:
-                return found, last
+            if last is not None and (not executor.moves or len(found) == limit):
+                return found, queuecommands.encode_position(last.priority, last.place)
             executor.moves -= 1
-            last = queuecommands.encode_position(message.priority, message.place)
+            last = message
             if wanted and message.id not in wanted or not wanted and not message.origin:
                 continue
             if (to or message.origin) not in (b"", name):

@@ -95,7 +95,7 @@ class Queue(Level):
         # (time, place, message), of delayed ones; and of those that are ready or behind.
         self.delayed: Deadlines | None = None
         self.expiries: Deadlines | None = None
-        self.by_id: ShardedDict | None = None                   # of Indexed
+        self.by_id: ShardedDict | None = None                   # of Indexed; kept when empty
         self.retrying = 0                   # delayed messages that were delivered before
         self.settings: Settings | None = None
         self.dedup: Dedup | None = None
@@ -156,8 +156,6 @@ class Queue(Level):
             self.leased = None
         if self.delayed is not None and not self.delayed.size:
             self.delayed = None
-        if self.by_id is not None and not self.by_id.size:
-            self.by_id = None
         if self.dedup is not None and not self.dedup:
             self.dedup = None
         if self.groups is not None and not self.groups.inside.size:
@@ -562,7 +560,7 @@ class Queue(Level):
     def _index(self, message_id: int, entry: Indexed) -> None:
         if self.by_id is None:
             self.by_id = ShardedDict()
-        self.by_id[message_id] = entry
+        self.by_id.put(message_id, entry)
 
     def _note_expiry(self, message: Message) -> None:
         if self.expiries is None:

@@ -57,6 +57,7 @@ class Queues:
             if not queue.plain():
                 self._update_due(name)
                 queue.tidy()
+            queue.by_id = None
             if queue.done or queue.events:
                 self.gone[name] = queue
             self._changed.add(name)

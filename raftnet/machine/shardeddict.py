@@ -43,7 +43,7 @@ class ShardedDict(MutableMapping):
         return self._shards[hash((key,)) & self._mask].get(key, default)
 
     def __setitem__(self, key, entry) -> None:
-        shard = self._shards[hash((key,)) & self._mask]
+        shard = self._shards[self._mask and hash((key,)) & self._mask]
         before = len(shard)
         shard[key] = entry
         if len(shard) > before:
@@ -51,12 +51,17 @@ class ShardedDict(MutableMapping):
             if self.size > ONE_SHARD_MAX and not self._mask:
                 self._split()
 
+    put = __setitem__       # Python calls a method faster than it calls an operator
+
     def add_new(self, keys: Sequence, entries: list) -> None:
         """Add entries whose keys are not there."""
         self.size += len(keys)
         if self.size > ONE_SHARD_MAX and not self._mask:
             self._split()
         shards, mask = self._shards, self._mask
+        if not mask:
+            shards[0].update(zip(keys, entries))
+            return
         for key, entry in zip(keys, entries):
             shards[hash((key,)) & mask][key] = entry
 
@@ -75,10 +80,13 @@ class ShardedDict(MutableMapping):
 
     def discard(self, key) -> None:
         """Remove the entry if there is one."""
-        if self._shards[hash((key,)) & self._mask].pop(key, None) is not None:
+        shard = self._shards[self._mask and hash((key,)) & self._mask]
+        if shard.pop(key, None) is not None:
             self.size -= 1
-            if self._mask and not self.size:
-                self.clear()
+            if not shard:
+                shard.clear()       # frees its table
+                if self._mask and not self.size:
+                    self.clear()
 
     def clear(self) -> None:
         """Remove all."""
