@@ -25,7 +25,7 @@ _TAKING = 80                # in the place of _COMMAND: a DEQUEUE of an ordinary
 _SPECIAL = 75               # a message that has anything special, or whose queue has
 _KNOWN = 125                # one with a deduplication id
 SERVED = 250                # who waits for it
-_MOVED = 120                # a message that goes elsewhere
+_MOVED = 150                # a message that goes elsewhere
 _TAGGED = 250               # more for a message with a group or a keep time, coming or going
 _COPY = 60                  # for each subscriber that gets the messages of a command
 _LISTED = 35                # a row of a listing
@@ -194,14 +194,17 @@ class _Counter:
         return self._added + (0 if queue is None else queue.ready())
 
     def add_ids(self, cost: Cost, data: bytes, start: int, end: int) -> None:
-        count = (end - start - 2 - data[start + 1]) // _ID_BYTES
+        count = max(0, end - start - 2 - data[start + 1]) // _ID_BYTES
         self.work += (_MOVED + _TAGGED + SERVED) * count + self._ready(data, start) // _PLAIN_PASSED
 
     def add_page(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         executor = self._executor
-        queue = executor.queues.by_name.get(data[start + 2:start + 2 + data[start + 1]])
+        states_at = start + 2 + data[start + 1]
+        queue = executor.queues.by_name.get(data[start + 2:states_at])
         held = work = self._added
-        if queue is not None:
+        if any(data[states_at + 1:states_at + 1 + _ID_BYTES]):      # one message, by its id
+            held, work = 1, executor.config.history_max
+        elif queue is not None:
             held += queue.held()
             work = (held + (queue.size_bytes + queue.away_bytes) // 1_024
                     + executor.config.history_max * len(queue.by_id or ()))

@@ -1,9 +1,9 @@
 """When the plain messages of a queue and priority were sent.
 
-Rules: plain messages are taken from the head alone, their places rise, and time never goes back. So
-a time is noted only where it changes: an array has (the first place, replicated time) one after the
-other, and is never empty. Batches cost nothing. What is noted of messages that are gone stays until
-it is most of all. The straight lines of machine.py and executor.py add times themselves.
+Rules: the places of plain messages rise, and time never goes back. So a time is noted only where it
+changes: an array has (the first place, replicated time) one after the other, and is never empty.
+Batches cost nothing. What is noted of messages that are gone stays until it is most of all. The
+straight lines of machine.py and executor.py add times themselves.
 """
 
 from array import array
@@ -61,6 +61,11 @@ def forget(times: "Times", held: Sequence[int]) -> None:
     Not while something may be taken back."""
     if len(times) > 4 * len(held) + SPARE:
         del times[:2 * _position(times, held[0] if held else _BEHIND_ALL - 1)]
+        if len(held) <= _PLACES_AT_ONCE and len(times) > 4 * len(held) + SPARE:
+            # Messages were cancelled after a head that stays. In a longer queue this would take too
+            # long, so their times stay until the head has passed them.
+            times[:] = array("Q", [number for place in held
+                                   for number in (place, time_of(times, place))])
 
 
 def runs(times: "Times", held: Sequence[int]) -> Iterator[tuple[int, int]]:

@@ -17,6 +17,7 @@ _SMALL_BYTES = 1024         # the largest command that may use the reserve
 # Estimates of the memory that an item needs in addition to its own bytes. Those count twice,
 # because the log holds them too.
 _KEY_BYTES, _MESSAGE_BYTES, _QUEUE_BYTES = 400, 100, 2_000
+_SPECIAL_BYTES = 400        # a message with a delay or a time to live
 _TAGGED_BYTES = 800         # a message in a group, or a job with its key
 _ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
 _WRITES = select(lambda row: row.memory not in (Memory.NONE, Memory.ACKS, Memory.DELETES))
@@ -69,10 +70,12 @@ def _weigh_enqueue(command: bytes, machine: Machine) -> tuple[int, int]:
     if command[0] == Operation.SEND:
         send = jobs.decode_send(command)
         name, each = send.queue, _TAGGED_BYTES * len(send.messages)
+    elif command[0] == Operation.ENQUEUE:
+        name, messages = commands.decode_enqueue(command)
+        each = _MESSAGE_BYTES * len(messages)
     else:
-        decoded = (commands.decode_enqueue(command) if command[0] == Operation.ENQUEUE
-                   else queuecommands.decode_enqueue_with(command))
-        name, each = decoded[0], _MESSAGE_BYTES * len(decoded[-1])
+        name, _, delay_ms, ttl_ms, _, messages = queuecommands.decode_enqueue_with(command)
+        each = (_SPECIAL_BYTES if delay_ms or ttl_ms else _MESSAGE_BYTES) * len(messages)
     by_name = machine.executor.queues.by_name
     names = by_name[name].subscribers if name in by_name else ()
     added, held = 2 * len(command), 0

@@ -12,6 +12,8 @@ from raftnet.wire import (
     commands,
     jobs,
     kvcommands,
+    listings,
+    messagecommands,
     queuecommands,
     requests,
     topics,
@@ -211,6 +213,23 @@ class TestCount(WorkCase):
             self.machine.executor.leases.by_delivery.items()]))
         self.assert_counted(commands.encode_dequeue(b"g", 150))
         self.assert_counted(queuecommands.encode_purge(b"g", 100))
+
+    def test_single_messages(self) -> None:
+        first = self.machine.executor.next_message_id
+        self.apply(body_of(jobs.encode_send(jobs.Send(b"g", [b"m"] * 200, 0, 50, 90, group=b"g",
+                                                      keep_ms=9))))
+        for encode in (messagecommands.encode_promote, messagecommands.encode_cancel_messages):
+            self.assert_counted(encode(b"g", range(first, first + 200)))
+            self.assert_counted(encode(b"q", range(1, 3_000, 30)))
+            self.assert_counted(*[encode(b"q", [number]) for number in range(2_000, 2_020)])
+        for query in ({"limit": 100}, {"id": 2_500}, {"find": b"x"}):
+            for name in (b"q", b"old"):
+                self.assert_counted(listings.encode_list_messages(listings.Query(name, **query)))
+        by_id = listings.encode_list_messages(listings.Query(b"q", id=5))
+        self.assertLess(self.count(by_id), cost.OF_A_MS / 10)
+
+    def test_a_command_that_is_cut_short_takes_no_work_from_the_others(self) -> None:
+        self.assertGreater(self.count(commands.encode_command(Operation.PROMOTE, b"\xff")), 0)
 
     def test_topics(self) -> None:
         subscribe = [topics.encode_subscribe(b"s%d" % number, b"t") for number in range(20)]

@@ -2,8 +2,8 @@
 
 from unittest import mock
 
-from raftnet.machine import queues
-from raftnet.machine.deliveries import Deliveries
+from raftnet.machine import queues, transactions
+from raftnet.machine.message import Message
 from raftnet.machine.queue import Queue
 from raftnet.node.serving.queuepages import QueuePage
 from raftnet.wire import commands, queuecommands, requests
@@ -251,27 +251,29 @@ class RandomEventsTest(HistoryCase):
         return LeasingWork(seed, work.look)
 
     def test_every_message_and_delivery_is_counted_once(self):
-        """Each coming of a message takes a number, and so does each end of a delay."""
-        ended = []
-        end_delay = Deliveries._end_delay
+        """Each coming of a message takes a number, and so does each new place after a delay."""
+        moved = set()
+        at, end = Message.at, transactions.end
 
-        def counted(deliveries, name, queue):
-            before = deliveries._executor.next_message_id
-            dead = events_of(self.machine, name).get("dead_lettered", 0)
-            end_delay(deliveries, name, queue)
-            if events_of(self.machine, name).get("dead_lettered", 0) == dead:
-                ended.append(deliveries._executor.next_message_id - before)
-        with mock.patch.object(Deliveries, "_end_delay", counted):
+        def counted(message, place, ready_ms):
+            moved.add(place)
+            return at(message, place, ready_ms)
+
+        def undone(executor, counters, undo):
+            end(executor, counters, undo)
+            moved.difference_update([place for place in moved if place >= executor.next_message_id])
+        with mock.patch.object(Message, "at", counted), mock.patch.object(transactions, "end",
+                                                                          undone):
             for seed in range(runs(3, 40)):
                 work, last = self.begin(seed), {}
-                ended.clear()
+                moved.clear()
                 for _ in range(250):
                     self.step(work)
                     found = told(self.machine)
                     everything = found.rows(ALL_QUEUES)[b""]
                     executor = self.machine.executor
                     self.assertEqual(everything["enqueued"],
-                                     executor.next_message_id - 1 - sum(ended))
+                                     executor.next_message_id - 1 - len(moved))
                     self.assertEqual(everything["delivered"], executor.leases.next_delivery - 1)
                     rows = found.rows("queues")
                     for name, row in last.items():

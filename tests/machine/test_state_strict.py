@@ -30,9 +30,10 @@ def name(text: bytes) -> bytes:
     return bytes((len(text),)) + text
 
 
-def message(queue=b"q", where=3, place=10, id=9, priority=0, deliveries=1, expires=0, until=0,
+def message(queue=b"q", where=3, place=10, id=None, priority=0, deliveries=1, expires=0, until=0,
             delivery=0, taken=0, consumer=b"", origin=b"", history=(), body=b"m") -> bytes:
     """A ready one that was delayed."""
+    id = max(9, place - 1) if id is None else id
     return b"".join((name(queue), struct.pack(">BQQBIQQQQ", where, place, id, priority, deliveries,
                                               expires, until, delivery, taken), name(consumer),
                      name(origin), encode_history(history), struct.pack(">I", len(body)), body))
@@ -124,8 +125,15 @@ class StrictTest(unittest.TestCase):
 
     def refuse(self, number: int, *tries: list[bytes], beside: dict | None = None, **limits):
         for items in tries:
-            with self.subTest(items=items), self.assertRaises(MalformedError):
+            # A repeated id is checked last, and must not hide the lack of another check.
+            with self.subTest(items), self.assertRaisesRegex(MalformedError, "^(?!.*same id)"):
                 self.load((beside or {}) | {number: items}, **limits)
+
+    def test_an_id_is_in_a_queue_only_once(self):
+        self.load({S.MESSAGES: [leased(), delayed(id=2), message(id=3)]})
+        for first in (leased(id=1), delayed(id=1), message(id=1)):
+            with self.assertRaisesRegex(MalformedError, "same id"):
+                self.load({S.MESSAGES: [first, message(place=11, id=1)]})
 
     def test_counters(self):
         self.load({})
@@ -192,8 +200,8 @@ class StrictTest(unittest.TestCase):
         beside = {S.QUEUES: [plain(b"q", 10, 20, 30)], S.LEVELS: [level(b"q", 2, (25, b""))]}
         for places in ([5], [15, 25], [5, 6, 29, 35, 36], [31], [22], [9, 11, 19, 21, 29, 31]):
             loaded = self.load(beside | {S.MESSAGES: [
-                *[message(place=place, id=1) for place in places],
-                *[message(place=place, id=1, priority=2) for place in (24, 26, 27)]]})
+                *[message(place=place, id=place - 4) for place in places],
+                *[message(place=place, id=place - 4, priority=2) for place in (24, 26, 27)]]})
             queue = loaded.executor.queues.by_name[b"q"]
             items, _ = queue.take_mixed(99, 1 << 20)
             self.assertEqual([item[0] for item in items],
@@ -233,7 +241,7 @@ class StrictTest(unittest.TestCase):
         """The order of places holds whatever returns when, as it did in the original."""
         loaded = self.load({S.QUEUES: [plain(b"q", 10)], S.MESSAGES: [
             leased(1, 1), leased(2, 3), leased(3, 5), message(place=2, id=2),
-            message(place=4, id=4), message(place=6, id=6), message(place=12, id=6)]})
+            message(place=4, id=4), message(place=6, id=6), message(place=12, id=7)]})
         queue = loaded.executor.queues.by_name[b"q"]
         for delivery in (2, 1, 3):
             loaded.executor.deliveries.give_back(loaded.executor.leases.by_delivery[delivery],

@@ -7,6 +7,7 @@ from raftnet.wire import (
     commands,
     jobs,
     kvcommands,
+    messagecommands,
     queuecommands,
     requests,
     schedules,
@@ -104,6 +105,14 @@ class RefusalTest(MemoryCase):
             with self.subTest(piece):
                 ((status, _),) = self.execute(piece)
                 self.assertEqual(status, Status.OK)
+
+    def test_single_messages_can_be_cancelled_and_promoted(self):
+        self.use(10)
+        self.execute(jobs.encode_send(jobs.Send(b"j", [MESSAGE], delay_ms=60_000, keep_ms=9_000)))
+        self.use(100)
+        self.assertEqual(self.execute(messagecommands.encode_promote(b"j", [4]),
+                                      messagecommands.encode_cancel_messages(b"j", [4])),
+                         [(Status.OK, b"\0\0\0\1\0")] * 2)
 
     def test_deeply_nested_lists_do_not_stop_the_leader(self):
         nested = enqueue = commands.encode_enqueue(b"b", [b"x"])

@@ -66,6 +66,11 @@ class ReserveTest(MemoryCase):
             check(encode_enqueue(name, [b"x"]))
             check(jobs.encode_send(jobs.Send(name, [b"x"], group=b"g")))
 
+    def test_delayed_messages_count_more_than_plain_ones(self):
+        self.use(90)
+        self.assert_full(queuecommands.encode_enqueue_with(b"later", [b""] * 150, delay_ms=9_000))
+        self.assert_done(queuecommands.encode_enqueue_with(b"later", [b""] * 150, priority=1))
+
     def test_large_writes_are_refused(self):
         self.use(90)
         for piece in (encode_kv_put(b"key", LARGE), encode_enqueue(b"results", [LARGE])):

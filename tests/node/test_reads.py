@@ -4,7 +4,7 @@ import itertools
 import unittest
 from unittest import mock
 
-from raftnet.wire import commands, requests
+from raftnet.wire import commands, listings, requests
 from raftnet.wire.frames import Kind
 from tests.machine.test_cost import count_bytecodes
 from tests.node.test_applying_beside import Later
@@ -56,6 +56,19 @@ class BoundedTest(unittest.TestCase):
 
     def ask(self, command: bytes, client: str = "c") -> None:
         self.nodes.ask(self.node, Kind.READ, requests.encode_read(True, command), client)
+
+    def test_a_page_has_the_current_time_and_writes_nothing(self):
+        state, gateway = self.node.state, self.nodes.config.gateway
+        last = state.machine.time_ms, state.raft.log.last_index
+        self.nodes.run_until(lambda: state.replicated_ms > last[0] + 500)
+        command = listings.encode_list_messages(listings.Query(b"q"))
+        for gateway.apply_work_max in (1 << 20, 0):     # in the loop, and in the background
+            before_ms = state.replicated_ms
+            _, body = self.nodes.answer_to(self.node, Kind.READ, requests.encode_read(0, command))
+            page = listings.decode_page(requests.decode_read_reply(body)[2])
+            self.assertTrue(before_ms <= page.now_ms <= state.replicated_ms)
+            self.assertEqual(len(page.messages), 10)
+        self.assertEqual((state.machine.time_ms, state.raft.log.last_index), last)
 
     def test_a_turn_answers_for_so_long(self):
         each_s = self.nodes.config.gateway.reads_slice_ms / 1000 / 3.5

@@ -172,7 +172,7 @@ QUEUE_LAYOUTS = {
         lambda *message: queueresults.encode_lease_with_result(0, [message])[12:],
         "id delivery deliveries sent_ms message tags", ("row_bytes", "length"),
         row_bytes=34 + len(TAGS), length=2, message=b"mm", tags=TAGS),
-    ("Tags",): of_tuple(lambda data: queueresults._take_tags(data, 0), queueresults.encode_tags,
+    ("Tags",): of_tuple(lambda data: queueresults.take_tags(data, 0), queueresults.encode_tags,
                         "group keep_ms"),
     ("INSPECT_WITH result",): of_tuple(
         lambda data: (queueresults.decode_inspect_with_result(data)[0], _described(data)),

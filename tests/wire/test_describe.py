@@ -6,8 +6,9 @@ import unittest
 
 from raftnet.input.quantities import read_size, read_time
 from raftnet.report.textrows import description_rows, setting_rows
-from raftnet.wire import (commands, jobs, kvcommands, pages, queuecommands, queueresults, requests,
-                          schedules, tokens, topics, transactions)
+from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands, pages,
+                          queuecommands, queueresults, requests, schedules, tokens, topics,
+                          transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import (describe_batch, describe_command,
                                    describe_result)
@@ -59,6 +60,14 @@ QUEUE_CASES = [
      'send q group "g\\n" keep 9 ms priority 3 "a"'),
     (jobs.encode_ack_with((5, 7), b"42"), 'ack_with 5:7 result "42"'),
     (jobs.encode_ack_with((5, 7), b"no", True), 'ack_with 5:7 failed "no"'),
+    (messagecommands.encode_cancel_messages(b"q", [5, 6]), "cancel_messages q ids 5 6"),
+    (messagecommands.encode_promote(b"q", [5]), "promote q ids 5"),
+    (listings.encode_list_messages(listings.Query(b"q")), "list_messages q limit 10"),
+    (listings.encode_list_messages(listings.Query(
+        b"q", 20, 5, b"a\n", listings.Position(16, 0, 7, b"g"), 80, 1, 9)),
+     'list_messages q retrying,behind id 5 find "a\\n" after behind 0 7 group g bytes 80 events 1 '
+     "limit 9"),
+    (listings.encode_waiters(b"q", 9), "waiters q limit 9"),
     (topics.encode_subscribe(b"q", b"t"), "subscribe q to t"),
     (topics.encode_subscribe(b"q", b"t", False), "subscribe q to t remove"),
     (topics.encode_subscriptions(), "subscriptions limit 1000"),
@@ -170,6 +179,16 @@ class DescribeTest(unittest.TestCase):
             (Status.LIMIT, b"too much", None, 'LIMIT "too much"'),
             (Status.OK, b"\x01", Operation.PEEK, "OK malformed: the list of messages is truncated"),
             (99, b"", None, "STATUS_99"),
+            (Status.OK, queueresults.encode_outcomes_result(range(5)), Operation.PROMOTE,
+             "OK done unknown leased ready behind"),
+            (Status.ABORTED, transactions.encode_aborted_result(
+                1, Status.WRONG_STATE, queueresults.encode_outcomes_result([0, 2])),
+             Operation.EXECUTE, "ABORTED command 1: WRONG_STATE done leased"),
+            (Status.OK, listings.encode_page(9, listings.Counts(), listings.Position(4, 70, 5), [
+                listings.encode_row((5, 0, 1, 0, b"", (), b"a"), (8, 4, 5, 1, 70, 0, 0), b"", b"")
+            ]), Operation.LIST_MESSAGES, 'OK 5:"a" (delayed) and more after retrying 70 5'),
+            (Status.OK, listings.encode_waiters_result(3, [(b"host:1", 1, 9), (b"", 1, 0)]),
+             Operation.WAITERS, "OK 3 waiting host:1 -"),
             (Status.FULL, b"messages_max", None, 'FULL "messages_max"'),
             (Status.OK, queueresults.encode_enqueue_with_result([5, 6], [0, 1]),
              Operation.ENQUEUE_WITH, "OK ids 5 6 (duplicate)"),

@@ -6,8 +6,8 @@ import struct
 import unittest
 
 from raftnet.errors import MalformedError
-from raftnet.wire import (commands, jobs, kvcommands, pages, queuecommands, queueresults, schedules,
-                          tokens, topics, transactions)
+from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands, pages,
+                          queuecommands, queueresults, schedules, tokens, topics, transactions)
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
 from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.queueresults import (Description, Event, Inspected, Leased, LeaseUnderWay,
@@ -28,8 +28,15 @@ SCHEDULE = schedules.Schedule(b"q", LONGEST, b"* * * * *", b"UTC", b"g", 7, U64,
 PLANNED = SCHEDULE._replace(version=1, last_s=2, next_s=U64, offset_s=-1)
 TICK = schedules.Tick(b"q", b"s", 1, 2, U64, -3_600)
 TAGS = queueresults.encode_tags(LONGEST, U64)
+POSITION = listings.Position(listings.State.BEHIND, U64, U64, LONGEST)
+QUERY = listings.Query(LONGEST, 5, U64, LONGEST, POSITION, 7, 1, 9)
 # (encoded with its length, decoder, what it must give)
 COMMANDS = [
+    (messagecommands.encode_cancel_messages(b"q", [U64, 1]), messagecommands.decode_ids,
+     (b"q", (U64, 1))),
+    (messagecommands.encode_promote(LONGEST, [1]), messagecommands.decode_ids, (LONGEST, (1,))),
+    (listings.encode_list_messages(QUERY), listings.decode_list_messages, QUERY),
+    (listings.encode_waiters(b"q", 9), commands.decode_peek, (b"q", 9)),
     (jobs.encode_send(SEND), jobs.decode_send, SEND),
     (jobs.encode_ack_with((1, U64), b"no", True), jobs.decode_ack_with, ((1, U64), b"no", True)),
     (topics.encode_subscribe(b"q", LONGEST), topics.decode_subscribe, (b"q", LONGEST, True)),
@@ -104,6 +111,9 @@ INSPECTED = [Inspected(1, 2, 3, 4, b"from", (EVENT, EVENT), b"message"),
 LEASED = [Leased(1, 2, 3, b"one"), Leased(U64, U64, 2 ** 32 - 1, b"")]
 ITEMS = [(b"a", 1, b""), (LONGEST, U64, b"value")]
 TOKEN = tokens.TokenRow("shop", U64, 2, LONGEST, 9)
+ROW = listings.encode_row(INSPECTED[0], (7, listings.State.LEASED, 8, 9, 10, 11, 12), b"me", TAGS)
+COUNTS = listings.Counts(1, 2, 3, 4, U64)
+WAITERS = [listings.Waiter(LONGEST, 3, U64), listings.Waiter(b"", 1, 0)]
 RESULTS = [
     (tokens.encode_token_put_result(U64), tokens.decode_token_put_result, U64),
     (pages.encode_page(True, [tokens.encode_row(TOKEN)]), tokens.decode_tokens_result,
@@ -137,6 +147,11 @@ RESULTS = [
      (True, ITEMS)),
     (kvcommands.encode_kv_list_result(False, []), kvcommands.decode_kv_list_result, (False, [])),
     (transactions.encode_conflict_result(7), transactions.decode_conflict_result, 7),
+    (queueresults.encode_outcomes_result(range(5)), messagecommands.decode_id_outcomes,
+     list(messagecommands.IdOutcome)),
+    (listings.encode_page(9, COUNTS, POSITION, [ROW]), listings.decode_page,
+     (9, COUNTS, POSITION, INSPECTED[:1])),
+    (listings.encode_waiters_result(5, WAITERS), listings.decode_waiters_result, (5, WAITERS)),
 ]
 # Results that end with bytes of any number: the head is checked, a tail is a part of them.
 OPEN_RESULTS = [
@@ -206,6 +221,14 @@ class CodecsTest(unittest.TestCase):
             self.assertEqual([(each.sent_ms, each.group, each.keep_ms) for each in found],
                              2 * [(7, LONGEST, U64)])
 
+    def test_the_rows_of_a_page_may_grow(self):
+        grown = struct.pack(">I", len(ROW)) + ROW[4:] + b"more"
+        page = listings.decode_page(listings.encode_page(9, COUNTS, POSITION, [grown, ROW]))
+        self.assertEqual([vars(each) for each in page.messages], 2 * [{
+            "sent_ms": 7, "state": "leased", "retrying": False, "size": 9, "due_ms": 10,
+            "delivery": 11, "taken_ms": 12, "consumer": b"me", "group": LONGEST, "keep_ms": U64,
+            "position": (listings.State.LEASED, 11, 8, b"")}])
+
     def test_no_older_result_is_taken_for_a_newer_one(self):
         """Whoever resumes a request does not know which program sent it."""
         for payload, _, _ in RESULTS[1:]:
@@ -252,6 +275,9 @@ class CodecsTest(unittest.TestCase):
                 (queueresults.decode_enqueue_with_result, huge + bytes(50)),
                 (queueresults.decode_lease_result, huge + bytes(50)),
                 (queueresults.decode_outcomes_result, huge + bytes(50)),
+                (messagecommands.decode_ids, b"\x2d\x01q" + huge + bytes(48)),
+                (listings.decode_page, bytes(66) + huge + bytes(50)),
+                (listings.decode_waiters_result, bytes(8) + huge + bytes(50)),
                 (queueresults.decode_leases_result, bytes(8) + huge + bytes(50)),
                 (queueresults.decode_inspect_result, bytes(8) + huge + bytes(50)),
                 (kvcommands.decode_kv_list_result, b"\0" + huge + bytes(50)),
@@ -265,6 +291,11 @@ class CodecsTest(unittest.TestCase):
             (queuecommands.decode_ack, b"\x0a" + bytes(4)),                     # no receipt
             (queuecommands.decode_lease, b"\x09\x00" + bytes(17)),              # no name
             (kvcommands.decode_kv_get, b"\x14\x00"),
+            (messagecommands.decode_ids, b"\x2d\x01q" + bytes(4)),              # no id
+            (messagecommands.decode_id_outcomes, b"\0\0\0\1\5"),
+            *[(listings.decode_list_messages, listings.encode_list_messages(query)[4:])
+              for query in (QUERY._replace(states=0), QUERY._replace(states=32),
+                            QUERY._replace(after=listings.Position(3)))],
             (topics.decode_subscribe, b"\x28\x01q\x01t\x02"),
             (jobs.decode_ack_with, b"\x27" + bytes(5) + queuecommands.encode_receipts(RECEIPTS)),
             (kvcommands.decode_kv_delete, b"\x16\x01k\x05"),                    # condition 5

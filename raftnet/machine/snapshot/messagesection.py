@@ -148,6 +148,8 @@ class MessageLoader:
             self._make_ready(message)
         else:
             self._put_behind(message)
+        if self._queue.by_id.size != self._places.size:
+            raise MalformedError("invalid snapshot: two messages have the same id")
         if tags and not origin:
             self._queue.has_tags = True
             if where != _BEHIND and (where != _DELAYED or was_delivered(message)):
