@@ -18,7 +18,7 @@ from raftnet.machine.queue import Queue
 from raftnet.wire import commands, listings
 from raftnet.wire.listings import DELAYED, START, Counts, Position, Query, State, Waiter
 from raftnet.wire.operations import Operation
-from raftnet.wire.queueresults import Reason
+from raftnet.wire.queueresults import Event, Reason
 
 _READY, _SCHEDULED, _RETRYING, _LEASED, _BEHIND = map(int, State)
 _BYTES_PER_WORK = 1_024
@@ -89,7 +89,10 @@ class Listing:
                 following = _position(last)
                 break
             what = found[3]
-            if found[0] & states and (not text or _contains(what, text)):
+            body, history = (what, ()) if isinstance(what, bytes) else (what.body, what.history)
+            # `find` is faster than `in`, which first tries to read the text as a number.
+            if found[0] & states and (not text or body.lower().find(text) >= 0
+                                      or history and _has_reason(history, text)):
                 row = _encode_row(queue, found, query)
                 if len(row) > room:
                     if last is None:
@@ -98,8 +101,7 @@ class Listing:
                     break
                 room -= len(row)
                 rows.append(row)
-            work -= (1 + len(what) // _BYTES_PER_WORK if isinstance(what, bytes) else
-                     1 + len(what.body) // _BYTES_PER_WORK + len(what.history))
+            work -= 1 + len(body) // _BYTES_PER_WORK + len(history)
             last = found
         page = listings.encode_page(executor.now_ms, counts_of(queue), following, rows)
         return self._finish(page)
@@ -120,7 +122,7 @@ def _by_id(queue: Queue, message_id: int) -> list[Found]:
         return [(_READY, place, priority, body, 0)
                 for place, body, priority in middle.find(queue, message_id)]
     if isinstance(entry, Lease):
-        return [_leased(entry)]
+        return [(_LEASED, entry.message.place, entry.message.priority, entry.message, entry)]
     if isinstance(entry, tuple):
         return [_delayed(entry)]
     return [(_BEHIND if queue.is_behind(entry) else _READY, entry.place, entry.priority, entry, 0)]
@@ -135,8 +137,11 @@ def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator
         first = (number, place + 1) if state & DELAYED else ()
         yield from map(_delayed, queue.delayed.after(first))
     if states & _LEASED and state <= _LEASED and queue.leased:
+        lease_of = leases.by_delivery.get
         for delivery in queue.leased.after(number if state == _LEASED else 0):
-            yield _leased(leases.by_delivery[delivery])
+            lease = lease_of(delivery)
+            message = lease.message
+            yield _LEASED, message.place, message.priority, message, lease
     if states & _BEHIND and queue.groups:
         for _, _, message in queue.groups.behind.after(
                 (group, place + 1) if state == _BEHIND else ()):
@@ -161,22 +166,13 @@ def _delayed(entry: tuple[int, int, Message]) -> Found:
             due_ms)
 
 
-def _leased(lease: Lease) -> Found:
-    message = lease.message
-    return _LEASED, message.place, message.priority, message, lease
-
-
 # --- one message
 
 
-def _contains(what: bytes | Message, text: bytes) -> bool:
-    """Return whether the body or a failure reason contains the text, which is in lower case."""
-    if isinstance(what, bytes):
-        return text in what.lower()
-    for event in what.history:
-        if text in (event.text.lower() or _REASON_WORDS.get(event.reason, b"")):
-            return True
-    return text in what.body.lower()
+def _has_reason(history: tuple[Event, ...], text: bytes) -> bool:
+    """Return whether a failure reason contains the text, which is in lower case."""
+    return any((event.text.lower() or _REASON_WORDS.get(event.reason, b"")).find(text) >= 0
+               for event in history)
 
 
 def _position(found: Found) -> Position:

@@ -29,6 +29,7 @@ from raftnet.wire.messagecommands import (
 )
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.queueresults import Event, Reason
+from tests.lasting.measures import cpu_seconds
 from tests.support import timelimits
 from tools.processes import LocalCluster
 
@@ -37,6 +38,7 @@ LIMIT_MS = 20
 BULK_LIMIT_MS = 50          # for the most ids that a command may have
 BATCH = 1_000
 SAMPLES = 5
+CALLS = 100                 # of each kind at a real node
 BODY = b'{"user": 4711, "template": "welcome"}'.ljust(100)
 HOUR_MS = 3_600_000
 WAIT_S = 240
@@ -198,7 +200,7 @@ class NodeTest(unittest.TestCase):
     def test_round_trips_in_the_middle_of_a_queue(self):
         cluster = self.enterContext(LocalCluster(1, status_s=WAIT_S)).start(WAIT_S)
         client = self.enterContext(Client(cluster.addresses, WAIT_S))
-        queue, ids = client.queue("q"), []
+        queue, ids, pid = client.queue("q"), [], cluster.nodes[0].pid
         for _ in range(MESSAGES // BATCH):
             ids += queue.enqueue_batch([BODY] * BATCH)
             client.queue("other").enqueue(BODY)
@@ -207,15 +209,17 @@ class NodeTest(unittest.TestCase):
                 ("inspect --id", lambda each: queue.inspect(id=each)[1], 1),
                 ("a page of 100", lambda each: queue.inspect(100, after=f"ready.0.{each}")[1], 100),
                 ("cancel 1 id", lambda each: queue.cancel([each]), 1)):
-            times_ms = []
-            for each in ids[MESSAGES // 2:MESSAGES // 2 + 21]:
+            times_ms, before_s = [], cpu_seconds(pid)
+            for each in ids[MESSAGES // 2:MESSAGES // 2 + CALLS]:
                 began = time.perf_counter()
                 found = call(each)
                 times_ms.append(1000 * (time.perf_counter() - began))
                 self.assertEqual(len(found), count)
-            timelimits.at_most(f"{MESSAGES:,} plain at a node: round trip of {what}",
-                               statistics.median(times_ms), LIMIT_MS, "ms")
-        self.assertEqual(queue.describe().ready, MESSAGES - 21)
+            cpu_ms = 1000 * (cpu_seconds(pid) - before_s) / CALLS
+            for name, figure in (("CPU", cpu_ms), ("round trip", statistics.median(times_ms))):
+                timelimits.at_most(f"{MESSAGES:,} plain at a node, {what}: {name}", figure,
+                                   LIMIT_MS, "ms")
+        self.assertEqual(queue.describe().ready, MESSAGES - CALLS)
 
 
 if __name__ == "__main__":
