@@ -21,6 +21,7 @@ from raftnet.wire.raftmessages import decode_message, encode_message
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.joblayouts import JOB_LAYOUTS
 from tests.wire.layoutkinds import (Layout, of_command, of_message, of_object, of_tuple, prefixed)
+from tests.wire.messagelayouts import MESSAGE_LAYOUTS
 from tests.wire.newerlayouts import KEY_LAYOUTS, QUEUE_LAYOUTS, TWO
 from tests.wire.statelayouts import ITEM_LAYOUTS, machine_above_all
 from tests.wire.tokenlayouts import TOKEN_LAYOUTS
@@ -372,6 +373,7 @@ LAYOUTS = {
     **KEY_LAYOUTS,
     **TOKEN_LAYOUTS,
     **JOB_LAYOUTS,
+    **MESSAGE_LAYOUTS,
     ("CANCEL",): of_command(commands.decode_cancel, commands.encode_cancel, "session sequence"),
     ("ENQUEUE result",): of_tuple(lambda data: (commands.decode_enqueue_result(data),),
                                   commands.encode_enqueue_result, "first_message_id"),

@@ -32,8 +32,9 @@ from raftnet.raft.entry import HEADER_BYTES as ENTRY_HEADER_BYTES
 from raftnet.raft.membership import QuorumRule, decode_membership, quorum
 from raftnet.storage import metafile, records, snapshot
 from raftnet.wire import (address, auth, commands, durations, frames, jobs, joining, kvcommands,
-                          limits, pages, queuecommands, queueresults, requests, schedules,
-                          snapshots, statistics, tokens, topics, transactions, watches)
+                          limits, listings, messagecommands, pages, queuecommands, queueresults,
+                          requests, schedules, snapshots, statistics, tokens, topics, transactions,
+                          watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import STATE_VERSION, Operation
@@ -55,6 +56,8 @@ NUMBERS = {
     ("Statuses",): Status.__members__,
     ("Roles of tokens",): auth.Role.__members__,
     ("Outcomes",): queueresults.Outcome.__members__,
+    ("Outcomes of ids",): messagecommands.IdOutcome.__members__,
+    ("Message states",): listings.State.__members__,
     ("Settings",): queuecommands.Setting.__members__,
     ("Overflow",): queuecommands.Overflow.__members__,
     ("Reasons",): queueresults.Reason.__members__,
@@ -131,6 +134,8 @@ SENTENCES = [
     f"is longer than {jobs.JOB_QUEUE_BYTES_MAX} bytes",
     f"at most `message_bytes_max` - {jobs.STATE_BYTES_MAX} bytes",
     f"maximum number of rows; 1 to {pages.ROWS_MAX:,}",
+    f"less {listings.PAGE_BYTES_MAX} bytes for the other fields",
+    f"to list; 1 to {listings.ALL_STATES}",
     f"`meta` is {metafile.META_BYTES} bytes long",
     f"at offsets {metafile.SLOT_OFFSETS[0]} and {metafile.SLOT_OFFSETS[1]}.",
     f"CRC-32 of the next {records.PREFIX_BYTES - 8 + ENTRY_HEADER_BYTES} bytes",
@@ -230,6 +235,8 @@ class TablesTest(unittest.TestCase):
                                        "Reported limits")
                   for row in DOCUMENT.tables[heading][0]        # test_statistics.py
                   for name in re.findall(r"`(\w+)`", row["name"])}
+        known |= {name for tables in DOCUMENT.tables.values() for rows in tables for row in rows
+                  for name in re.findall(r"`(\w+)`", row.get("column", ""))}
         named = set(re.findall(r"`([a-z_]+_(?:max|ms|s|bytes))`", DOCUMENT.text))
         self.assertLessEqual(named, known)
 
@@ -315,6 +322,10 @@ class TablesTest(unittest.TestCase):
             Operation.SUBSCRIPTIONS: topics.encode_subscriptions(),
             Operation.SCHEDULE: schedules.encode_schedule(schedules.Schedule(b"q", b"s")),
             Operation.SCHEDULES: schedules.encode_schedules(),
+            Operation.CANCEL_MESSAGES: messagecommands.encode_cancel_messages(b"q", [1]),
+            Operation.PROMOTE: messagecommands.encode_promote(b"q", [1]),
+            Operation.LIST_MESSAGES: listings.encode_list_messages(listings.Query(b"q")),
+            Operation.WAITERS: listings.encode_waiters(b"q", 1),
             Operation.TICK: schedules.encode_tick(schedules.Tick(b"q", b"s", 1, 0, 1, 0)),
             Operation.TRANSACT: transactions.encode_transact([], [])}
         for older in (Operation.LEASE, Operation.INSPECT, Operation.DESCRIBE):
