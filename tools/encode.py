@@ -17,11 +17,12 @@ import time
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.cli.arguments import mark_literals, means_stdin
-from raftnet.cli.commands import (cluster, execute, keys, log, messages, queues, results, schedules,
-                                  security, stats, topics, watch)
+from raftnet.cli.commands import (cluster, execute, keys, listing, log, messages, queues, results,
+                                  schedules, security, singlemessages, stats, topics, watch)
 from raftnet.cli.exitstatus import INTERRUPTED, PIPE_CLOSED, REFUSED, WRONG_ARGUMENTS
 from raftnet.cli.lines.lineinput import read_lines
 from raftnet.cli.parsers import add_commands
+from raftnet.client.calls import messages as message_calls
 from raftnet.client.calls import schedules as schedule_calls
 from raftnet.client.calls.transactions import encode_list
 from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE, endpoint_of
@@ -39,6 +40,7 @@ from raftnet.wire import auth, commands, greeting, jobs, kvcommands, queuecomman
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.joining import CHANGE_REMOVE, CHANGE_SET, CHANGE_TRANSFER, encode_change
 from raftnet.wire.kvcommands import Condition, ConditionKind
+from raftnet.wire.messagecommands import encode_cancel_messages, encode_promote
 from raftnet.wire.schedules import encode_schedules
 from raftnet.wire.snapshots import PART_BYTES_MAX, encode_read_snapshot, encode_take_snapshot
 from raftnet.wire.topics import encode_subscribe, encode_subscriptions
@@ -187,6 +189,11 @@ def _redrive(words: argparse.Namespace) -> tuple[int, bytes]:
             queue, to, limit, ids=check_ids(words.ids))])
 
 
+def _by_id(words: argparse.Namespace) -> tuple[int, bytes]:
+    command = encode_promote if words.action is singlemessages.promote else encode_cancel_messages
+    return _request(words, [command(queue_name(words.queue), check_ids(words.ids))])
+
+
 def _subscribe(words: argparse.Namespace) -> tuple[int, bytes]:
     return _request(words, [encode_subscribe(queue_name(words.queue), queue_name(words.topic_name),
                                              words.action is topics.subscribe)])
@@ -276,8 +283,18 @@ def _leases(words: argparse.Namespace) -> tuple[int, bytes]:
 
 
 def _inspect(words: argparse.Namespace) -> tuple[int, bytes]:
-    return _read(words, queuecommands.newest_form(
-        queuecommands.encode_inspect(queue_name(words.queue), words.count)))
+    queue = queue_name(words.queue)
+    if not listing.is_wanted(words):
+        return _read(words, queuecommands.newest_form(
+            queuecommands.encode_inspect(queue, words.count)))
+    if words.state == "dead":
+        raise MalformedError("--state dead needs more than one frame; select the dead-letter queue "
+                             "with -q")
+    if (words.after or "").isdecimal():
+        raise MalformedError("--after with a message id needs more than one frame; use a cursor")
+    first_page = next(message_calls.listing(queue, words.count, words.local, words.state, words.id,
+                                            words.find, words.after, None, 1))
+    return first_page.kind, first_page.body
 
 
 def _result(words: argparse.Namespace) -> tuple[int, bytes]:
@@ -387,6 +404,8 @@ _ENCODERS = {
     queues.describe: _describe,
     queues.leases: _leases,
     queues.inspect: _inspect,
+    singlemessages.cancel: _by_id,
+    singlemessages.promote: _by_id,
     results.result: _result,
     topics.subscribe: _subscribe,
     topics.unsubscribe: _subscribe,

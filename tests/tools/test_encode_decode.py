@@ -14,8 +14,9 @@ from unittest import mock
 from raftnet.errors import ErrorCode, FrameError, RaftnetError
 from raftnet.raft import types
 from raftnet.raft.entry import EntryKind, encode_entry
-from raftnet.wire import (auth, commands, joining, kvcommands, pages, queuecommands, queueresults,
-                          requests, schedules, snapshots, statistics, tokens, transactions, watches)
+from raftnet.wire import (auth, commands, joining, kvcommands, listings, pages, queuecommands,
+                          queueresults, requests, schedules, snapshots, statistics, tokens,
+                          transactions, watches)
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.raftmessages import encode_message
@@ -89,6 +90,11 @@ NEWER_WORDS = [
     (["describe"], "READ id 1: describe_with default"),
     (["leases", "-n", "5"], "READ id 1: leases default limit 5"),
     (["inspect", "--local", "h:1"], "READ id 1: local inspect_with default limit 10"),
+    (["inspect", "--id", "5"], "READ id 1: list_messages default id 5 limit 10"),
+    (["inspect", "--state", "delayed", "--find", "x", "--after", "delayed.70.5", "-n", "all"],
+     "READ id 1: list_messages default scheduled,retrying find x after scheduled 70 5 limit 1000"),
+    (["cancel", "-q", "q", "4", "7"], f"{_NONE}cancel_messages q ids 4 7"),
+    (["promote", "4"], f"{_NONE}promote default ids 4"),
     (["enqueue", "--group", "g", "m"], f'{_NONE}send default group g "m"'),
     (["enqueue", "--keep", "1", "--priority", "2", "m"],
      f'{_NONE}send default keep 1000 ms priority 2 "m"'),
@@ -163,7 +169,9 @@ class Words(unittest.TestCase):
 
     def test_bad_jobs_and_schedules_are_refused_in_one_line(self):
         for words in (["ack", "5:7", "6:8", "--result", "x"], ["result", "5", "--wait", "1"],
-                      ["enqueue", "--group", "", "m"], ["schedule", "s", "m", "--cron", "*"]):
+                      ["enqueue", "--group", "", "m"], ["schedule", "s", "m", "--cron", "*"],
+                      ["inspect", "--state", "dead"], ["inspect", "--after", "5"],
+                      ["inspect", "--after", "x"]):
             status, output, errors = run_here(encode, "--hex", *words)
             self.assertEqual((status, output, errors.count("\n")), (1, "", 1), words)
 
@@ -420,6 +428,11 @@ class Streams(unittest.TestCase):
                  "OK (orders log)"),
                 (pages.encode_page(False, [schedules.encode_row(row)]),
                  'OK (q s "every 1s" zone UTC version 4)'),
+                (listings.encode_page(9, listings.Counts(1), listings.START, [listings.encode_row(
+                    (5, 0, 0, 0, b"", (), b"a"), (8, 1, 5, 1, 0, 0, 0), b"", b"")]),
+                 'OK 5:"a" (ready)'),
+                (listings.encode_waiters_result(1, [(b"me", 1, 9)]), "OK 1 waiting me"),
+                (queueresults.encode_outcomes_result([0, 3]), "OK done ready"),
                 (queueresults.encode_describe_with_result(older), "expired dead_letter"),
                 (queueresults.encode_describe_with_result(newer), "behind 8 groups 9")):
             (line,) = decode(encode_frame(Kind.REPLY, 1,

@@ -3,12 +3,14 @@ transactions: what is told of chosen histories, and that nothing is missing of r
 
 import re
 import unittest
+from itertools import pairwise
 
 from raftnet.machine.machine import Applied
 from raftnet.node.snapshots.rebuild import Rebuilt
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import NO_MEMBERSHIP
 from raftnet.wire import commands, jobs, queuecommands, schedules, topics, transactions
+from raftnet.wire.messagecommands import encode_cancel_messages, encode_promote
 from raftnet.wire.requests import NO_SESSION, encode_request
 from tests.machine.driver import A, B
 from tests.machine.histories import HistoryCase
@@ -153,6 +155,18 @@ class ChosenTest(LifeCase):
                   "rejected entry 5.1 time 40 ms queue q.dead delivery 4, delayed until 1040 ms",
                   "waits after entry 5 time 40 ms queue q.dead delayed until 1040 ms")
 
+    def test_cancelled_and_promoted(self):
+        self.follow(2, 3, 4, 5)
+        self.do(commands.encode_enqueue(b"q", [b"a", b"b", b"c"]),
+                queuecommands.encode_enqueue_with(b"q", [b"d", b"e"], delay_ms=50))
+        self.do(encode_promote(b"q", [3, 4, 4]), encode_cancel_messages(b"q", [2, 5]), at=10)
+        came, delayed = "came entry 1.0 time 0 ms", "came entry 1.1 time 0 ms delayed until 50 ms"
+        self.told(2, came, "cancelled entry 2.1 time 10 ms")
+        self.told(3, came, "waits after entry 2 time 10 ms place 2 of 3")
+        self.told(4, delayed, "promoted entry 2.0 time 10 ms",
+                  "waits after entry 2 time 10 ms place 3 of 3")
+        self.told(5, delayed, "cancelled entry 2.1 time 10 ms")
+
     def test_much_in_one_entry(self):
         self.follow(1)
         self.do(commands.encode_enqueue(b"q", [b"m"]),
@@ -275,6 +289,7 @@ class ChosenTest(LifeCase):
 
 class RandomTest(LifeCase):
 
+    single_messages = True
     # what an event makes of where the message is
     STEPS = {"leased": (("ready",), "leased"), "extended": (("leased",), "leased"),
              "acked": (("leased",), None), "nacked": (("leased",), "ready"),
@@ -282,7 +297,8 @@ class RandomTest(LifeCase):
              "expired": (("leased",), "ready"), "ready": (("delayed",), "ready"),
              "dead": (("ready", "delayed"), "ready"), "redriven": (("ready",), "ready"),
              "taken": (("ready",), None), "purged": (("ready", "delayed", "leased"), None),
-             "gone": (("ready", "delayed"), None)}
+             "gone": (("ready", "delayed"), None), "cancelled": (("ready", "delayed"), None),
+             "promoted": (("delayed",), "ready")}
 
     def check(self, message_id: int) -> list[str]:
         """Its life leads to where it is; the events."""
@@ -294,8 +310,11 @@ class RandomTest(LifeCase):
         where = "delayed" if "delayed until" in life.events[0] else "ready"
         queue = None
         events = []
-        for line in life.events[1:]:
+        for before, line in pairwise(life.events):
             event = line.split()[0]
+            if event == "promoted" and re.match(
+                    rf"(nacked|rejected) entry {line.split()[2].split('.')[0]}\.", before):
+                where = "delayed"       # by a backoff, which left no trace in the same entry
             if "do not say how" in line:        # moved and purged in one entry
                 event, where = "unknown", None
             else:
@@ -308,7 +327,8 @@ class RandomTest(LifeCase):
         self.assertEqual(where, None if spot is None else spot.where, text)
         if spot is not None and queue is not None:
             self.assertEqual(queue.encode()[:50], spot.queue[:50], text)
-        for event in ("leased", "acked", "nacked", "released", "rejected", "taken"):
+        for event in ("leased", "acked", "nacked", "released", "rejected", "taken", "cancelled",
+                      "promoted"):
             self.assertEqual(events.count(event), self.facts[message_id].count(event),
                              f"{event}:\n{text}")
         return events
@@ -340,7 +360,7 @@ class RandomJobsTest(JobHistoryCase, RandomTest):
     STEPS = RandomTest.STEPS | {
         "waits": (("ready", "delayed"), "behind"),
         **{event: ((*before, "behind"), after) for event, (before, after)
-           in RandomTest.STEPS.items() if event in ("ready", "dead", "purged", "gone")}}
+           in RandomTest.STEPS.items() if event in ("ready", "dead", "purged", "gone", "cancelled")}}
 
 
 if __name__ == "__main__":

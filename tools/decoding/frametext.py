@@ -12,8 +12,9 @@ from raftnet.raft.entry import Entry, decode_entries
 from raftnet.raft.membership import QUORUM_RULE_NAMES
 from raftnet.report.entries import entry_lines
 from raftnet.security.credentials import read_token
-from raftnet.wire import (auth, commands, joining, kvcommands, memory, queuecommands, queueresults,
-                          requests, schedules, snapshots, statistics, tokens, topics, watches)
+from raftnet.wire import (auth, commands, joining, kvcommands, listings, memory, messagecommands,
+                          queuecommands, queueresults, requests, schedules, snapshots, statistics,
+                          tokens, topics, watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import describe_command, describe_result
 from raftnet.wire.describeresults import describe_status
@@ -230,17 +231,20 @@ _LAYOUTS = [
     (Operation.EXECUTE, commands.decode_execute_result),
     (Operation.QUEUES, commands.decode_queue_list),
     (Operation.LEASE, queueresults.decode_lease_result),
+    (Operation.LIST_MESSAGES, listings.decode_page),
     (Operation.DESCRIBE_WITH, _description_with),
     (Operation.LEASE_WITH, queueresults.decode_lease_with_result),
     (Operation.INSPECT_WITH, queueresults.decode_inspect_with_result),
     (Operation.ENQUEUE_WITH, queueresults.decode_enqueue_with_result),
     (Operation.ACK, _outcomes),
+    (Operation.PROMOTE, messagecommands.decode_id_outcomes),
     (Operation.DESCRIBE, queueresults.decode_describe_result),
     (Operation.LEASES, queueresults.decode_leases_result),
     (Operation.INSPECT, queueresults.decode_inspect_result),
     (Operation.TOKENS, tokens.decode_tokens_result),
     (Operation.KV_LIST, kvcommands.decode_kv_list_result),
     (Operation.SCHEDULES, schedules.decode_schedules_result),
+    (Operation.WAITERS, listings.decode_waiters_result),
     (Operation.KV_GET, _kv_item),
     (Operation.REDRIVE_WITH, queueresults.decode_redrive_with_result),
 ]

@@ -24,8 +24,9 @@ from raftnet.wire.describevalues import describe_bytes, describe_name, describe_
 from raftnet.wire.queueresults import Event, Reason
 from tools.decoding.messagespot import (IS_BEHIND, IS_DELAYED, IS_LEASED, IS_READY, Spot, behind,
                                         delivery, find, is_at, position)
-from tools.decoding.messagetouches import (ACKED, CAME, EXTENDED, LEASED, NACKED, PURGED, REDRIVEN,
-                                           REJECTED, RELEASED, TAKEN, Touch, touches)
+from tools.decoding.messagetouches import (ACKED, CAME, CANCELLED, EXTENDED, LEASED, NACKED,
+                                           PROMOTED, PURGED, REDRIVEN, REJECTED, RELEASED, TAKEN,
+                                           Touch, touches)
 from tools.decoding.readonlydisk import Progress, open_data
 from tools.decoding.statetext import applying, certainty_lines
 
@@ -191,10 +192,14 @@ class _Story:
                 if touch.delivery > last_delivery:
                     last_delivery = touch.delivery
                     self._lease(touch)
-            elif touch.event == TAKEN:
+            elif touch.event in (TAKEN, CANCELLED):
                 self._become_ready(touch)
-                self._say(TAKEN, touch.queue or self._at.queue, touch.who, touch.place)
+                self._say(touch.event, touch.queue or self._at.queue, touch.who, touch.place)
                 self._at = None
+            elif touch.event == PROMOTED:
+                if self._at.where != IS_LEASED:     # else the reply is repeated for a retry
+                    self._say(PROMOTED, touch.queue, touch.who, touch.place)
+                    self._at = self._at._replace(where=IS_READY, until_ms=0)
             elif self._at.where == IS_LEASED and touch.delivery == self._at.delivery:
                 self._end_or_extend(touch)
         while self._told and self._at is not None:
@@ -231,7 +236,7 @@ class _Story:
             self._by_history(self._told.pop(0))
         if self._at.where == IS_LEASED:
             self._expire()
-        elif self._at.where in (IS_DELAYED, IS_BEHIND):
+        elif self._at.where in (IS_DELAYED, IS_BEHIND) and touch.event != CANCELLED:
             self._end_wait()
         if touch.queue and touch.queue != self._at.queue:
             # its history went with it: it may have been sent back, or else was a dead letter

@@ -6,10 +6,12 @@ Elsewhere: its whole life (messagelife.py).
 from typing import NamedTuple
 
 from raftnet.machine.describe import ready_messages
+from raftnet.machine.eventcounts import NO_EVENTS, PURGED
 from raftnet.machine.machine import Machine
 from raftnet.machine.message import Message
 from raftnet.machine.queue import Queue
 from raftnet.wire.describevalues import describe_name
+from raftnet.wire.queueresults import Reason
 
 IS_READY, IS_DELAYED, IS_LEASED, IS_BEHIND = "ready", "delayed", "leased", "behind"
 
@@ -26,6 +28,7 @@ class Spot(NamedTuple):
     until_ms: int = 0           # of one that is delayed or leased
     delivery: int = 0           # of one that is leased
     consumer: bytes = b""       # the same
+    picked: int = 0             # of a plain one: `_picked` of its queue at that time
 
     @property
     def deliveries(self) -> int:
@@ -53,8 +56,14 @@ def find(machine: Machine, message_id: int) -> Spot | None:
                     return _spot(IS_READY, name, message)
             if message_id in level.ids:
                 body = level.messages[level.ids.index(message_id)]
-                return Spot(IS_READY, name, message_id, priority, body, None)
+                return Spot(IS_READY, name, message_id, priority, body, None, picked=_picked(queue))
     return None
+
+
+def _picked(queue: Queue) -> int:
+    """Return a number that grows whenever a message is removed from the middle of the queue."""
+    events = queue.events or NO_EVENTS
+    return events[PURGED] + events[Reason.REDRIVEN]
 
 
 def _spot(where: str, queue: bytes, message: Message, until_ms: int = 0, delivery: int = 0,
@@ -65,7 +74,8 @@ def _spot(where: str, queue: bytes, message: Message, until_ms: int = 0, deliver
 
 def is_at(machine: Machine, spot: Spot) -> bool:
     """Nothing has happened to it since; a look-up or two. What is more than plain is never changed,
-    but becomes another object; what is plain leaves its deque at the head only."""
+    but becomes another object. A plain message may also have left the middle of its deque, so this
+    returns False after any message of the queue was cancelled, purged or redriven."""
     executor = machine.executor
     if spot.where == IS_LEASED:
         lease = executor.leases.by_delivery.get(spot.delivery)
@@ -82,7 +92,8 @@ def is_at(machine: Machine, spot: Spot) -> bool:
     if spot.more is not None:
         found = level is not None and level.special and next(level.special.after((spot.place,)), ())
         return bool(found) and found[1] is spot.more
-    return level is not None and bool(level.ids) and level.ids[0] <= spot.place
+    return (level is not None and bool(level.ids) and level.ids[0] <= spot.place
+            and _picked(queue) == spot.picked)
 
 
 def position(queue: Queue, spot: Spot) -> str:

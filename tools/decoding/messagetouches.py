@@ -13,7 +13,8 @@ from typing import NamedTuple
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Applied
 from raftnet.raft.entry import Entry
-from raftnet.wire import commands, jobs, queuecommands, queueresults, requests, transactions
+from raftnet.wire import (commands, jobs, messagecommands, queuecommands, queueresults, requests,
+                          transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Outcome
@@ -21,7 +22,7 @@ from raftnet.wire.requests import NO_SESSION, REQUEST_HEAD_BYTES
 
 CAME, TAKEN, LEASED, ACKED, NACKED, EXTENDED = (
     "came", "taken", "leased", "acked", "nacked", "extended")
-RELEASED, REJECTED = "released", "rejected"
+RELEASED, REJECTED, CANCELLED, PROMOTED = "released", "rejected", "cancelled", "promoted"
 # Commands that may have had to do with it: the result does not tell which messages these were.
 PURGED, REDRIVEN = "purged", "redriven"
 
@@ -214,6 +215,13 @@ def _of_extend(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]
     yield from _of_receipts(Touch(EXTENDED, span_ms=lease_ms), receipts, payload, message_id)
 
 
+def _of_ids(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
+    queue, ids = messagecommands.decode_ids(piece)
+    outcomes = dict(zip(ids, messagecommands.decode_id_outcomes(payload)))
+    if outcomes.get(message_id) == messagecommands.IdOutcome.DONE:
+        yield Touch(PROMOTED if piece[0] == Operation.PROMOTE else CANCELLED, queue)
+
+
 def _of_purge(piece: bytes, payload: bytes, _: int) -> Iterator[Touch]:
     if queueresults.decode_purge_result(payload)[0]:
         yield Touch(PURGED, queuecommands.decode_purge(piece)[0])
@@ -255,4 +263,5 @@ _TOUCHES = {
     Operation.NACK: _of_nack, Operation.EXTEND: _of_extend, Operation.PURGE: _of_purge,
     Operation.PURGE_WITH: _of_purge_with, Operation.REDRIVE_WITH: _of_redrive_with,
     Operation.REDRIVE: _of_redrive, Operation.EXECUTE: _of_execute,
-    Operation.TRANSACT: _of_transact, Operation.SEND: _of_send, Operation.ACK_WITH: _of_ack_with}
+    Operation.TRANSACT: _of_transact, Operation.SEND: _of_send, Operation.ACK_WITH: _of_ack_with,
+    Operation.CANCEL_MESSAGES: _of_ids, Operation.PROMOTE: _of_ids}
