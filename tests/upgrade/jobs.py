@@ -1,5 +1,5 @@
-"""A rolling upgrade from the last release to groups, limits, results, topics and schedules. This is
-a long form; `.ci/run` calls it.
+"""A rolling upgrade from the last release to groups, limits, results, topics, schedules and the
+operations on single messages. This is a long form; `.ci/run` calls it.
 
     python3 -m unittest tests.upgrade.jobs
 
@@ -29,6 +29,7 @@ RELEASE = next(release for release in programs.RELEASES if release.commit == "5a
 UPGRADE = r"\A[^\n]*upgrade raftnet on all nodes[^\n]*\n?\Z"
 WAIT_S = 120.0
 CLIENTS = 4
+READY_ID = 2        # of the message that waits in the queue "held"
 # Runs with the release's library, and prints what it saw.
 OLD_PROGRAM = """
 import json, sys
@@ -55,7 +56,8 @@ def new_transactions(receipt):
     """Return transactions with one new operation each, after an operation that every node knows."""
     return [[{"put": "refused", "value": "x"}, operation] for operation in (
         {"enqueue": "held", "messages": ["x"], "group": "g"},
-        {"enqueue": "held", "messages": ["x"], "keep": 60}, {"ack": receipt, "result": "x"})]
+        {"enqueue": "held", "messages": ["x"], "keep": 60}, {"ack": receipt, "result": "x"},
+        {"cancel": "held", "ids": [READY_ID]})]
 
 
 def new_calls(client, message):
@@ -65,6 +67,11 @@ def new_calls(client, message):
         "submit": lambda: queue.submit("x"),
         "message.ack": lambda: message.ack(result="x"),
         "client.ack": lambda: client.ack(receipt, result="x"),
+        "cancel": lambda: queue.cancel([READY_ID]),
+        "promote": lambda: queue.promote([READY_ID]),
+        "inspect an id": lambda: queue.inspect(id=READY_ID),
+        "local search": lambda: queue.inspect(local=node, state="ready", find="x"),
+        "waiters": queue.waiters,
         "subscribe": lambda: queue.subscribe("topic"),
         "unsubscribe": lambda: queue.unsubscribe("topic"),
         "subscriptions": client.subscriptions,
@@ -92,7 +99,8 @@ def new_commands(receipt):
     """Return the arguments of each new call of the command line."""
     on_queue = ("enqueue x --group g", "enqueue - --group g", "enqueue x --keep 1m",
                 "configure --group-limit 2", "configure --max-leased 2", "configure --rate 2",
-                "subscribe topic", "unsubscribe topic", "schedule s x --every 1s", "unschedule s")
+                "subscribe topic", "unsubscribe topic", "schedule s x --every 1s", "unschedule s",
+                f"cancel {READY_ID}", f"promote {READY_ID}", "inspect --state delayed")
     return [*([*line.split(), "-q", "held"] for line in on_queue), ["subscriptions"], ["schedules"],
             ["ack", receipt, "--result", "x"],
             *(["execute", json.dumps(steps)] for steps in new_transactions(receipt))]
@@ -114,8 +122,9 @@ class RollingUpgradeTest(unittest.TestCase):
     def test_it(self):
         client, (first, second, last) = self.client, self.cluster.nodes
         client.queue("held").configure(delivery_limit=7)
-        client.queue("held").enqueue_batch(["leased", "ready"])
+        self.assertEqual(client.queue("held").enqueue_batch(["leased", "ready"])[1], READY_ID)
         (message,) = client.queue("held").lease(3600)
+        later = client.queue("held").enqueue("later", delay_s=3600)
         for node in self.cluster.nodes:
             client.snapshot(node.address)       # the upgraded node loads it, and the log after it
         before = self.stored()
@@ -141,6 +150,7 @@ class RollingUpgradeTest(unittest.TestCase):
                        WAIT_S, "the cluster raises its state version")
         self.assertEqual(self.stored(), before)
         self.assertEqual((client.subscriptions(), client.schedules()), ([], []))
+        self.check_single_messages(message.id, later)
         self.assertEqual(message.ack(), Outcome.DONE)
         self.check_the_released_library()
         check(self.cluster, self.cluster.addresses, self.history, self.workers)
@@ -216,6 +226,15 @@ class RollingUpgradeTest(unittest.TestCase):
             Command(command, lambda _, payload: commands.decode_execute_result(payload)))
         self.assertEqual([status for status, _ in results], [commands.Status.OK] * 6)
         self.client.queue("read").purge(leased=True)
+
+    def check_single_messages(self, leased, delayed):
+        """Find and change messages that were loaded from the release's snapshot."""
+        queue, ids = self.client.queue("held"), [leased, READY_ID, delayed]
+        self.assertEqual([queue.inspect(id=each)[1][0].state for each in ids],
+                         ["leased", "ready", "delayed"])
+        self.assertEqual(list(queue.promote(ids).values()), ["leased", "ready", "promoted"])
+        self.assertEqual(list(queue.cancel(ids[:2]).values()), ["leased", "cancelled"])
+        self.assertEqual([each.text for each in queue.peek(10)], ["later"])
 
     # --- the released client
 
