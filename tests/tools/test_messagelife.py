@@ -360,7 +360,8 @@ class RandomJobsTest(JobHistoryCase, RandomTest):
     STEPS = RandomTest.STEPS | {
         "waits": (("ready", "delayed"), "behind"),
         **{event: ((*before, "behind"), after) for event, (before, after)
-           in RandomTest.STEPS.items() if event in ("ready", "dead", "purged", "gone", "cancelled")}}
+           in RandomTest.STEPS.items()
+           if event in ("ready", "dead", "purged", "gone", "cancelled")}}
 
 
 if __name__ == "__main__":
