@@ -1,6 +1,6 @@
 """`python3 -m tests.web.page.axe PATH/axe.min.js`: whether everybody can use the page, as axe-core
-finds it (npm, in .ci/run only): every view, in both schemes, wide and narrow. Exit status 1 where
-something is serious."""
+finds it (npm, in .ci/run only): every view, in both schemes, wide and narrow. The exit status is
+1 if it finds anything."""
 
 import json
 import sys
@@ -8,15 +8,15 @@ import sys
 from tests.web.page.browser import Browser, Page
 from tests.web.page.whole import Whole
 
-_VIEWS = ("", "queues", "queues/jobs", "cluster", "log", "keys/a%2F/a%2Fb")
-_BAD = ("serious", "critical")
+_VIEWS = ("", "queues", "queues/jobs", "queues/jobs/running", "queues/jobs/dead", "workers",
+          "cluster", "log", "keys/a%2F/a%2Fb")
 
 
 def _faults(page: Page) -> list[str]:
     """What it finds on the page as it is."""
     found = json.loads(page.run("axe.run().then(found => JSON.stringify(found.violations))"))
     return [f"{each['impact']}: {each['help']}: {node['html'][:200]}"
-            for each in found if each["impact"] in _BAD for node in each["nodes"]]
+            for each in found for node in each["nodes"]]
 
 
 def main() -> int:
@@ -49,6 +49,7 @@ def main() -> int:
                      f"location.hash = '#/{view}'; }})")
             page.wait("document.querySelector('main h1')")
             page.wait("!document.body.innerText.includes('Loading')")
+            page.run("document.querySelectorAll('details').forEach(each => each.open = true)")
             for width in (390, 1440):
                 for scheme in ("light", "dark"):
                     page.resize(width, 900, scheme, calm=True)
@@ -56,7 +57,7 @@ def main() -> int:
                                for fault in _faults(page)}
     for fault in sorted(faults):
         print(fault)
-    print(f"{len(_VIEWS)} views in 4 forms: {len(faults)} serious faults")
+    print(f"{len(_VIEWS)} views in 4 forms: {len(faults)} faults")
     return 1 if faults else 0
 
 

@@ -44,6 +44,7 @@ class HeadlineTest(unittest.TestCase):
         first.kill()
         page.wait(f"{HEADLINE} === '{first.address} is unreachable. The cluster is still serving.'")
         self.assertEqual([self.colour("h1"), self.colour(".tile.dead .role")], [AMBER, AMBER])
+        self.assertEqual(page.run("document.title"), "(1) raftnet")
         second.kill()
         page.wait(f"{HEADLINE}.startsWith('No quorum')")
         self.assertEqual([self.colour("h1"), self.colour(".tile.dead .role")], [RED, RED])

@@ -85,6 +85,17 @@ class FormsTest(unittest.TestCase):
         page.type("#search", "MAIL")
         page.sees("60 min, long-running")
 
+    def test_going_back_to_a_tab_keeps_the_focus_and_the_position(self):
+        page = self.open("queues/tabbed/ready", 390)
+        page.wait("document.querySelector('.tabs')")
+        page.run("scrollTo(0, 100); document.querySelector('.tab-running').click(); "
+                 "document.querySelector('.tab-running').focus({preventScroll: true})")
+        page.wait("document.querySelector('.tab-running[aria-current]')")
+        page.run("history.back()")
+        page.wait("document.querySelector('.tab-ready[aria-current]')")
+        self.assertEqual(page.run("[scrollY, document.activeElement.className]"),
+                         [100, "tab-running"])
+
     def field(self, option):
         return f"document.querySelector('#setting-{option}').value"
 

@@ -78,10 +78,11 @@ class PageTest(unittest.TestCase):
         page.wait("document.querySelector('.figures .name, .figures dd').innerText === '1'")
         (message,) = client.queue("bills").lease(3_600)
         message.nack(reason=f"ValueError: {MARKUP}")
+        page.click(".tab-dead")
         page.sees(f"ValueError: {MARKUP}")
         page.sees(f"pay {MARKUP}")
         self.assertEqual(client.queue("bills").size().messages, 0)
-        page.click("text=Retry")
+        page.click("text=Retry now")
         page.sees("back to its queue.")
         page.sees("No dead letters. Messages that fail too often appear here.")
         self.assertEqual(client.queue("bills").peek()[0].text, f"pay {MARKUP}")
@@ -107,11 +108,11 @@ class PageTest(unittest.TestCase):
         queue.enqueue_many(["1", "2", "3"], group=MARKUP)
         queue.lease(3_600)
         page.sees("Limits: max-leased 1. The max-leased limit is holding back ready messages.")
-        page.sees("2 messages are behind")
+        page.click("text=Behind 2")
         page.sees(MARKUP)
         page.click("text=Purge messages")
         page.sees("3 messages will be deleted.")
-        page.click("text=Cancel")
+        page.click("dialog button[type=button]")
         self.go("queues")
         page.click("text=Behind")
         page.wait("document.querySelector('.queues tbody .behind').innerText === '2'")
@@ -239,22 +240,23 @@ class PageTest(unittest.TestCase):
 
     def test_another_leader(self):
         page, cluster = self.page, self.whole.cluster
-        page.wait(f"{HEADLINE} === 'All is well.'")
+        healthy = "/All is well|The cluster itself is healthy/.test(document.body.innerText)"
+        page.wait(healthy)          # earlier tests may have left a backlog
         old = cluster.leader()
         old.kill()
         began = time.monotonic()
         try:
-            page.wait(f"{HEADLINE} === '{old.address} is unreachable.' && "
+            page.wait(f"{HEADLINE} === '{old.address} is unreachable. "
+                      "The cluster is still serving.' && "
                       "document.querySelector('.tile.leads') && "
                       f"!document.querySelector('.tile.leads').innerText.includes('{old.address}')")
             took = time.monotonic() - began
             page.sees(" became leader in term ")
-            page.wait("document.title.startsWith('(1) ')")
         finally:
             old.start()
             cluster.wait_settled()
         timelimits.at_most("dashboard: a new leader is shown", took, SHOWN_S, "s")
-        page.wait(f"{HEADLINE} === 'All is well.'")
+        page.wait(healthy)
         self.go("cluster")
         page.sees("without a leader")
         page.sees(f"{old.address} is back after ")
@@ -345,7 +347,7 @@ class ReadOnlyTest(unittest.TestCase):
             whole.client.queue("jobs").enqueue("x")
             page = browser.open(f"{whole.url}#/queues/jobs")
             page.sees("This dashboard is read-only.")
-            page.sees("Next messages")
+            page.sees("1 to 1 of 1")
             self.assertEqual(page.run("document.querySelectorAll("
                                       "'.danger:enabled, .main:enabled, textarea:enabled').length"),
                              0)

@@ -136,12 +136,13 @@ class QuestionsTest(unittest.TestCase):
                          [(ODD_PATH, 1, 1, 1)])
         found = self.get(f"page/queues/{ODD_PATH}")
         self.assertEqual((found["ready"], found["leased"], found["configured"]), (1, 1, True))
-        self.assertEqual([each["text"] for each in found["messages"]], ["third"])
-        self.assertEqual([each["consumer"] for each in found["leases"]], ["me"])
+        (ready,), (running,), (dead,) = (
+            self.get(f"page/queues/{ODD_PATH}/messages?tab={tab}")["messages"]
+            for tab in ("ready", "running", "dead"))
+        self.assertEqual((ready["text"], running["consumer"]), ("third", "me"))
         took_s = time.monotonic() - began
-        self.assertAlmostEqual(found["leases"][0]["until"] - found["now"], 3_600, delta=took_s + 2)
-        (dead,) = found["dead"]["messages"]
-        self.assertEqual((dead["text"], dead["reason"]), ("<b>no</b>", "<script>"))
+        self.assertAlmostEqual(running["due"] - found["now"], 3_600, delta=took_s + 2)
+        self.assertEqual((dead["text"], dead["last"]["reason"]), ("<b>no</b>", "<script>"))
         self.assertAlmostEqual(dead["sent"], found["now"], delta=took_s + 2)
         self.assertEqual(self.last_index(), before, "looking has written something")
 
@@ -175,7 +176,8 @@ class QuestionsTest(unittest.TestCase):
         found = self.get("page/queues/grouped")
         self.assertEqual([found[field] for field in ("behind", "groups", "limits", "bound")],
                          [2, 2, ["max-leased 1", "rate 100/s"], "max-leased"])
-        self.assertEqual([each["group"] for each in found["messages"]], ["other"])
+        self.assertEqual([each["group"] for each in
+                          self.get("page/queues/grouped/messages")["messages"]], ["other"])
         page = self.get("page/queues?order=behind&limit=1")
         self.assertEqual((page["behind"], page["queues"][0]["behind"], page["more"]),
                          (2, 2, "2/grouped"))
@@ -198,11 +200,11 @@ class QuestionsTest(unittest.TestCase):
 
     def test_a_long_message(self):
         (number,) = self.whole.client.queue("long").enqueue_many(["é" * 5_000])
-        (message,) = self.get("page/queues/long")["messages"]
+        (message,) = self.get("page/queues/long/messages")["messages"]
         self.assertEqual((message["size"], message["cut"]), (10_000, True))
         self.assertLess(len(message["text"]), 1_000)
         whole = self.get(f"page/queues/long/messages/{number}")
-        self.assertEqual(whole, {"text": "é" * 5_000})
+        self.assertEqual(whole, {"text": "é" * 5_000, "history": []})
         self.assertEqual(self.whole.ask("page/queues/long/messages/999")[0], 404)
 
     def test_a_tree_of_keys(self):

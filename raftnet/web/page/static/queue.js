@@ -142,6 +142,11 @@ export function open([path, tab], redraw) {
   return {
     title: readable(path),
     back: "#/queues",
+    move: ([, wanted]) => {
+      mayRedirect = !wanted;
+      messages.show(wanted);
+      return true;
+    },
     look: moment => {
       data.look(moment);
       past.look(moment);

@@ -437,6 +437,9 @@ export function tabs(path, wanted, redraw, changed) {
 
   return {
     draw,
+    show: key => {
+      [tab, reason, isOwn] = [Object.hasOwn(TABS, key ?? "") ? key : "ready", null, false];
+    },
     look: moment => {
       list.look(moment);
       summary?.look(moment);
