@@ -54,6 +54,7 @@ const step = (event, at, all) =>
 // `opened` has the parts that the user has expanded with `toggle`: "text" and "history".
 export function row(message, {kind, path, now, opened, toggle, buttons, isGone}) {
   const {id, last, cut} = message;
+  const reason = kind === "dead" ? "reason final" : "reason";
   const expander = (part, label) =>
     h(
       "button",
@@ -72,7 +73,7 @@ export function row(message, {kind, path, now, opened, toggle, buttons, isGone})
       "div",
       {},
       h("p", {class: "id"}, h("b", {}, `#${id}`), " ", h("span", {}, state(message, kind, now))),
-      last && h("p", {class: last.failed ? "reason" : "about", dir: "auto"}, last.reason),
+      last && h("p", {class: last.failed ? reason : "about", dir: "auto"}, last.reason),
       "text" in opened
         ? h("p", {class: "text body whole", dir: "auto", tabindex: 0}, opened.text)
         : message.size === 0
