@@ -243,8 +243,9 @@ def _in_a_table(data: bytes) -> bytes:
 STATISTICS_LAYOUTS = {
     ("STATISTICS",): of_tuple(
         statistics.decode_statistics, lambda *page: statistics.encode_statistics(
-            statistics.Page(*page)), "limit has_ready order prefix part after after_number",
-        order=(b"leased", "leased")),
+            statistics.Page(*page)),
+        "limit has_ready order prefix part after after_number fold_dead",
+        order=(b"leased", "leased"), fold_dead=1),
     ("STATISTICS_REPLY",): of_tuple(
         _tables, _tables_again, "address version tables", ("table_count",), table_count=2,
         tables=(2 * TABLE, 2 * [TABLE_TUPLE])),

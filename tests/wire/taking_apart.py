@@ -58,7 +58,8 @@ class Parts:
 
     def _layout(self, heading: str) -> None:
         for row in _LAYOUTS[heading]:
-            self._field(row["type"], row["field"])
+            if self._data or not row["meaning"].startswith("optional;"):
+                self._field(row["type"], row["field"])
         if heading == "REPLY":
             self._layout(_FORMS[self._numbers["form"]])
 
