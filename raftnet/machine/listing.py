@@ -120,7 +120,7 @@ def _by_id(queue: Queue, message_id: int) -> list[Found]:
     entry = queue.indexed(message_id)
     if entry is None:
         return [(_READY, place, priority, body, 0)
-                for place, body, priority in middle.find(queue, message_id)]
+                for place, body, priority in middle.find(queue, [message_id])]
     if isinstance(entry, Lease):
         return [(_LEASED, entry.message.place, entry.message.priority, entry.message, entry)]
     if isinstance(entry, tuple):

@@ -16,10 +16,11 @@ PlainItem = tuple[int, bytes, int]      # place, the message, priority
 _STEP = 2_048                           # a search rotates by so many, and bisects only among these
 
 
-def find(queue: Queue, message_id: int) -> list[PlainItem]:
-    """Return a list with the plain message that has this id, or an empty list."""
-    return [(message_id, level.messages[at], priority) for priority, level in _levels(queue)
-            for at, _ in _found(level.ids, [message_id])]
+def find(queue: Queue, ids: list[int]) -> list[PlainItem]:
+    """Return the plain messages that have one of these ascending ids. Each body is reached
+    separately, so pass only a few ids."""
+    return [(place, level.messages[at], priority) for priority, level in _levels(queue)
+            for at, place in _found(level.ids, ids)]
 
 
 def present(queue: Queue, ids: list[int]) -> list[int]:
