@@ -113,7 +113,7 @@ class MessagesTest(ReferenceTestCase):
         self.course.read(command, lie=(status, listings.with_time(payload, 10**6)))
         self.course.history.check()
         self.course.read(command, lie=(status, bytes(8) + payload[8:]))
-        with self.assertRaisesRegex(InvariantError, "replies match the model"):
+        with self.assertRaisesRegex(InvariantError, "work conservation: caller read"):
             self.course.history.check()
 
 

@@ -284,7 +284,7 @@ def _name_of(command: bytes, told: tuple[int, bytes], leased: set[int]) -> str:
         return _CONSERVATION
     if operation in (Operation.SIZE, Operation.QUEUES, Operation.DESCRIBE, Operation.LEASES,
                      Operation.PURGE, Operation.REDRIVE, Operation.PURGE_WITH,
-                     Operation.REDRIVE_WITH, Operation.DESCRIBE_WITH):
+                     Operation.REDRIVE_WITH, Operation.DESCRIBE_WITH, Operation.LIST_MESSAGES):
         return _CONSERVATION
     return _REFERENCE
 
