@@ -41,6 +41,10 @@ class SortedSet:
         """The one before all others; None: there is none."""
         return self._firsts[0] if self._firsts else None
 
+    def last(self) -> Any:
+        """Return the greatest item, or None if the set is empty."""
+        return self._chunks[-1][-1] if self._chunks else None
+
     def add(self, item: Any) -> None:
         """Let the item be among them."""
         assert item, "b'' stands for what is before all items"

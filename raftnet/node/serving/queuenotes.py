@@ -43,7 +43,7 @@ def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
 
 def _newest_dead_letter(queue: Queue) -> Message | None:
     """Return the newest ready message that is not plain, if it is a dead letter."""
-    newest: list[Any] = [level.special._chunks[-1][-1]
+    newest: list[Any] = [level.special.last()
                          for level in (queue, *(queue.levels or {}).values())
                          if level.special is not None]
     message = max(newest)[1] if newest else None
