@@ -5,6 +5,7 @@ import os
 import shlex
 
 from raftnet import CLIENT_COMMAND, IS_CHECKOUT
+from raftnet.report.queuefindings import shell_word
 from raftnet.security.credentials import is_url
 
 PROGRAM = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND
@@ -34,7 +35,7 @@ def _quote(word: str) -> str:
     has this value, or else by a placeholder."""
     start = word.lower().find("raftnet://")
     if start < 0 or not is_url(url := word[start:]):
-        return shlex.quote(word)
+        return shlex.quote(word) if word.isprintable() else shell_word(word)
     variables = (f'"${name}"' for name, value in os.environ.items()
                  if value == url and name.isidentifier())
     return (shlex.quote(word[:start]) if start else "") + next(variables, "SAME-URL")

@@ -1,6 +1,7 @@
 """`Queue`, one queue of a cluster as a blocking client uses it; the rules are client.py's."""
 
 from collections.abc import Callable, Iterable, Iterator
+from types import EllipsisType
 
 from raftnet.client.blocking.job import Job
 from raftnet.client.blocking.stream import Stream
@@ -256,7 +257,7 @@ class Queue:
 
     def inspect(self, limit: int = 10, local: str | None = None, *, state: str | None = None,
                 id: int | None = None, find: str | bytes | None = None,
-                after: str | int | None = None, preview: int | None = None,
+                after: str | int | None | EllipsisType = ..., preview: int | None = None,
                 requests_max: int | None = None) -> tuple[int, list[Inspected]]:
         """Return the replicated time in ms, and up to `limit` messages with their history.
 
@@ -277,8 +278,9 @@ class Queue:
         `requests_max`: a search sends a request for every few thousand messages. After this many
         requests, return what it has found so far, with a cursor.
         """
-        options = state, id, find, after, preview, requests_max
-        if all(option is None for option in options):
+        options = state, id, find, None if after is ... else after, preview, requests_max
+        # `after=None` asks for the first page, so its result needs a cursor too.
+        if after is ... and all(option is None for option in options):
             return self._perform(queues.inspect(self._caller, self._name, limit, local))
         return self._perform(by_id.listing(self._name, limit, local, *options))
 

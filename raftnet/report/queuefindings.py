@@ -77,12 +77,17 @@ def _queue_option(name: bytes) -> str:
     if b"\0" in name:
         return ""
     text = name.decode("utf-8", "surrogateescape")
-    if text.isprintable() and "`" not in text:
-        word = shlex.quote(text)
-    else:
-        word = "$'" + "".join(chr(byte) if 32 <= byte < 127 and byte not in b"'\\`!"
-                              else f"\\{byte:03o}" for byte in name) + "'"
+    word = shell_word(text)
     return f"--queue={word}" if text.startswith("-") else f"-q {word}"
+
+
+def shell_word(text: str) -> str:
+    """Quote a word for a shell, using only printable characters."""
+    if text.isprintable() and "`" not in text:
+        return shlex.quote(text)
+    return "$'" + "".join(chr(byte) if 32 <= byte < 127 and byte not in b"'\\`!"
+                          else f"\\{byte:03o}"
+                          for byte in text.encode("utf-8", "surrogateescape")) + "'"
 
 
 def counted(count: int, noun: str) -> str:

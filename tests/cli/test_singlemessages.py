@@ -56,6 +56,10 @@ class MessagesCase(CommandLineCase):
 
 
 class InspectTest(MessagesCase):
+    def test_the_next_command_keeps_a_control_character(self):
+        self.queue.enqueue_batch(["a\tb"] * 2)
+        self.assertIn(r"--find $'a\011b' -n 1", self.typed("inspect --find 'a\tb' -n 1")[2])
+
     def test_each_state_has_its_details(self):
         self.fill()
         status, out, err = self.typed("inspect --state all")

@@ -60,7 +60,7 @@ class SingleMessagesTest(unittest.TestCase):
         for options, ids in (
                 ({"state": "delayed"}, [2, 6]), ({"state": "retrying"}, [2]), ({"id": 5}, [5]),
                 ({"id": 5, "state": "ready"}, []), ({"id": 99}, []), ({"find": "keyERROR"}, [2]),
-                ({"find": b"IR"}, [3, 5]), ({"after": 3}, [7]), ({"after": "2"}, [6]),
+                ({"find": b"IR"}, [3, 5]), ({"after": 3}, [7]), ({"after": "3"}, [7]),
                 ({"after": 6, "state": "all"}, [1, 4, 5]), ({"preview": 1}, [3, 7])):
             self.assertEqual(self.ids(**options), ids, options)
         _, (cut,) = self.queue.inspect(id=2, preview=3)
@@ -76,6 +76,11 @@ class SingleMessagesTest(unittest.TestCase):
                 self.queue.cancel(page[0].id)
         self.assertEqual((found, after), ([3, 7, 2, 6, 1, 4, 5], None))
 
+    def test_the_first_page_has_a_cursor_without_a_state(self):
+        self.fill()
+        _, page = self.queue.inspect(1, after=None)
+        self.assertEqual((page[0].id, self.ids(after=page.after)), (3, [7]))
+
     def test_a_search_takes_as_many_requests_as_it_needs_or_may(self):
         executor = self.cluster.machine.executor
         executor.config = dataclasses.replace(executor.config, page_work_max=4)
@@ -85,6 +90,12 @@ class SingleMessagesTest(unittest.TestCase):
         _, page = self.queue.inspect(find="needle", requests_max=2)
         self.assertEqual((page, self.ids(find="needle", after=page.after, requests_max=1)),
                          ([], [11]))
+
+    def test_an_id_that_is_no_longer_ready_does_not_end_the_listing_silently(self):
+        self.fill()
+        for options in ({}, {"find": "i"}):
+            with self.assertRaisesRegex(MalformedError, "message 1 is leased"):
+                self.queue.inspect(after=1, **options)
 
     def test_cancel_and_promote(self):
         self.fill()
@@ -97,6 +108,12 @@ class SingleMessagesTest(unittest.TestCase):
                          {3: "cancelled", 2: "cancelled", 1: "leased", 99: "unknown"})
         self.assertEqual(self.queue.job(3).outcome(), ("failed", b"cancelled"))
         self.assertEqual((self.ids(), self.queue.cancel([])), ([7, 6, 4], {}))
+
+    def test_the_bytes_of_a_buffer_are_not_ids(self):
+        self.fill()
+        for ids in (b"\3", bytearray(b"\3"), memoryview(b"\3")):
+            with self.assertRaisesRegex(MalformedError, "a message id must be"):
+                self.queue.cancel(ids)
 
     def test_more_than_fits_into_one_request(self):
         ids = self.queue.enqueue_batch([b""] * 1_002, delay_s=60)

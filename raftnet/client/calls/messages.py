@@ -52,7 +52,7 @@ def listing(queue: bytes, limit: int, local: str | None, state: str | None, id: 
                   ALL_EVENTS if preview is None else 1)
     requests = U64_MAX if requests_max is None else check_count(requests_max, "requests_max")
     if after is not None:
-        query = query._replace(after=(yield from _position(query, after, local)))
+        query = query._replace(after=(yield from _position(query, after, local, state)))
     if state is None and id is None and find is None:
         query = query._replace(states=STATES[_state_name(query.after)])
     is_whole = query.after == START and not (query.id or query.find)
@@ -87,7 +87,8 @@ def cursor_of(position: Position) -> str:
             + (f".{position.group.hex()}" if position.group else ""))
 
 
-def _position(query: Query, after: str | int, local: str | None) -> Steps[Position]:
+def _position(query: Query, after: str | int, local: str | None,
+              state: str | None) -> Steps[Position]:
     """Return the position for a cursor or a message id, and check that it fits the query."""
     if isinstance(after, str) and re.fullmatch("[0-9]{1,20}", after):
         after = int(after)
@@ -98,6 +99,10 @@ def _position(query: Query, after: str | int, local: str | None) -> Steps[Positi
             raise MalformedError(f"after: the queue has no message {after}; pass the cursor of the "
                                  "previous page instead, which stays valid when a message is gone")
         position = page.messages[0].position
+        if state is None and position.state != State.READY:
+            # It may have been ready on the previous page; then all ready messages would be skipped.
+            raise MalformedError(f"after: message {after} is {page.messages[0].state}; select that "
+                                 "state, or pass the cursor of the previous page")
     else:
         match = _CURSOR.fullmatch(after) if isinstance(after, str) else None
         if match is None or max(int(match[2]), int(match[3])) > U64_MAX:

@@ -166,7 +166,8 @@ def check_request_bytes(command_bytes: int) -> None:
 
 def check_ids(ids: Iterable[int] | int) -> list[int]:
     """The ids of messages, each once; raises MalformedError."""
-    found = list(ids) if isinstance(ids, Iterable) and not isinstance(ids, (str, bytes)) else [ids]
+    is_text = isinstance(ids, (str, bytes, bytearray, memoryview))
+    found = list(ids) if isinstance(ids, Iterable) and not is_text else [ids]
     for message_id in found:
         if not isinstance(message_id, int) or isinstance(message_id, bool) \
                 or not 1 <= message_id <= U64_MAX:

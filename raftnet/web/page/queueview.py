@@ -95,7 +95,9 @@ async def get_queue(call: Call) -> Response:
         entry_ms, first = await queue.inspect(1, leader)
         idle_s = (_current_ms(stream, entry_ms) - entry_ms) / 1000 if entry_ms else 0.0
     dead = _dead_queue(call, name, description)
-    dead_letters = (await dead.size(leader)).messages if dead else 0
+    stored = await dead.describe(leader) if dead else None
+    dead_letters = stored.ready if stored else 0
+    unlisted = stored.leased + stored.delayed + stored.behind if stored else 0
     told = stream.report and stream.report.leader
     jobs = await jobs_object(call.client, queue.name, description, leader,
                              told.numbers if told else {}, idle_s)
@@ -110,7 +112,7 @@ async def get_queue(call: Call) -> Response:
                  "behind": description.behind, "dead": dead_letters},
         "settings": {option: printable(value) if isinstance(value, bytes) else value
                      for option, value in setting_rows(description.settings, queue.name, True)},
-        "dead": dead and _link(dead) | {"count": dead_letters},
+        "dead": dead and _link(dead) | {"count": dead_letters, "unlisted": unlisted},
         "holds_dead": holds_dead,
         "owner": await _owner(call, leader) if holds_dead or not first else None})
 

@@ -30,7 +30,8 @@ _NAMES: dict[int, str] = {
 _TYPE = re.compile(r"[A-Za-z_][\w.]*(?=: | \(|\Z)")
 # The line number that the worker pool adds is kept, because another line is another failure.
 _VARIABLE = re.compile(r"""(?<!\w)'[^']*'|"[^"]*"|(?<![\w.-])(?<!\.py:)[\w.-]*[\d@][\w.@-]*""")
-_NOT_LITERAL = re.compile(rf"{_GAP}|\\x..")
+# A gap may have replaced the digits of an escaped byte, and left its backslash.
+_NOT_LITERAL = re.compile(rf"{_GAP}|\\(?:x[0-9a-f]{{2}})?")
 
 
 def reason_of(event: Event) -> str:

@@ -48,6 +48,21 @@ class TabsTest(unittest.TestCase):
         self.page.call("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
         return f"document.elementFromPoint({x}, {y}).closest('.row')?.id"
 
+    def test_other_messages_in_the_dead_letter_queue_are_named(self):
+        self.client.queue("fast").configure(dead_letter="slow")
+        bury(self.client, "fast", ["boom"] * 2)
+        jobs = list(self.client.queue("slow").enqueue_batch(["job"] * 100))
+        page = self.open("fast/dead")
+        page.click("text=Delete all 102")
+        page.sees("This includes 100 messages that are not dead letters.", 10)
+        page.click("text=Go back")
+        page.click("text=Only from this queue")
+        page.click("text=Delete all 2")
+        page.type("dialog input", "fast")
+        page.press("Enter")
+        page.sees("Deleted 2 dead letters.")
+        self.assertEqual(ids_in(self.client, "slow"), jobs)
+
     def test_ten_key_errors_among_5000_dead_letters_are_retried(self):
         reasons = ["TimeoutError: timed out"] * 3_000 + ["HTTP 503"] * 1_500 + [""] * 500
         for number in range(10):
@@ -87,6 +102,18 @@ class TabsTest(unittest.TestCase):
             each for each, reason in zip(ids, reasons)
             if reason in ("", "TimeoutError: timed out")] + late)
 
+    def test_a_dead_letter_that_fails_again_during_the_question_is_kept(self):
+        ids = bury(self.client, "again", ["HTTP 503"] * 3 + ["other"])
+        page = self.open("again/dead")
+        self.choose("HTTP 503")
+        page.click("text=Delete all 3")
+        page.type("dialog input", "again")
+        self.client.queue("again.dead").redrive(ids=ids[:1])
+        self.client.queue("again").lease(60)[0].reject("KeyError")
+        page.press("Enter")
+        page.sees("Deleted 2 dead letters. Skipped 1: no longer selected.", 10)
+        self.assertEqual(sorted(ids_in(self.client, "again.dead")), [ids[0], ids[3]])
+
     def test_one_of_1000_scheduled_messages_is_cancelled_and_another_runs_now(self):
         ids = list(self.client.queue("reports").enqueue_batch(
             [f"report for customer-{number:03}" for number in range(1_000)], delay_s=3_600))
@@ -111,6 +138,18 @@ class TabsTest(unittest.TestCase):
         page.click(".elsewhere a")
         page.wait(f"document.querySelector('#message-{ids[500]}')?.innerText.includes('ago')")
 
+    def test_a_bulk_action_that_failed_keeps_the_chosen_reason(self):
+        bury(self.client, "kept", ["a"] * 2 + ["b"] * 5)
+        page = self.open("kept/dead")
+        self.choose("a")
+        page.click("text=Retry all 2")
+        page.call("Network.setBlockedURLs", urls=["*/redrive*"])
+        page.click("text=Retry 2")
+        page.sees("No response.")
+        self.assertEqual(page.wait("document.querySelector('.tools .actions button:enabled')"
+                                   "?.innerText"), "Retry all 2")
+        page.errors.clear()
+
     def test_paging_to_the_end_and_back(self):
         ids = list(self.client.queue("paged").enqueue_batch(["x"] * 60))
         page = self.open("paged")
@@ -122,6 +161,12 @@ class TabsTest(unittest.TestCase):
             self.assertEqual(page.run("[...document.querySelectorAll('.pager > button')].map("
                                       "each => each.ariaDisabled === 'true')"),
                              [first == 0, first == 50])
+
+    def test_dead_letters_that_are_not_ready_are_mentioned(self):
+        bury(self.client, "held", ["x"] * 3)
+        first, _, _ = self.client.queue("held.dead").lease(600, 3)
+        self.client.nack([first.receipt], delay_s=600)
+        self.open("held/dead").sees("also has 3 leased or delayed messages", 10)
 
     def test_a_long_search_continues_and_is_not_repeated_at_once(self):
         queue = self.client.queue("haystack")
@@ -135,6 +180,14 @@ class TabsTest(unittest.TestCase):
         queue.enqueue("hay")
         page.sees("Ready 120,002")
         self.assertEqual(sum("find=needle" in each for each in page.requests), 3)
+
+    def test_the_delayed_count_leads_to_retries_if_nothing_is_scheduled(self):
+        queue = self.client.queue("backing-off")
+        number = queue.enqueue("x")
+        self.client.nack([queue.lease(60)[0].receipt], delay_s=600)
+        page = self.open("")
+        page.click("td.delayed a[href*=backing-off]")
+        page.wait(f"document.getElementById('message-{number}')", 10)
 
     def test_rows_stay_under_the_pointer(self):
         queue = self.client.queue("busy")

@@ -47,7 +47,8 @@ class ReasonsTest(unittest.TestCase):
                                  if key in groups), groups)
 
     def test_the_search_text_is_in_each_reason_of_its_group(self):
-        for text in (b"KeyError: 'a' (a.py:1)", b"12", b"bad \xff byte", "a … b".encode()):
+        for text in (b"KeyError: 'a' (a.py:1)", b"12", b"bad \xff byte", "a … b".encode(),
+                     b"bad byte \xe9 x", b"C:\\x\xffabcdef"):
             for key in reasons.keys_of(text.decode("utf-8", "backslashreplace")):
                 self.assertIn(reasons.search_text(key), text)
         self.assertEqual(reasons.search_text("pattern:user … not found"), b" not found")

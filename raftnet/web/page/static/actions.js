@@ -4,7 +4,7 @@ import {h} from "./dom.js";
 import {get, problemOf, say, sure} from "./ask.js";
 import {count, number} from "./text.js";
 
-const BATCH = 1000; // ids per request
+const BATCH = 500; // ids per request; nginx limits a URL to 8 KiB by default
 const action = (verb, done, route, one, isFinal) => ({verb, done, route, one, isFinal});
 const CANCEL = action("Cancel", "Cancelled", "cancel", "Cancel", true);
 export const ACTIONS = {
@@ -28,6 +28,7 @@ const SKIPPED = {
   unknown: "no longer in the queue",
   ready: "already ready",
   behind: "already waiting for a turn in the group",
+  changed: "no longer selected",
   unmoved: "no longer waiting as a dead letter",
 };
 
@@ -71,9 +72,9 @@ export async function actOnOne(action, path, id) {
 
 // Collects all ids before it changes anything, so the user confirms the exact number, and a message
 // that arrives or fails again meanwhile is left alone.
-async function collect(url, job, redraw) {
+async function collect(url, job, redraw, until = 0) {
   const all = {ids: [], origins: new Map()};
-  let found = {after: "", until: 0};
+  let found = {after: "", until};
   while (found.after !== null && !job.isStopped) {
     found = await get(`${url}&after=${found.after}&until=${found.until}`);
     if (all.queue && all.queue.path !== found.queue.path)
@@ -86,7 +87,7 @@ async function collect(url, job, redraw) {
     job.share += found.share;
     redraw();
   }
-  return {...all, ids: [...new Set(all.ids)]};
+  return {...all, until: found.until, ids: [...new Set(all.ids)]};
 }
 
 function confirm(action, {ids, origins}, {name, noun, scope}) {
@@ -95,6 +96,7 @@ function confirm(action, {ids, origins}, {name, noun, scope}) {
     .map(([queue, some]) => `${number(some)} from ${queue}`);
   const isShared = [...origins.keys()].some(queue => queue !== name);
   const others = from.length > 5 ? `, and more from ${count(from.length - 5, "queue")}` : "";
+  const ordinary = ids.length - [...origins.values()].reduce((sum, some) => sum + some, 0);
   return sure({
     title: `${action.verb} ${count(ids.length, noun)}?`,
     text: [
@@ -102,6 +104,9 @@ function confirm(action, {ids, origins}, {name, noun, scope}) {
       isShared &&
         "This includes dead letters of other queues. " +
           `There are ${from.slice(0, 5).join(", ")}${others}.`,
+      ACTIONS.dead.includes(action) &&
+        ordinary > 0 &&
+        `This includes ${count(ordinary, "message that is not a dead letter", "messages that are not dead letters")}.`,
       EFFECTS[action.route],
     ]
       .filter(Boolean)
@@ -121,13 +126,20 @@ export async function actOnAll(action, url, about, job, redraw) {
     sent = 0,
     problem = "";
   try {
-    const all = await collect(url, job, redraw),
-      {ids} = all;
+    const all = await collect(url, job, redraw);
+    let {ids} = all;
     if (job.isStopped) return;
     if (!ids.length) return say("No messages match any more.");
     if (!(await confirm(action, all, about))) return;
     job.isConfirmed = true;
     addEventListener("beforeunload", warn);
+    if (action.isFinal) {
+      // A message keeps its id if it became due or failed again while the question was open.
+      const current = new Set((await collect(url, job, redraw, all.until)).ids);
+      if (job.isStopped) return;
+      ids = ids.filter(id => current.has(id));
+      if (ids.length < all.ids.length) skipped.changed = all.ids.length - ids.length;
+    }
     while (sent < ids.length && !job.isStopped) {
       job.text = `${action.done} ${number(done)} of ${number(ids.length)}`;
       job.share = sent / ids.length;
@@ -141,6 +153,7 @@ export async function actOnAll(action, url, about, job, redraw) {
     if (sent < ids.length) problem = `Stopped before the other ${number(ids.length - sent)}.`;
   } catch (error) {
     problem = error.message;
+    job.isStopped = true; // the caller keeps the selection, for another try
   } finally {
     removeEventListener("beforeunload", warn);
   }

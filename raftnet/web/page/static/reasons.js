@@ -59,6 +59,7 @@ export function reasonList(choose) {
 // Says where the dead letters are stored, and whether other queues use that place too.
 export function storage({path, dead}, summary, isOwn, setOwn) {
   const others = summary?.origins.filter(each => each.path !== path) ?? [];
+  const own = summary?.origins.find(each => each.path === path)?.count ?? 0;
   return h(
     "p",
     {key: "storage", class: "about storage"},
@@ -76,7 +77,7 @@ export function storage({path, dead}, summary, isOwn, setOwn) {
       ],
       ".",
     ),
-    (others.length > 0 || isOwn) &&
+    (summary?.scanned > own || isOwn) &&
       h(
         "label",
         {},

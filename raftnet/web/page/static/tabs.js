@@ -400,6 +400,7 @@ export function tabs(path, wanted, redraw, changed) {
     );
 
   function draw(details, now, canAct) {
+    if (!found && wanted === "delayed") tab = details.tabs.retrying ? "retrying" : "scheduled";
     found = details;
     if (tab === "dead" && !found.dead) tab = "ready";
     hasBehind ||= found.behind > 0 || tab === "behind"; // stays true, so that the tabs do not jump
@@ -418,6 +419,14 @@ export function tabs(path, wanted, redraw, changed) {
       tab === "dead"
         ? storage(found, summary?.data, isOwn, setOwn)
         : h("p", {class: "about storage"}, TABS[kind()][2]),
+      tab === "dead" &&
+        found.dead.unlisted > 0 &&
+        h(
+          "p",
+          {class: "bound"},
+          `The dead-letter queue also has ${count(found.dead.unlisted, "leased or delayed message")}. `,
+          h("a", {href: `#/queues/${found.dead.path}/running`}, "Open it"),
+        ),
       found.limited &&
         h(
           "p",
