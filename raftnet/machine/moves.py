@@ -23,6 +23,7 @@ _REDRIVEN = int(Reason.REDRIVEN)
 _MOVED_BYTES = 16           # the result of PURGE and REDRIVE
 _PASSED_PER_MOVED = 10      # messages that REDRIVE looks at for each that it may move
 _NO_ROOM_LIMIT = 1 << 62
+_INDEXED_SINCE = 4          # from this state version, REDRIVE_WITH examines only the given ids
 
 # Of a REDRIVE_WITH: where to, limit, (priority, place) behind which to look, ids in their order.
 Choice = tuple[bytes, int, tuple[int, int] | None, list[int]]
@@ -201,7 +202,8 @@ class Moves:
         wanted = frozenset(ids)
         found: list[Item] = []
         last = None
-        for message in queue.special_behind(after):
+        is_indexed = ids and executor.state_version >= _INDEXED_SINCE
+        for message in _chosen(queue, ids, after) if is_indexed else queue.special_behind(after):
             if last is not None and (not executor.moves or len(found) == limit):
                 return found, queuecommands.encode_position(last.priority, last.place)
             executor.moves -= 1
@@ -222,6 +224,13 @@ class Moves:
                 executor.admission.fail(name, queue, message, admission.MOVED)
             self._deliveries.send_back(destination, message, Event(
                 0, executor.now_ms, executor.index, message.deliveries, _REDRIVEN, b"", b""))
+
+
+def _chosen(queue: Queue, ids: list[int], after: tuple[int, int] | None) -> list[Message]:
+    """Return those messages of `queue.special_behind(after)` that have one of these ids."""
+    found = sorted((-entry.priority, entry.place, entry) for entry in map(queue.indexed, ids)
+                   if isinstance(entry, Message) and not queue.is_behind(entry))
+    return [item[2] for item in found if after is None or item[:2] > (-after[0], after[1])]
 
 
 def _destination(item: Item, name: bytes, to: bytes) -> bytes:

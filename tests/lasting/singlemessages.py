@@ -179,14 +179,12 @@ class StateMachineTest(unittest.TestCase):
         ids = range(1, MESSAGES + 1)
         self.measure("dead letters", ids)
 
-        chosen, after, moved, self.times_ms = spread(ids, 10, 15)[0], b"", 0, []
-        while after or not self.times_ms:
-            some, _, after = queueresults.decode_redrive_with_result(self.change(
-                queuecommands.encode_redrive_with(b"q", b"", 10, after, chosen)))
-            moved += some
-        self.assertEqual(moved, 10)
-        timelimits.at_most(f"{self.kind}: each of the {len(self.times_ms)} requests that redrive "
-                           "10 ids", statistics.median(self.times_ms), LIMIT_MS, "ms")
+        def redrive(some):
+            moved, _, after = queueresults.decode_redrive_with_result(self.change(
+                queuecommands.encode_redrive_with(b"q", b"", len(some), b"", some)))
+            self.assertEqual((moved, after), (len(some), b""))
+
+        self.report("redrive 10 scattered ids", redrive, [spread(ids, 10, 15)])
 
 
 def spread(ids, count, offset):

@@ -95,6 +95,15 @@ class RedriveTest(MovesCase):
         self.assertEqual(self.one(queuecommands.encode_redrive_with(b"d", limit=1, ids=[1, 2])),
                          (Status.LIMIT, b"ids: as many as the limit"))
 
+    def test_since_version_4_chosen_ones_are_found_without_a_scan(self) -> None:
+        for version, moved in ((3, 0), (4, 2)):
+            self.start(purge_count_max=4)
+            self.machine.state_version = version
+            ids = [each for _ in range(4) for each in self.dead(3)]
+            found, _, after = self.redrive(ids=[ids[-1], ids[-3], 999])
+            self.assertEqual((found, bool(after)), (moved, not moved))
+        self.assertEqual([message.id for message in self.inspected()], [ids[-3], ids[-1]])
+
     def test_an_undone_choice_is_where_it_was(self) -> None:
         """In the middle of plain messages of several priorities."""
         for priority in (0, 3, 0, 7):

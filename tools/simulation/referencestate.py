@@ -23,7 +23,7 @@ from tools.simulation.referencetokens import ReferenceTokens
 _SEEN_PER_MOVED = 10        # messages that a REDRIVE looks at for each that it may move
 _MOVED_BYTES = 16           # the result of PURGE and REDRIVE
 _QUEUES_BYTES, _QUEUES_EACH_BYTES = 4, 9            # that of QUEUES, and for each beside its name
-_GROUPS_SINCE = 4           # version of the replicated state
+_GROUPS_SINCE = _INDEXED_SINCE = 4      # version of the replicated state
 
 
 class State(ReferenceSchedules, ReferenceTakes, ReferenceMessages, ReferenceTokens):
@@ -242,6 +242,8 @@ class State(ReferenceSchedules, ReferenceTakes, ReferenceMessages, ReferenceToke
             for message in self.in_order(name):
                 place = -message.priority, message.place
                 if is_plain(message) or after is not None and place <= (-after[0], after[1]):
+                    continue
+                if ids and message.id not in ids and self.state_version >= _INDEXED_SINCE:
                     continue
                 if not self.moves or len(found) == limit:
                     following = last
