@@ -7,13 +7,13 @@ calls `hide` before writing and `show` after), and when the command ends.
 
 import os
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import Self, TextIO
 
 from raftnet import CLIENT_NAME
 from raftnet.cli.terminal.text import one_line
+from raftnet.client.core.clocks import clock
 
 FIRST_S = 2.0               # delay before the first notice, and minimum time between two
 SAME_S = 5.0                # time between notices that differ only in the elapsed time
@@ -29,7 +29,7 @@ class WaitingLine:
         self._stderr = stderr
         self._awaited = awaited
         self._lock = threading.Lock()
-        self._began = self._quiet_since = time.monotonic()
+        self._began = self._quiet_since = clock()
         self._shown = ""            # the subject of the current waiting notice
         self._shown_at = 0.0
         self._number: Callable[[], int] | None = None
@@ -56,7 +56,7 @@ class WaitingLine:
     def hide(self) -> None:
         """Erase the line before other output."""
         with self._lock:
-            self._quiet_since = time.monotonic()
+            self._quiet_since = clock()
             if self._shown or self._text:
                 self._shown = ""
                 self._write("")
@@ -74,9 +74,9 @@ class WaitingLine:
                 if self._over.is_set():
                     return
                 if self._number is None:
-                    self._look(time.monotonic())
+                    self._look(clock())
                 else:
-                    self._look_at_number(time.monotonic(), self._number())
+                    self._look_at_number(clock(), self._number())
 
     def _look(self, now: float) -> None:
         awaited = self._awaited()
