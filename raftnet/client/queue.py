@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from types import EllipsisType
+from typing import Unpack, overload
 
 from raftnet.client.blocking.job import Job
 from raftnet.client.blocking.stream import Stream
@@ -10,7 +11,7 @@ from raftnet.client.calls import messages as by_id
 from raftnet.client.calls.queues import Moved
 from raftnet.client.consumer import Consumer
 from raftnet.client.values.checks import queue_name
-from raftnet.client.values.messages import IdOutcomes, Message, QueueSize
+from raftnet.client.values.messages import IdOutcomes, Message, MessagePage, QueueSize
 from raftnet.client.values.payloads import json_data, json_list
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.times import Time
@@ -254,6 +255,13 @@ class Queue:
     def waiters(self, limit: int = _SHOWN_MAX, local: str | None = None) -> list[Waiter]:
         """Return the consumers that wait for a message, in the order in which they are served."""
         return self._perform(by_id.waiters(self._name, limit, local))
+
+    @overload
+    def inspect(self, limit: int = 10, local: str | None = None) -> tuple[int, list[Inspected]]: ...
+
+    @overload
+    def inspect(self, limit: int = 10, local: str | None = None,
+                **options: Unpack[by_id.ListingOptions]) -> tuple[int, MessagePage]: ...
 
     def inspect(self, limit: int = 10, local: str | None = None, *, state: str | None = None,
                 id: int | None = None, find: str | bytes | None = None,

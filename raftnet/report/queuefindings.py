@@ -60,7 +60,7 @@ def facts(note: QueueNote) -> str:
 
 
 def _advice(note: QueueNote) -> str:
-    option = _queue_option(note.queue)
+    option = queue_option(note.queue)
     if note.kind == NoteKind.NEW_DEAD_LETTERS:
         return (f"Show them with `inspect {option}`, and retry them with `redrive {option}`"
                 if option else "Retry or delete them")
@@ -71,7 +71,7 @@ def _advice(note: QueueNote) -> str:
         f". Show the job with `inspect {option} --id {note.message_id}`" if option else "")
 
 
-def _queue_option(name: bytes) -> str:
+def queue_option(name: bytes) -> str:
     """Return the option that selects a queue, quoted for a shell; "" if no argument can hold the
     name."""
     if b"\0" in name:

@@ -281,8 +281,8 @@ def _executed(payload: bytes) -> str:
 
 def _aborted(payload: bytes) -> str:
     position, status, inner = transactions.decode_aborted_result(payload)
-    operation = {Status.CONFLICT: Operation.KV_PUT,
-                 Status.WRONG_STATE: Operation.PROMOTE}.get(status, Operation.ACK)
+    operation = next((number for number, texts in _TEXTS.items()
+                      if status in texts.failures and number not in LISTS), None)
     return f"command {position}: {describe_result(status, inner, operation)}"
 
 

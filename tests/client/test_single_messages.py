@@ -128,7 +128,7 @@ class SingleMessagesTest(unittest.TestCase):
         self.fill()
         steps = [{"cancel": "q", "ids": [3, 7]}, {"promote": "q", "ids": 6}]
         before = self.queue.inspect(state="all")
-        for failing, text in (({"cancel": "q", "ids": [2, 1]}, "message 2 of 2 is leased"),
+        for failing, text in (({"cancel": "q", "ids": [2, 2, 1]}, 'position 3 of "ids" is leased'),
                               ({"promote": "q", "ids": [7]}, "the message is not in the queue")):
             with self.assertRaisesRegex(StateRefusedError, f"operation 3 .*{text}") as raised:
                 self.client.execute([*steps, failing])

@@ -44,6 +44,7 @@ class TestParts(MachineCase):
 class TestHistories(HistoryCase):
     """Random work on two machines: the other one does it in parts."""
 
+    single_messages = True
     other: Machine | None = None
     chance = random.Random(1)
     cut = 0

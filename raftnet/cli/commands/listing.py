@@ -4,7 +4,6 @@ A listing prints each reply before it sends the next request, so its length does
 """
 
 import argparse
-from typing import cast
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import argument, one_of
@@ -16,7 +15,6 @@ from raftnet.cli.output import Output
 from raftnet.client.calls.messages import STATES, cursor_of
 from raftnet.client.client import Client
 from raftnet.client.values.checks import COUNT_MAX, to_bytes
-from raftnet.client.values.messages import MessagePage
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.report.jsonforms import inspected_object, printable
 from raftnet.wire.listings import Counts, Listed
@@ -114,9 +112,9 @@ class Listing:
         while True:
             left = arguments.count - self._shown
             # Ask for one more message, so that the advised next page is not empty.
-            now_ms, page = cast(tuple[int, MessagePage], queue.inspect(
+            now_ms, page = queue.inspect(
                 min(left + 1, COUNT_MAX), arguments.local, state=state, id=arguments.id,
-                find=arguments.find, after=self._after, requests_max=1))
+                find=arguments.find, after=self._after, requests_max=1)
             for message in page[:left]:
                 self._print(message, _DEAD if is_dead else message.state, name, now_ms)
             if len(page) > left:

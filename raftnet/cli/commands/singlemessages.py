@@ -6,16 +6,17 @@ from collections.abc import Callable
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import QUEUE, Commands, Section, argument, resume_option
-from raftnet.cli.display.deadletterhint import dead_letter_queue, queue_option
+from raftnet.cli.display.deadletterhint import dead_letter_queue
 from raftnet.cli.exitstatus import DONE, REFUSED
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.core.resume import is_of
-from raftnet.client.values.checks import queue_name
+from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.client.values.messages import IdOutcomes
 from raftnet.config import MachineConfig
 from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
 from raftnet.report.jsonforms import id_outcome_objects
+from raftnet.report.queuefindings import queue_option
 from raftnet.wire.messagecommands import encode_cancel_messages, encode_promote
 
 COMMANDS = Commands()
@@ -101,7 +102,7 @@ def _explain(client: Client, queue: str, outcomes: IdOutcomes, output: Output) -
         say("unknown", len(unknown), f"not in queue {queue!r} (already completed or removed, or in "
             "another queue; select one with -q)")
     if dead:
-        option, ids = queue_option(name), " ".join(map(str, dead))
+        option, ids = queue_option(to_bytes(name)) or "-q QUEUE", " ".join(map(str, dead))
         which = f"{len(dead)} of {len(outcomes)} messages " + (
             "is a dead letter" if len(dead) == 1 else "are dead letters")
         if len(unknown) > _LOOKUPS_MAX:

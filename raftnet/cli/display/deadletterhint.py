@@ -12,6 +12,7 @@ from raftnet.client.client import Client
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RaftnetError
 from raftnet.report.jsonforms import default_dead_letter
+from raftnet.report.queuefindings import queue_option
 from raftnet.wire.queuecommands import Setting
 
 
@@ -33,15 +34,10 @@ def say_dead_letters(client: Client, arguments: argparse.Namespace, output: Outp
     except RaftnetError:
         return
     if count:
-        option = queue_option(name)
+        option = queue_option(to_bytes(name)) or "-q QUEUE"
         advice = advice or f"show with `inspect {option}`, retry with `redrive {option}`"
         output.say_command(f"the dead-letter queue of {shlex.quote(arguments.queue)} holds {count} "
                            f"message{'s' * (count != 1)}: {advice}")
-
-
-def queue_option(name: str) -> str:
-    """Return the option that selects this queue, quoted for a shell."""
-    return f"{'--queue=' if name.startswith('-') else '-q '}{shlex.quote(name)}"
 
 
 def dead_letter_queue(client: Client, queue: str, local: str | None) -> str:

@@ -1,7 +1,7 @@
 """AsyncQueue: one queue of a cluster, for an AsyncClient."""
 
 from collections.abc import AsyncIterable, AsyncIterator, Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Unpack, overload
 
 from raftnet.client.aio.consumer import AsyncConsumer
 from raftnet.client.aio.job import AsyncJob
@@ -9,12 +9,15 @@ from raftnet.client.aio.methods import absent, awaited, iterated
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.stream import AsyncStream, MessagesAndNone
 from raftnet.client.calls import enqueues
+from raftnet.client.calls.messages import ListingOptions
 from raftnet.client.calls.state import CallerState
 from raftnet.client.queue import Queue
 from raftnet.client.values.checks import queue_name
+from raftnet.client.values.messages import MessagePage
 from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.errors import RefusedError
+from raftnet.wire.queueresults import Inspected
 
 Messages = Iterable[str | bytes] | AsyncIterable[str | bytes]
 
@@ -125,7 +128,19 @@ class AsyncQueue:
     describe = awaited(Queue.describe)
     leases = awaited(Queue.leases)
     waiters = awaited(Queue.waiters)
-    inspect = awaited(Queue.inspect)
+
+    if TYPE_CHECKING:           # `awaited` would keep only the first overload
+        @overload
+        async def inspect(self, limit: int = 10,
+                          local: str | None = None) -> tuple[int, list[Inspected]]: ...
+
+        @overload
+        async def inspect(self, limit: int = 10, local: str | None = None,
+                          **options: Unpack[ListingOptions]) -> tuple[int, MessagePage]: ...
+
+        async def inspect(self, *arguments: Any, **options: Any) -> Any: ...
+    else:
+        inspect = awaited(Queue.inspect)
 
     # --- managing the queue
 

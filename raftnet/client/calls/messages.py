@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from typing import TypedDict
 
 from raftnet.client.calls.queues import send_piece
 from raftnet.client.calls.state import CallerState
@@ -35,6 +36,17 @@ _CURSOR_STATES = {"ready": State.READY, "delayed": State.SCHEDULED, "leased": St
 
 
 # --- listing
+
+
+class ListingOptions(TypedDict, total=False):
+    """The keyword arguments of Queue.inspect, for type checkers."""
+
+    state: str | None
+    id: int | None
+    find: str | bytes | None
+    after: str | int | None
+    preview: int | None
+    requests_max: int | None
 
 
 def listing(queue: bytes, limit: int, local: str | None, state: str | None, id: int | None,

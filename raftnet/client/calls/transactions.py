@@ -251,9 +251,10 @@ def _read_purged(_: int, result: bytes) -> Purged:
 
 
 def _by_id(encode, done: str, queue, ids) -> tuple[bytes, Reader]:
-    found = check_ids(ids) if isinstance(ids, (int, list, tuple, range)) else []
-    if not found:
+    found = [ids] if isinstance(ids, int) else ids
+    if not isinstance(found, (list, tuple, range)) or not check_ids(found):
         raise MalformedError('"ids" must be a list of at least one message id')
+    found = list(found)         # with any duplicates, because an error names an id's position
     return encode(queue_name(queue), found), partial(read_id_outcomes, found, done)
 
 

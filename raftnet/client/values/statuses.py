@@ -173,7 +173,7 @@ def _wrong_state_text(payload: bytes) -> str:
     place = next((place for place, outcome in enumerate(outcomes) if outcome), None)
     if place is None:
         return "a message cannot be cancelled or promoted"
-    which = f"message {place + 1} of {len(outcomes)}" if len(outcomes) > 1 else "the message"
+    which = "the message" + (f' at position {place + 1} of "ids"' if len(outcomes) > 1 else "")
     state = outcomes[place].name.lower().replace("unknown", "not in the queue")
     return (f"{which} is {state}; cancel needs a message that is not leased, and promote a delayed "
             "one")

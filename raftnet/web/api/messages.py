@@ -1,6 +1,6 @@
 """Routes for single messages: listing, searching, cancelling and promoting them."""
 
-from typing import Any, cast
+from typing import Any
 from urllib.parse import urlencode
 
 from raftnet.client.aio.queue import AsyncQueue
@@ -115,7 +115,7 @@ async def _page(queue: AsyncQueue, limit: int, state: str, find: bytes | None = 
 
 async def _inspect(queue: AsyncQueue, limit: int, **query: Any) -> tuple[int, MessagePage]:
     """Read one page from the cluster."""
-    return cast(tuple[int, MessagePage], await queue.inspect(limit, requests_max=1, **query))
+    return await queue.inspect(limit, requests_max=1, **query)
 
 
 async def _locate(call: Call, message_id: int) -> tuple[AsyncQueue, int, Listed] | None:

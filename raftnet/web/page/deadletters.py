@@ -9,7 +9,7 @@ from weakref import WeakKeyDictionary
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.values.checks import to_bytes
 from raftnet.report.jsonforms import Object, printable
-from raftnet.web.page.messagelist import PAGE_MAX, list_page
+from raftnet.web.page.messagelist import PAGE_MAX
 from raftnet.web.page.queues import path_of
 from raftnet.web.page.reasons import Reasons, last_reason
 from raftnet.web.page.stream import Stream
@@ -58,7 +58,7 @@ async def _version(stream: Stream, queue: AsyncQueue, leader: str) -> tuple:
     old. They start at 0 again after the queue was empty, but then its first message differs."""
     counted, (_, first) = await asyncio.gather(
         stream.observer.queues(1, "name", prefix=queue.name),
-        list_page(queue, 1, leader, state="ready", preview=1))
+        queue.inspect(1, leader, state="ready", preview=1))
     return (first.counts.ready, [each.position for each in first],
             [(each["enqueued"], each["delivered"]) for each in counted["queues"]
              if each["queue"] == printable(to_bytes(queue.name)) or "queue_base64" in each])
@@ -68,8 +68,8 @@ async def _scan(queue: AsyncQueue, leader: str, origin: bytes) -> Object:
     reasons, origins = Reasons(), Counter[bytes]()
     scanned, after, deadline = 0, None, time.monotonic() + _SCAN_S_MAX
     for _ in range(_REQUESTS_MAX):
-        _, page = await list_page(queue, min(PAGE_MAX, SCANNED_MAX - scanned), leader,
-                                  state="ready", after=after, preview=1, requests_max=1)
+        _, page = await queue.inspect(min(PAGE_MAX, SCANNED_MAX - scanned), leader,
+                                      state="ready", after=after, preview=1, requests_max=1)
         reasons.add(Counter(last_reason(each) for each in page if origin in (b"", each.origin)))
         for name, count in Counter(each.origin for each in page if each.origin).items():
             if name in origins or name == origin or len(origins) < _ORIGINS_MAX:

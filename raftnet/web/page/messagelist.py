@@ -6,11 +6,10 @@ amount of work and returns a cursor, with which the dashboard continues.
 
 import codecs
 import time
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.values.checks import U64_MAX, to_bytes
-from raftnet.client.values.messages import MessagePage
 from raftnet.config import MachineConfig
 from raftnet.report.jsonforms import Object, printable
 from raftnet.web.page.queues import path_of
@@ -23,12 +22,6 @@ STATES = {"ready": "ready", "scheduled": "scheduled", "retrying": "retrying", "r
 PAGE_MAX = MachineConfig().shown_count_max
 REQUESTS_MAX = 10           # to the node, for one HTTP request
 _PREVIEW_BYTES, _PREVIEW_LINES = 200, 3
-
-
-async def list_page(queue: AsyncQueue, limit: int, leader: str,
-                    **options: Any) -> tuple[int, MessagePage]:
-    """Call `inspect` with options, for which it returns a MessagePage."""
-    return cast(tuple[int, MessagePage], await queue.inspect(limit, leader, **options))
 
 
 class Clock:
@@ -79,11 +72,12 @@ async def select(queue: AsyncQueue, leader: str, selection: Selection, after: st
     """Return up to `limit` selected messages after the cursor. The message with the selection's id
     comes first, in addition to them."""
     state, number = STATES[selection.tab], selection.id
-    options = {"state": state, "preview": _PREVIEW_BYTES, "requests_max": 1,
-               "find": to_bytes(selection.find) or search_text(selection.reason) or None}
+    options: dict[str, Any] = {
+        "state": state, "preview": _PREVIEW_BYTES, "requests_max": 1,
+        "find": to_bytes(selection.find) or search_text(selection.reason) or None}
     found: list[Listed] = []
     if number and after is None:
-        _, page = await list_page(queue, 1, leader, state=state, id=number, preview=_PREVIEW_BYTES)
+        _, page = await queue.inspect(1, leader, state=state, id=number, preview=_PREVIEW_BYTES)
         found += filter(selection.admits, page)
         limit += len(found)
     is_filtered = selection.reason or selection.origin
@@ -91,11 +85,11 @@ async def select(queue: AsyncQueue, leader: str, selection: Selection, after: st
     for _ in range(REQUESTS_MAX):
         wanted = limit - len(found)
         size = PAGE_MAX if is_filtered else min(wanted, PAGE_MAX)
-        now_ms, page = await list_page(queue, size, leader, after=after, **options)
+        now_ms, page = await queue.inspect(size, leader, after=after, **options)
         places = [at for at, each in enumerate(page)
                   if each.id != number and selection.admits(each)]
         if len(places) > wanted:    # only a page's end has a cursor
-            _, page = await list_page(queue, places[wanted - 1] + 1, leader, after=after, **options)
+            _, page = await queue.inspect(places[wanted - 1] + 1, leader, after=after, **options)
         found += [each for each in page if each.id != number and selection.admits(each)]
         after = page.after
         full, partial = (full + size, partial) if len(page) == size else (full, partial + 1)
@@ -109,7 +103,7 @@ async def _share(queue: AsyncQueue, leader: str, after: str | None, full: int,
                  partial: int) -> float:
     """Estimate a search's progress. The node does not say how many messages it examined, so assume
     that each took as much of a page's work limit as the next one will."""
-    _, page = await list_page(queue, 1, leader, after=after)
+    _, page = await queue.inspect(1, leader, after=after)
     if not page:
         return 0
     (sample,), counts = page, page.counts

@@ -30,7 +30,6 @@ from raftnet.web.page.messagelist import (
     Selection,
     event_object,
     lease_object,
-    list_page,
     message_object,
     select,
     tab_of,
@@ -88,7 +87,7 @@ async def get_queue(call: Call) -> Response:
     leader = await stream.leader()
     description, numbers, listed = await asyncio.gather(
         queue.describe(leader), figures(stream, name),
-        _if_supported(list_page(queue, 1, leader, state="ready", preview=1)))
+        _if_supported(queue.inspect(1, leader, state="ready", preview=1)))
     first: list[Inspected] = list(listed[1]) if listed else []
     idle_s = 0.0
     if not listed or description.bound == Bound.RATE:
@@ -179,11 +178,11 @@ async def _elsewhere(call: Call, selection: Selection, leader: str) -> str | Non
     """Return the other tab that has the message with the selection's id."""
     if selection.id is None:
         return None
-    _, page = await list_page(call.queue, 1, leader, id=selection.id, preview=1)
+    _, page = await call.queue.inspect(1, leader, id=selection.id, preview=1)
     tab = tab_of(page[0]) if page else None
     if not page and (dead := _dead_queue(call, call.names["queue"],
                                          await call.queue.describe(leader))):
-        _, page = await list_page(dead, 1, leader, state="ready", id=selection.id, preview=1)
+        _, page = await dead.inspect(1, leader, state="ready", id=selection.id, preview=1)
         tab = "dead" if page else None
     return None if tab == selection.tab else tab
 
@@ -195,7 +194,7 @@ async def list_ids(call: Call) -> Response:
     leader = await stream_of(call).leader()
     queue = await _source(call, selection.tab, leader)
     if not selection.until_ms:
-        now_ms, _ = await list_page(queue, 1, leader, state="ready", preview=1)
+        now_ms, _ = await queue.inspect(1, leader, state="ready", preview=1)
         selection = selection._replace(until_ms=now_ms)
     found = await select(queue, leader, selection, call.given.get("after") or None,
                          REQUESTS_MAX * PAGE_MAX + 1)

@@ -48,7 +48,8 @@ async def list_queues(call: Call) -> Response:
     given = call.given
     return answers.document(await queues.list_queues(
         stream_of(call), given.get("limit", 100), given.get("order", "ready"),
-        given.get("find", ""), "backlog" in given, given.get("after", "")))
+        given.get("find", b"").decode("utf-8", "surrogateescape"), "backlog" in given,
+        given.get("after", "")))
 
 
 async def plot_all(call: Call) -> Response:
@@ -92,7 +93,8 @@ ROUTES = (
     page_route("/", index),
     page_route("/page/stream", stream),
     page_route("/page/events", events),
-    page_route("/page/queues", list_queues, _LIMIT, _FIND,
+    page_route("/page/queues", list_queues, _LIMIT,
+               Parameter("find", short, "only queues whose name contains this text"),
                Parameter("order", _order, "column to sort by"),
                Parameter("backlog", str, "only queues with ready messages"),
                Parameter("after", str, "the `more` value of the previous page")),

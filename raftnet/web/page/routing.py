@@ -13,7 +13,7 @@ from raftnet.web.page.stream import Stream
 def number_up_to(most: int) -> Callable[[str], int]:
     """Return a parser for a parameter that is a number."""
     def read(text: str) -> int:
-        if not (text.isascii() and text.isdecimal() and int(text[:20]) <= most):
+        if not (text.isascii() and text.isdecimal() and len(text) <= 20 and int(text) <= most):
             raise MalformedError(f"expected a number from 0 to {most}, got {text[:50]!a}")
         return int(text)
     return read

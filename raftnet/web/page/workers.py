@@ -16,7 +16,7 @@ import time
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from raftnet.client.aio.client import AsyncClient
@@ -212,7 +212,6 @@ async def _is_old(client: AsyncClient, queue: bytes, leader: str) -> bool:
 async def _read_queue(client: AsyncClient, leader: str, name: bytes, leases_max: int,
                       waits_max: int) -> Reading:
     queue = client.queue(_text(name))
-    leased: list[Any]
     (now_ms, leased), waiters = await asyncio.gather(
         queue.inspect(leases_max, leader, state="leased", preview=_PREVIEW_BYTES, requests_max=1),
         queue.waiters(waits_max, leader))

@@ -131,7 +131,7 @@ class ChangeTest(MessagesCase):
         found = await self.post("/execute", json.dumps(steps))
         self.assertEqual((found.status, found.json["code"], found.json["position"]),
                          (409, "WRONG_STATE", 1))
-        self.assertIn("message 2 of 2 is not in the queue", found.detail)
+        self.assertIn('position 2 of "ids" is not in the queue', found.detail)
         self.assertEqual(await self.states(), {a: "delayed", b: "delayed"})
         steps[1]["ids"] = [b]
         self.assertEqual((await self.post("/execute", json.dumps(steps))).json,
