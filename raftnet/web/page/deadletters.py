@@ -10,7 +10,7 @@ from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.values.checks import to_bytes
 from raftnet.report.jsonforms import Object, printable
 from raftnet.web.page.messagelist import PAGE_MAX
-from raftnet.web.page.queues import path_of
+from raftnet.web.page.queues import link_to
 from raftnet.web.page.reasons import Reasons, last_reason
 from raftnet.web.page.stream import Stream
 
@@ -81,5 +81,5 @@ async def _scan(queue: AsyncQueue, leader: str, origin: bytes) -> Object:
     return {"time": time.time(), "scanned": scanned, "complete": after is None,
             "count": reasons.total, "groups": groups,
             "others": reasons.total - sum(group["count"] for group in groups),
-            "origins": [{"name": printable(name), "path": path_of(name), "count": count}
+            "origins": [link_to(name) | {"count": count}
                         for name, count in origins.most_common()]}

@@ -12,7 +12,7 @@ from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.values.checks import U64_MAX, to_bytes
 from raftnet.config import MachineConfig
 from raftnet.report.jsonforms import Object, printable
-from raftnet.web.page.queues import path_of
+from raftnet.web.page.queues import link_to
 from raftnet.web.page.reasons import keys_of, last_reason, reason_of, search_text
 from raftnet.wire.listings import Listed
 from raftnet.wire.queueresults import Event, Inspected, LeaseUnderWay, Reason
@@ -134,8 +134,7 @@ def message_object(message: Inspected, clock: Clock) -> Object:
         "attempts": message.deliveries or (last.deliveries if last and message.origin else 0),
         "sent": clock.time(message.sent_ms), "expires": clock.time(message.expires_ms),
         "group": printable(message.group) if message.group else None,
-        "origin": {"name": printable(message.origin), "path": path_of(message.origin)}
-        if message.origin else None,
+        "origin": link_to(message.origin) if message.origin else None,
         "last": event_object(last, clock) if last else None}
     if isinstance(message, Listed):
         found |= {"due": clock.time(message.due_ms), "taken": clock.time(message.taken_ms),

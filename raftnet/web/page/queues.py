@@ -6,7 +6,7 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import MalformedError
-from raftnet.report.jsonforms import Object
+from raftnet.report.jsonforms import Object, printable
 from raftnet.web.observer.past import RATED
 from raftnet.web.page.rings import ALL, POINTS, STEPS, Point
 from raftnet.web.page.stream import Stream
@@ -21,6 +21,11 @@ _UNUSED: Object = {"rates": dict.fromkeys(RATED, 0.0), **dict.fromkeys(QUEUE_COL
 def path_of(name: bytes) -> str:
     """Escape a name as one segment of a path."""
     return quote_from_bytes(name, "")
+
+
+def link_to(name: bytes) -> Object:
+    """Return the text and the path for a link to a queue."""
+    return {"name": printable(name), "path": path_of(name)}
 
 
 # --- the list
@@ -40,7 +45,7 @@ async def list_queues(stream: Stream, limit: int, order: str, find: str, backlog
             "behind": found["all_queues"].get("behind") or 0,
             "queues": [_row(stream, queue) for queue in shown],
             "lines": _axis(STEPS[0]), "totals_since": _totals_since(stream),
-            "more": last and f"{last.get(order) or 0}/{path_of(_name(last))}"}
+            "more": last and f"{last.get(order) or 0}/{path_of(name_of(last))}"}
 
 
 def _behind(after: str, order: str) -> QueueStatistics:
@@ -51,7 +56,8 @@ def _behind(after: str, order: str) -> QueueStatistics:
     return QueueStatistics.of(name, {order: int(number)})
 
 
-def _name(queue: Object) -> bytes:
+def name_of(queue: Object) -> bytes:
+    """Return the exact name of a queue in the observer's statistics."""
     known = queue.get("queue_base64")
     return to_bytes(queue["queue"]) if known is None else base64.b64decode(known)
 
@@ -60,13 +66,13 @@ def _rates(stream: Stream, queue: Object) -> Object:
     """Return the queue's rates. A new query has none yet, so use the latest report's."""
     rates, report = queue["rates"], stream.report
     if rates["enqueued"] is None and report is not None and report.queues is not None:
-        known = report.queues.queues.get(_name(queue).decode("utf-8", "surrogateescape"))
+        known = report.queues.queues.get(name_of(queue).decode("utf-8", "surrogateescape"))
         return rates if known is None else report.queues.rates(known)
     return rates
 
 
 def _row(stream: Stream, queue: Object) -> Object:
-    name = _name(queue)
+    name = name_of(queue)
     line = _line(stream, name, STEPS[0])
     return ({"name": queue["queue"], "path": path_of(name),
              "line": [point and point.ready for point in line]}
@@ -92,7 +98,7 @@ def _pool(queue: Object, rates: Object, line: list[Point | None]) -> str | None:
     recent = line[-(_ACTIVE_S // STEPS[0]):]
     if rates["delivered"] or queue["ready"] and any(point and point.out for point in recent):
         return "active"
-    has_backlog = queue["ready"] and not _name(queue).endswith(_DEAD)
+    has_backlog = queue["ready"] and not name_of(queue).endswith(_DEAD)
     return "none" if has_backlog and rates["delivered"] is not None else None
 
 
@@ -108,7 +114,7 @@ def _totals_since(stream: Stream) -> float | None:
 async def figures(stream: Stream, name: bytes) -> Object:
     """Return the figures of one queue that come from the leader's statistics."""
     found = await stream.observer.queues(1, "name", prefix=name.decode("utf-8", "surrogateescape"))
-    counted = next((each for each in found["queues"] if _name(each) == name), _UNUSED)
+    counted = next((each for each in found["queues"] if name_of(each) == name), _UNUSED)
     return _activity(stream, counted, _line(stream, name, STEPS[0])) | {
         "totals_since": _totals_since(stream)}
 

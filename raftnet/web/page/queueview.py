@@ -11,6 +11,7 @@ from collections.abc import Awaitable
 from typing import TypeVar
 
 from raftnet.client.aio.queue import AsyncQueue
+from raftnet.client.calls.topics import as_text
 from raftnet.client.values.checks import U64_MAX, short_text, to_bytes
 from raftnet.client.values.statuses import is_too_old
 from raftnet.errors import MalformedError, RefusedError
@@ -34,7 +35,7 @@ from raftnet.web.page.messagelist import (
     select,
     tab_of,
 )
-from raftnet.web.page.queues import figures, path_of
+from raftnet.web.page.queues import figures, link_to
 from raftnet.web.page.routing import number_up_to, page_route, stream_of
 from raftnet.web.page.stream import Stream
 from raftnet.wire.queuecommands import Setting
@@ -67,15 +68,11 @@ def _dead_queue(call: Call, name: bytes, description: Description) -> AsyncQueue
     """Return the dead-letter queue of the queue with this name and description."""
     dead = description.settings[Setting.DEAD_LETTER] or default_dead_letter(name)
     assert isinstance(dead, bytes)
-    return None if dead in (b"", name) else call.client.queue(_text(dead))
-
-
-def _text(name: bytes) -> str:
-    return name.decode("utf-8", "surrogateescape")
+    return None if dead in (b"", name) else call.client.queue(as_text(dead))
 
 
 def _link(queue: AsyncQueue) -> Object:
-    return {"name": printable(to_bytes(queue.name)), "path": path_of(to_bytes(queue.name))}
+    return link_to(to_bytes(queue.name))
 
 
 # --- the queue
@@ -121,7 +118,7 @@ async def _owner(call: Call, leader: str) -> Object | None:
     name = call.names["queue"].rpartition(b".")[0]
     if not name or default_dead_letter(name) != call.names["queue"]:
         return None
-    owner = call.client.queue(_text(name))
+    owner = call.client.queue(as_text(name))
     dead = _dead_queue(call, name, await owner.describe(leader))
     return _link(owner) if dead and dead.name == call.queue.name else None
 

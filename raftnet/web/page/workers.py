@@ -9,7 +9,6 @@ leader's own state, which writes no log entry. After a slow survey, the next one
 """
 
 import asyncio
-import base64
 import codecs
 import copy
 import time
@@ -20,7 +19,7 @@ from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.values.checks import to_bytes
+from raftnet.client.calls.topics import as_text
 from raftnet.client.values.receipts import default_consumer
 from raftnet.client.values.statuses import is_too_old
 from raftnet.errors import RefusedError
@@ -30,7 +29,7 @@ from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import short
 from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Response
-from raftnet.web.page.queues import path_of
+from raftnet.web.page.queues import link_to, name_of, path_of
 from raftnet.web.page.routing import page_route, stream_of
 from raftnet.web.page.stream import Stream
 
@@ -112,7 +111,7 @@ class Survey:
     async def _read(self, stream: Stream, client: AsyncClient, leader: str) -> None:
         pages = await asyncio.gather(*(stream.observer.queues(QUEUES_MAX, order, part=self._part)
                                        for order in self.left_out))
-        counted = {_name(queue): queue for page in pages for queue in page["queues"]}
+        counted = {name_of(queue): queue for page in pages for queue in page["queues"]}
         rates = {name: queue["rates"]["delivered"] or 0 for name, queue in counted.items()}
         known = {name for queues in self.consumers.values() for name in queues}
         # The counts are up to a second old, so both kinds of request go to every active queue.
@@ -190,18 +189,9 @@ def shares(counts: dict[bytes, int]) -> dict[bytes, int]:
     return found
 
 
-def _name(queue: Object) -> bytes:
-    encoded = queue.get("queue_base64")
-    return to_bytes(queue["queue"]) if encoded is None else base64.b64decode(encoded)
-
-
-def _text(name: bytes) -> str:
-    return name.decode("utf-8", "surrogateescape")
-
-
 async def _is_old(client: AsyncClient, queue: bytes, leader: str) -> bool:
     try:
-        await client.queue(_text(queue)).waiters(1, leader)
+        await client.queue(as_text(queue)).waiters(1, leader)
     except RefusedError as error:
         if not is_too_old(error):
             raise
@@ -211,7 +201,7 @@ async def _is_old(client: AsyncClient, queue: bytes, leader: str) -> bool:
 
 async def _read_queue(client: AsyncClient, leader: str, name: bytes, leases_max: int,
                       waits_max: int) -> Reading:
-    queue = client.queue(_text(name))
+    queue = client.queue(as_text(name))
     (now_ms, leased), waiters = await asyncio.gather(
         queue.inspect(leases_max, leader, state="leased", preview=_PREVIEW_BYTES, requests_max=1),
         queue.waiters(waits_max, leader))
@@ -226,7 +216,7 @@ async def _read_queue(client: AsyncClient, leader: str, name: bytes, leases_max:
 async def _read_old(stream: Stream, client: AsyncClient, leader: str, name: bytes, leases_max: int,
                     waiting: int) -> Reading:
     """Read a queue without the operations that older nodes lack."""
-    now_ms, leases = await client.queue(_text(name)).leases(leases_max, leader)
+    now_ms, leases = await client.queue(as_text(name)).leases(leases_max, leader)
     start, report = time.time() - now_ms / 1000, stream.report
     if report and report.leader and (told_ms := report.leader.numbers.get("replicated_ms")):
         start = min(start, report.moment.time - told_ms / 1000)     # now_ms is of the last entry
@@ -273,14 +263,10 @@ def _row(survey: Survey, state: str, consumer: Consumer, queues: dict[bytes, Act
         "state": state, "seen": max(each.seen for each in queues.values()),
         "waits": sum(each.waits for each in queues.values()),
         "queue_count": len(queues), "held": len(held),
-        "queues": [_link(name) | {"rate": survey.rates.get(name, 0)} for name in sorted(first)],
+        "queues": [link_to(name) | {"rate": survey.rates.get(name, 0)} for name in sorted(first)],
         "messages": [{"id": each.id, "attempt": each.attempt, "since": round(each.since, 1),
-                      "queue": _link(each.queue), "text": _preview(each)}
+                      "queue": link_to(each.queue), "text": _preview(each)}
                      for each in held[:MESSAGES_SHOWN]]}
-
-
-def _link(queue: bytes) -> Object:
-    return {"name": printable(queue), "path": path_of(queue)}
 
 
 def _preview(held: Held) -> str | None:
@@ -318,7 +304,7 @@ async def list_workers(stream: Stream, client: AsyncClient, find: str) -> Object
 async def get_workers(call: Call) -> Response:
     """Return the consumers, and the messages that they hold."""
     return answers.document(await list_workers(stream_of(call), call.client,
-                                               _text(call.given.get("find", b""))))
+                                               as_text(call.given.get("find", b""))))
 
 
 ROUTES = (page_route("/page/workers", get_workers, Parameter(
