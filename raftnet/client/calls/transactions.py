@@ -12,6 +12,7 @@ from raftnet.client.values.messages import (Enqueued, KeyItem, Message, Purged, 
 from raftnet.client.values.payloads import json_data, json_list
 from raftnet.client.values.receipts import Receipts, parse_receipt, parse_receipts, read_leased
 from raftnet.client.values.results import as_json, check_size
+from raftnet.client.values.settings import setting_values
 from raftnet.client.values.statuses import check_status
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
@@ -250,6 +251,15 @@ def _read_purged(_: int, result: bytes) -> Purged:
     return Purged(*queueresults.decode_purge_result(result))
 
 
+def _configure(queue, settings) -> tuple[bytes, Reader]:
+    if not isinstance(settings, dict):
+        raise MalformedError('"settings" must be an object such as {"max_messages": 1000}, not '
+                             f"{settings!r}")
+    check_twice(settings)
+    return (queuecommands.encode_configure(queue_name(queue), setting_values(settings)),
+            lambda status, _: status == Status.OK)
+
+
 def _by_id(encode, done: str, queue, ids) -> tuple[bytes, Reader]:
     found = [ids] if isinstance(ids, int) else ids
     if not isinstance(found, (list, tuple, range)) or not check_ids(found):
@@ -274,6 +284,7 @@ _VERBS = {
     "peek": (_peek, ("count",), ()),
     "size": (_size, (), ()),
     "purge": (_purge, ("limit", "leased"), ()),
+    "configure": (_configure, (), ("settings",)),
     "cancel": (partial(_by_id, messagecommands.encode_cancel_messages, "cancelled"), (), ("ids",)),
     "promote": (partial(_by_id, messagecommands.encode_promote, "promoted"), (), ("ids",)),
 }
