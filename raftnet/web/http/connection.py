@@ -14,7 +14,7 @@ from math import inf
 
 from raftnet.web.http import bodies
 from raftnet.web.http.heads import CHUNKED, Head, read_head
-from raftnet.web.http.messages import Begin, Problem, Request, Response, Work
+from raftnet.web.http.messages import Begin, Problem, Request, Response, Work, refusing
 from raftnet.web.http.outgoing import Outgoing, tell
 from raftnet.web.http.room import RETRY, Room
 
@@ -180,7 +180,7 @@ class Connection(asyncio.BufferedProtocol):
             data = data.lstrip(_LINE_ENDS)
             if not data:
                 return
-        self._out.headers = {}
+        self._out.headers, self._out.explain = {}, Problem.response
         try:
             head = read_head(data, self._room.limits)
         except Problem as problem:
@@ -193,26 +193,23 @@ class Connection(asyncio.BufferedProtocol):
 
     def _start(self, head: Head, rest: bytes, begin: Begin) -> None:
         """Begin a request. `rest` has the bytes that followed its head."""
-        refusal = None
         try:
             work = begin(head.request)
         except Problem as problem:
-            refusal = problem
+            work = refusing(problem, problem.headers)
         except Exception:       # noqa: BLE001  # logged; the process goes on
             _LOG.exception("%s %s: cannot start handling the request",
                            head.request.method, head.request.path)
-            refusal = _fault()
-        if refusal is not None:
-            work = _refusing(refusal, self._room.limits.small_body_bytes)
+            work = refusing(_fault(), {})
         self._room.idle.pop(self, None)
         if not isinstance(work, Work):
             self._phase, self._deadline, self._ahead = _ANSWER, inf, rest
             work.add_done_callback(functools.partial(self._start_late, head))
             return
         self._head = head
-        self._out.headers = work.headers
+        self._out.headers, self._out.explain = work.headers, work.explain
         if head.length:
-            self._begin_body(rest, head, work, refusal)
+            self._begin_body(rest, head, work)
         else:
             self._ahead = rest
             self._answer(head, work, head.request)
@@ -244,10 +241,11 @@ class Connection(asyncio.BufferedProtocol):
         if self._out.ended:
             self.refuse(_incomplete())
 
-    def _begin_body(self, data: bytes, head: Head, work: Work, refusal: Problem | None) -> None:
-        """`refusal`: what it will be answered. A small body is read all the same, so that the
-        connection can go on."""
-        length, limits = head.length, self._room.limits
+    def _begin_body(self, data: bytes, head: Head, work: Work) -> None:
+        """Read a small body even if the request is refused, so that the connection can continue."""
+        length, limits, refusal = head.length, self._room.limits, work.refusal
+        if refusal is not None:
+            work = work._replace(body_bytes_max=limits.small_body_bytes)
         if length > work.body_bytes_max or refusal is not None and (
                 head.expects or length == CHUNKED):
             self.refuse(refusal or bodies.too_large(work.body_bytes_max))
@@ -307,7 +305,7 @@ class Connection(asyncio.BufferedProtocol):
             if out.ended and response.told is not None:
                 # It would never be known whether it arrives: so nothing is handed out.
                 await tell(response, False)
-                response = _hung_up().response()
+                response = work.explain(_hung_up())
             if type(response.body) is bytes and response.told is None:
                 keeps = out.write(response, head)
                 if out.unread:
@@ -324,7 +322,7 @@ class Connection(asyncio.BufferedProtocol):
             keeps = False
             _LOG.exception("%s %s: cannot write the response", request.method, request.path)
             if not out.begun:
-                out.write(_fault().response(), head)
+                out.write(work.explain(_fault()), head)
         self._task = None
         self._release()
         self._go_on(keeps)
@@ -333,17 +331,17 @@ class Connection(asyncio.BufferedProtocol):
         """Whoever answers; the response says it where that fails."""
         if work.ends_with_client:
             if self._out.ended or self._room.is_stopping:       # before it could be cancelled
-                return self._of_cancelled(work).response()
+                return work.explain(self._of_cancelled(work))
             self._asks_until_end = True
         try:
             return await work.answer(request)
         except Problem as problem:
-            return problem.response()
+            return work.explain(problem)
         except asyncio.CancelledError:
-            return self._of_cancelled(work).response()
+            return work.explain(self._of_cancelled(work))
         except Exception:       # noqa: BLE001  # logged; the process goes on
             _LOG.exception("%s %s failed", request.method, request.path)
-            return _fault().response()
+            return work.explain(_fault())
         finally:
             self._asks_until_end = False
 
@@ -408,13 +406,6 @@ class Connection(asyncio.BufferedProtocol):
 
 def _with_body(head: Request, body: bytes) -> Request:
     return Request(head.method, head.path, head.query, head.headers, body)
-
-
-def _refusing(problem: Problem, body_bytes_max: int) -> Work:
-    """What answers with that."""
-    async def answer(_: Request) -> Response:
-        return problem.response()
-    return Work(answer, body_bytes_max, headers=problem.headers)
 
 
 def _incomplete() -> Problem:

@@ -41,19 +41,6 @@ class Response:
     told: Callable[[bool], Awaitable[None]] | None = None
 
 
-class Work(NamedTuple):
-    """How a request is to be handled, known from its head alone: whoever serves gives it before the
-    body is read, or raises Problem."""
-
-    answer: Callable[[Request], Awaitable[Response]]
-    body_bytes_max: int = 0
-    ends_with_client: bool = False      # `answer` is cancelled once the client closes its side
-    headers: Mapping[str, str] = {}     # added to any answer, also to the server's own errors
-
-
-Begin = Callable[[Request], Work | asyncio.Future[Work]]
-
-
 class Problem(Exception):
     """A refusal: `detail` is one line that says what to do next. It becomes problem+json
     (RFC 9457), with `more` as further members."""
@@ -71,6 +58,32 @@ class Problem(Exception):
                    "detail": str(self)} | self.more
         return Response(self.status, json_line(members),
                         {"Content-Type": _PROBLEM} | self.headers)
+
+
+Explain = Callable[[Problem], Response]
+
+
+class Work(NamedTuple):
+    """How a request is to be handled, known from its head alone: whoever serves gives it before the
+    body is read, or raises Problem."""
+
+    answer: Callable[[Request], Awaitable[Response]]
+    body_bytes_max: int = 0
+    ends_with_client: bool = False      # `answer` is cancelled once the client closes its side
+    headers: Mapping[str, str] = {}     # added to any answer, also to the server's own errors
+    explain: Explain = Problem.response     # makes the answer to any Problem, also the server's own
+    refusal: Problem | None = None          # the request is refused, and its body does not matter
+
+
+Begin = Callable[[Request], Work | asyncio.Future[Work]]
+
+
+def refusing(problem: Problem, headers: Mapping[str, str],
+             explain: Explain = Problem.response) -> Work:
+    """Return the Work of a request that is refused because of its head."""
+    async def answer(_: Request) -> Response:
+        return explain(problem)
+    return Work(answer, headers=headers, explain=explain, refusal=problem)
 
 
 def json_line(value: object) -> bytes:

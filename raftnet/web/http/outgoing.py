@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Mapping
 from raftnet.web.http.answers import has_body
 from raftnet.web.http.arrival import Arrival
 from raftnet.web.http.heads import Head
-from raftnet.web.http.messages import Problem, Response
+from raftnet.web.http.messages import Explain, Problem, Response
 from raftnet.web.http.room import Room
 
 _LOG = logging.getLogger(__name__)
@@ -26,8 +26,8 @@ _UNBUFFERED = "X-Accel-Buffering: no\r\n"       # tells nginx to pass each piece
 class Outgoing:
     """`unread` and `since`: see room.py."""
 
-    __slots__ = ("_arrival", "_drained", "_room", "_transport", "begun", "ended", "has_more",
-                 "headers", "since", "streams", "streams_until_end", "unread")
+    __slots__ = ("_arrival", "_drained", "_room", "_transport", "begun", "ended", "explain",
+                 "has_more", "headers", "since", "streams", "streams_until_end", "unread")
 
     def __init__(self, transport: asyncio.Transport, room: Room) -> None:
         transport.set_write_buffer_limits(0)        # pause_writing then means: not all has left
@@ -36,6 +36,7 @@ class Outgoing:
         self._drained: asyncio.Future[None] | None = None
         self._arrival: Arrival | None = None
         self.headers: Mapping[str, str] = {}        # added to the answer to the current request
+        self.explain: Explain = Problem.response    # converts a refusal of the current request
         self.has_more = False           # the client has sent more than the current request
         self.begun = False              # something of the answer was written
         self.streams = False            # its body comes in pieces just now
@@ -62,7 +63,7 @@ class Outgoing:
 
     def write_last(self, problem: Problem) -> None:
         """Answer what can't be read."""
-        response = problem.response()
+        response = self.explain(problem)
         assert isinstance(response.body, bytes)
         if not self._transport.is_closing():
             self._transport.write(self._head(response, len(response.body), _CLOSES) + response.body)
