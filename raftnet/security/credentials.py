@@ -12,7 +12,9 @@ from raftnet.input.addresses import AROUND, read_addresses
 
 ROOT_NAME, ROOT_ID = "root", 0
 _SCHEME = "raftnet://"
-_TOKEN = re.compile(r"([a-z0-9][a-z0-9_-]{0,62})\.([0-9a-f]{16})[0-9a-f]{32}")
+_KEY_ID = re.compile(r"([a-z0-9][a-z0-9_-]{0,62})\.([0-9a-f]{16})")
+_MAC_DIGITS = 32
+_TOKEN = re.compile(_KEY_ID.pattern + "[0-9a-f]" * _MAC_DIGITS)
 _PIN = re.compile(r"[0-9a-f]{32}")
 _TOKEN_OR_PIN = re.compile(r"@|\d/\w")
 _ADVICE = "copy the whole URL again; `raftnet token url NAME --secret FILE` prints it"
@@ -32,6 +34,17 @@ def read_token(token: str) -> tuple[str, int]:
     if match is None:
         raise MalformedError(f"a token must be a name, a dot and 48 hex digits: {_ADVICE}")
     return match[1], int(match[2], 16)
+
+
+def split_token(token: str) -> tuple[str, str]:
+    """Return a token as an AWS access key: the key id NAME.ID, and the secret key MAC."""
+    return token[:-_MAC_DIGITS], token[-_MAC_DIGITS:]
+
+
+def read_key_id(key_id: str) -> tuple[str, int] | None:
+    """Return the token name and id in an AWS access key id, or None if it has another form."""
+    match = _KEY_ID.fullmatch(key_id)
+    return (match[1], int(match[2], 16)) if match else None
 
 
 def is_url(text: str) -> bool:

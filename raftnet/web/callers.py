@@ -47,6 +47,14 @@ class Caller:
         """Whether the token may still be used."""
         return not (self.is_closed or self.watch.is_refused or self.watch.is_locked_out)
 
+    def note_request(self) -> asyncio.Task[None]:
+        """Count the current task as a request in flight until it ends, and return it."""
+        task = asyncio.current_task()
+        assert task is not None
+        self.requests.add(task)
+        task.add_done_callback(self.requests.discard)
+        return task
+
 
 class Callers:
     """An asynchronous context manager. `own` is the service of the process's own credential: it

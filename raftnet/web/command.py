@@ -50,6 +50,7 @@ from raftnet.web.http.server import HttpServer, Wrap
 from raftnet.web.page.rings import default_folder, default_path
 from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
 from raftnet.web.page.stream import Stream
+from raftnet.web.sqs.dispatcher import Dispatcher, is_aws_request
 from raftnet.wire.address import format_address, parse_address
 
 _PROGRAM = WEB_COMMAND.removeprefix("python3 tools/")
@@ -64,6 +65,7 @@ examples:
   curl -X POST localhost:8080/queues/jobs/take    # dequeue it
 
 The dashboard is at http://localhost:8080/, and /openapi.json lists all routes.
+The same address speaks the protocol of Amazon SQS: AWS_ENDPOINT_URL=http://localhost:8080
 """
 
 
@@ -116,11 +118,14 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace, wrap: Wrap |
     (host, port), has_tokens = arguments.listen, bool(endpoint.credentials)
     async with AsyncClient(endpoint) as client, contextlib.AsyncExitStack() as stack:
         service, router = Service(client), Router((*ROUTES, *PAGE_ROUTES))
-        api = (Gate(await stack.enter_async_context(Callers(service, router)), service)
-               if has_tokens else Api(service, router))
+        callers = await stack.enter_async_context(Callers(service, router)) if has_tokens else None
+        api = Gate(callers, service) if callers else Api(service, router)
         guard = Guard(is_loopback(host), arguments.allowed_host, arguments.read_only, has_tokens)
+        sqs = Dispatcher(service, callers, guard, wrap is not None)
 
         def begin(head: Request) -> Work | asyncio.Future[Work]:
+            if is_aws_request(head):
+                return sqs.begin(head)
             guard.check(head)
             return api.begin(head)
         limits = Limits(connections_max=_connections_max(has_tokens))

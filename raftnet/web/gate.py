@@ -56,10 +56,7 @@ class Gate:
 
         async def answer(request: Request) -> Response:
             caller = await self._check(head, token)     # it may have gone while the body arrived
-            task = asyncio.current_task()               # it also sends the response
-            assert task is not None
-            caller.requests.add(task)
-            task.add_done_callback(caller.requests.discard)
+            task = caller.note_request()                # it also sends the response
             response = await (work if caller is first else caller.api.begin(head)).answer(request)
             is_stream = not isinstance(response.body, bytes)
             if response.status == 401 or is_stream and not caller.is_valid:

@@ -30,12 +30,17 @@ class Endpoint:
 
     It is plain data, and can be pickled. Without `redirect`, only the first server is asked.
     With `credentials`, every connection uses TLS and sends the token whose pin the node matches.
-    `secret_key` is that of the first secret file, if one was given; tokens are derived from it."""
+    `secret_keys` has the key of each credential's secret file, if files were given."""
 
     servers: tuple[str, ...]
     redirect: bool = True
     credentials: tuple[Credential, ...] = ()
-    secret_key: bytes = field(default=b"", repr=False, compare=False)
+    secret_keys: tuple[bytes, ...] = field(default=(), repr=False, compare=False)
+
+    @property
+    def secret_key(self) -> bytes:
+        """The key from which new tokens are derived: that of the first secret file, if any."""
+        return self.secret_keys[0] if self.secret_keys else b""
 
     @property
     def address(self) -> str:
@@ -97,7 +102,7 @@ def with_secrets(endpoint: Endpoint, paths: list[str]) -> Endpoint:
         if each.warning:
             logs.warn(each.warning)
     return replace(endpoint, credentials=tuple(each.credential() for each in secrets),
-                   secret_key=secrets[0].key)
+                   secret_keys=tuple(each.key for each in secrets))
 
 
 def _from_argument(servers: Iterable[str] | str) -> Endpoint:

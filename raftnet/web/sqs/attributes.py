@@ -1,0 +1,175 @@
+"""The rules for queue attributes, and the queue settings that some of them stand for."""
+
+import json
+import re
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from raftnet.client.values.settings import Settings
+from raftnet.web.http.limits import KIB, MIB
+from raftnet.web.sqs.errors import SqsError, shown
+from raftnet.wire.queuecommands import SETTING_DEFAULTS
+
+DELAY_S_MAX, WAIT_S_MAX, VISIBILITY_S_MAX = 900, 20, 12 * 3600
+RETENTION, REDRIVE, FIFO = "MessageRetentionPeriod", "RedrivePolicy", "FifoQueue"
+DEFAULTS = {"DelaySeconds": "0", "MaximumMessageSize": str(MIB), RETENTION: "345600",
+            "ReceiveMessageWaitTimeSeconds": "0", "VisibilityTimeout": "30",
+            "SqsManagedSseEnabled": "false"}
+FIFO_DEFAULTS = {FIFO: "true", "ContentBasedDeduplication": "false", "DeduplicationScope": "queue",
+                 "FifoThroughputLimit": "perQueue"}
+_NATIVE = Settings(SETTING_DEFAULTS)
+_FAIR_GROUP_LIMIT = 1_000
+_RECEIVES_DEFAULT, _RECEIVES_MAX = 10, 1_000
+_POLICY_LENGTH_MAX = 8 * KIB
+_ARN = re.compile(r"arn:[^:]+:sqs:[^:]*:[^:]*:(.+)", re.DOTALL).fullmatch
+
+
+def is_fifo(queue: str) -> bool:
+    """Return whether a queue is a FIFO queue."""
+    return queue.endswith(".fifo")
+
+
+def checked(queue: str, given: dict[str, str]) -> dict[str, str]:
+    """Return the attributes in their normal form; "" removes a policy. Raises SqsError."""
+    found = {}
+    for name, value in given.items():
+        if name not in _READERS:
+            raise SqsError("InvalidAttributeName", f"{shown(name)} is not an attribute that can be "
+                           f"set: use one of {', '.join(_READERS)}")
+        if name in FIFO_DEFAULTS and name != FIFO and not is_fifo(queue):
+            raise SqsError("InvalidAttributeName", f"{name} is only for FIFO queues: omit it, or "
+                           "create a queue whose name ends in .fifo")
+        try:
+            found[name] = _READERS[name](value)
+        except ValueError as error:
+            raise SqsError("InvalidAttributeValue",
+                           f"{name} cannot be {shown(value)}: {error}") from None
+    return found
+
+
+def read_redrive(policy: str) -> tuple[str, int]:
+    """Return the dead-letter queue and the delivery limit of a RedrivePolicy; ("", 0) for none.
+    Raises ValueError."""
+    if not policy:
+        return "", 0
+    found = _json_object(policy)
+    arn = _ARN(str(found.pop("deadLetterTargetArn", "")))
+    receives = str(found.pop("maxReceiveCount", _RECEIVES_DEFAULT))
+    if arn is None or found:
+        raise ValueError("it must have only deadLetterTargetArn, the QueueArn of a queue, and "
+                         "maxReceiveCount")
+    return arn[1], int(_integer(1, _RECEIVES_MAX, receives, "maxReceiveCount"))
+
+
+# --- settings, by the names that `configure` takes
+
+
+def settings_of(attributes: dict[str, str]) -> dict[str, Any]:
+    """Return the settings that checked attributes stand for."""
+    settings: dict[str, Any] = {}
+    if RETENTION in attributes:
+        settings |= {"ttl": int(attributes[RETENTION]), "expired": "drop"}
+    if REDRIVE in attributes:
+        settings["dead_letter"], settings["delivery_limit"] = read_redrive(attributes[REDRIVE])
+    return settings
+
+
+def initial_settings(queue: str, present: Settings) -> dict[str, Any]:
+    """Return SQS's defaults for a new queue, except for settings that someone has configured."""
+    wanted: dict[str, Any] = {}
+    if not present["ttl"]:
+        wanted |= settings_of({RETENTION: DEFAULTS[RETENTION]})
+    if not present["dead_letter"] and present["delivery_limit"] == _NATIVE["delivery_limit"]:
+        wanted["delivery_limit"] = 0
+    if is_fifo(queue):
+        wanted |= {name: _NATIVE[name] for name in ("group_limit", "dedup_window")}
+    elif present.get("group_limit") == _NATIVE["group_limit"]:
+        wanted["group_limit"] = _FAIR_GROUP_LIMIT
+    return wanted
+
+
+def native_settings(present: Settings) -> dict[str, Any]:
+    """Return the defaults of all settings that the cluster knows."""
+    return {name: value for name, value in _NATIVE.by_name().items() if name in present}
+
+
+def attributes_of(settings: Settings, arn_of: Callable[[str], str]) -> dict[str, str]:
+    """Return the attributes that are stored as settings."""
+    found = {}
+    if settings["ttl"]:
+        found[RETENTION] = str(max(1, round(settings["ttl"])))
+    if settings["dead_letter"] and settings["delivery_limit"]:
+        found[REDRIVE] = json.dumps({"deadLetterTargetArn": arn_of(settings["dead_letter"]),
+                                     "maxReceiveCount": settings["delivery_limit"]},
+                                    separators=(",", ":"))
+    return found
+
+
+def is_same(name: str, first: str, second: str) -> bool:
+    """Return whether two checked values of an attribute mean the same."""
+    if name == REDRIVE and first and second:
+        return read_redrive(first) == read_redrive(second)
+    if name.endswith("Policy") and first and second:
+        return json.loads(first) == json.loads(second)
+    return first == second
+
+
+# --- readers: each returns a value's normal form, or raises ValueError with the rule
+
+
+def _integer(least: int, most: int, text: str, subject: str = "it") -> str:
+    if not (re.fullmatch("[0-9]{1,18}", text) and least <= int(text) <= most):
+        raise ValueError(f"{subject} must be an integer from {least} to {most}")
+    return str(int(text))
+
+
+def _word(words: tuple[str, ...], text: str) -> str:
+    for word in words:
+        if word.lower() == text.lower():
+            return word
+    raise ValueError(f"it must be {' or '.join(words)}")
+
+
+def _json_object(text: str) -> dict[str, Any]:
+    try:
+        found = json.loads(text) if len(text) <= _POLICY_LENGTH_MAX else None
+    except (ValueError, RecursionError):
+        found = None
+    if not isinstance(found, dict):
+        raise ValueError(  # noqa: TRY004
+            f"it must be a JSON object of at most {_POLICY_LENGTH_MAX} characters")
+    return found
+
+
+def _policy(read: Callable[[str], object], text: str) -> str:
+    if text:
+        read(text)
+    return text
+
+
+def _unencrypted(off: str, text: str) -> str:
+    if text.lower() != off:
+        raise ValueError("raftnet does not encrypt data on disk; omit the attribute, and encrypt "
+                         "the nodes' disks")
+    return off
+
+
+_boolean = partial(_word, ("true", "false"))
+_READERS: dict[str, Callable[[str], str]] = {
+    "DelaySeconds": partial(_integer, 0, DELAY_S_MAX),
+    "MaximumMessageSize": partial(_integer, KIB, MIB),
+    RETENTION: partial(_integer, 60, 14 * 86_400),
+    "ReceiveMessageWaitTimeSeconds": partial(_integer, 0, WAIT_S_MAX),
+    "VisibilityTimeout": partial(_integer, 0, VISIBILITY_S_MAX),
+    REDRIVE: partial(_policy, read_redrive),
+    "RedriveAllowPolicy": partial(_policy, _json_object),
+    "Policy": partial(_policy, _json_object),
+    FIFO: _boolean,
+    "ContentBasedDeduplication": _boolean,
+    "DeduplicationScope": partial(_word, ("queue", "messageGroup")),
+    "FifoThroughputLimit": partial(_word, ("perQueue", "perMessageGroupId")),
+    "SqsManagedSseEnabled": partial(_unencrypted, "false"),
+    "KmsMasterKeyId": partial(_unencrypted, ""),
+    "KmsDataKeyReusePeriodSeconds": partial(_integer, 60, 86_400)}
+SETTABLE = frozenset(_READERS)

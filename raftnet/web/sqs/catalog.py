@@ -1,0 +1,156 @@
+"""Which queues exist for SQS, and the key QUEUE/sqs that stores a queue's attributes and tags.
+
+A queue exists if it has that key, holds messages, or is a topic. Without the key it has the default
+attributes. MessageRetentionPeriod and RedrivePolicy are settings of the queue, and not in the key.
+"""
+
+import json
+from dataclasses import asdict, dataclass, field
+from typing import Any, NamedTuple
+
+from raftnet.client.aio.client import AsyncClient
+from raftnet.client.core.clocks import clock
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.messages import KeyItem
+from raftnet.client.values.settings import Settings
+from raftnet.errors import StateRefusedError
+from raftnet.web.sqs import attributes
+from raftnet.web.sqs.errors import SqsError, invalid, shown
+from raftnet.web.sqs.fields import Fields, read_fields
+from raftnet.wire.commands import Status
+from raftnet.wire.fields import TEXT_BYTES_MAX
+from raftnet.wire.queueresults import Description
+
+CACHE_S = 1.0
+_CACHED_MAX = 1_000
+
+
+@dataclass(frozen=True)
+class Record:
+    """The value of a queue's key. Times are Unix times, and 0 if the queue has no key."""
+
+    attributes: dict[str, str] = field(default_factory=dict)        # only those that were set
+    tags: dict[str, str] = field(default_factory=dict)
+    created: int = 0
+    modified: int = 0
+
+    def number(self, name: str) -> int:
+        """Return a numeric attribute."""
+        return int(self.attributes.get(name) or attributes.DEFAULTS[name])
+
+
+class Entry(NamedTuple):
+    """The current state of a queue name, whether or not it exists for SQS."""
+
+    name: str
+    record: Record | None       # None if the key is absent, or holds something else
+    version: int                # of the key; 0 if it is absent
+    description: Description
+
+    @property
+    def exists(self) -> bool:
+        """Whether SQS clients see the queue."""
+        return self.record is not None or _is_in_use(self.description)
+
+    @property
+    def settings(self) -> Settings:
+        """The queue's settings."""
+        return Settings(self.description.settings)
+
+
+class Catalog:
+    """Reads and changes the records. All tokens share it, and each uses its own client."""
+
+    def __init__(self) -> None:
+        self._cache: dict[str, tuple[Record, float]] = {}       # with the time at which it expires
+
+    async def recent(self, client: AsyncClient, name: str) -> Record:
+        """Return a queue's record, at most CACHE_S old. Raises SqsError if there is no queue."""
+        cache, now = self._cache, clock()
+        record, expires = cache.get(name, (None, 0.0))
+        if record is not None and now < expires:
+            return record
+        record = await lookup(client, name)
+        if record is None:
+            raise not_found(name)
+        if len(cache) >= _CACHED_MAX:
+            cache.clear()
+        cache[name] = record, now + CACHE_S
+        return record
+
+    async def store(self, client: AsyncClient, entry: Entry, record: Record | None,
+                    settings: dict[str, Any]) -> bool:
+        """Write or delete a queue's key, and change its settings, in one transaction. Returns False
+        and changes nothing if the key has changed since `entry` was read."""
+        key = _key_of(entry.name)
+        # The cluster lists an empty queue only if it has settings, so always configure one.
+        operations: list[dict] = [{"configure": entry.name, "settings": settings or {
+            "delivery_limit": entry.settings["delivery_limit"]}}]
+        if record is not None:
+            if key is None or entry.version and entry.record is None:
+                raise invalid(f"cannot store the attributes of {shown(entry.name)}, because the "
+                              "key QUEUE/sqs is too long or holds other data: use another name")
+            operations.append({"put": key, "value": json.dumps(asdict(record))})
+        elif entry.record is not None:
+            operations.append({"delete": key})
+        try:
+            await client.execute(operations, [{"kv": key, "version": entry.version}] if key else [])
+        except StateRefusedError as error:
+            if error.status != Status.CONFLICT:
+                raise
+            return False
+        finally:
+            self.forget()
+        return True
+
+    def forget(self) -> None:
+        """Empty the cache. Reads that are in flight fill the old dict, which nobody uses."""
+        self._cache = {}
+
+
+async def lookup(client: AsyncClient, name: str) -> Record | None:
+    """Return a queue's current record, or None if the queue does not exist."""
+    record = _read_record(name, await _item_of(client, name))
+    if record is None and _is_in_use(await client.queue(name).describe()):
+        return Record()
+    return record
+
+
+async def read_entry(client: AsyncClient, name: str) -> Entry:
+    """Read a queue's key, counts and settings."""
+    item = await _item_of(client, name)
+    return Entry(name, _read_record(name, item), item.version if item else 0,
+                 await client.queue(name).describe())
+
+
+def not_found(name: str) -> SqsError:
+    """Return the error for a queue that does not exist."""
+    return SqsError("QueueDoesNotExist",
+                    f"the queue {shown(name)} does not exist: create it with CreateQueue")
+
+
+def _is_in_use(found: Description) -> bool:
+    return bool(found.ready or found.delayed or found.leased or found.behind or found.subscribers)
+
+
+def _key_of(name: str) -> str | None:
+    key = f"{name}/sqs"
+    return key if len(to_bytes(key)) <= TEXT_BYTES_MAX else None
+
+
+async def _item_of(client: AsyncClient, name: str) -> KeyItem | None:
+    key = _key_of(name)
+    return await client.kv_get(key) if key else None
+
+
+def _read_record(name: str, item: KeyItem | None) -> Record | None:
+    """Parse a key's value. Any program can write the key, so it is checked like a request."""
+    if item is None:
+        return None
+    try:
+        found: Fields = read_fields(item.value)
+        return Record(attributes.checked(name, found.mapping("attributes", str)),
+                      found.mapping("tags", str), found.required("created", int),
+                      found.required("modified", int))
+    except SqsError:
+        return None

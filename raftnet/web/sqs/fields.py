@@ -1,0 +1,131 @@
+"""Reads the JSON of a request. Unknown fields are ignored, and null counts as absent."""
+
+import json
+import re
+from collections.abc import Iterable
+from typing import Any, TypeVar
+
+from raftnet.web.http.limits import KIB, MIB
+from raftnet.web.sqs.errors import SqsError, invalid, shown
+
+Object = dict[str, Any]
+ENTRIES_MAX = 10
+_Value = TypeVar("_Value")
+_KINDS = {str: "a string", int: "an integer", list: "a list", dict: "an object"}
+_ENTRY_ID = re.compile(r"[A-Za-z0-9_-]{1,80}").fullmatch
+_IDENTIFIER = re.compile(r"[!-~]{1,128}").fullmatch
+# Messages can have 1 MiB of these characters. With more of them, parsing would be slow.
+_PUNCTUATION, _PUNCTUATION_MAX = b",[{", MIB + 4 * KIB
+
+
+class Fields:
+    """A JSON object. Each method raises SqsError if the field has a wrong type or value."""
+
+    def __init__(self, found: Object) -> None:
+        self._found = found
+
+    def optional(self, name: str, kind: type[_Value]) -> _Value | None:
+        """Return a field, or None."""
+        value = self._found.get(name)
+        if value is not None and type(value) is not kind:
+            raise invalid(f"{name} must be {_KINDS[kind]}, not {shown(value)}")
+        return value
+
+    def required(self, name: str, kind: type[_Value]) -> _Value:
+        """Return a field that must be present and not empty."""
+        value = self.optional(name, kind)
+        if value is None or value in ("", [], {}):
+            raise missing(name)
+        return value
+
+    def number(self, name: str, least: int, most: int, default: int | None = None) -> int:
+        """Return an integer in a range. Without a default, the field is required."""
+        value = self.optional(name, int)
+        if value is None:
+            if default is None:
+                raise missing(name)
+            return default
+        if not least <= value <= most:
+            raise invalid(f"{name} must be from {least} to {most}, not {shown(value)}")
+        return value
+
+    def identifier(self, name: str) -> str:
+        """Return a group, deduplication or attempt id, or "" if there is none."""
+        value = self.optional(name, str)
+        if value is not None and not is_identifier(value):
+            raise invalid(f"{name} must have 1 to 128 ASCII letters, digits and punctuation marks, "
+                          f"not {shown(value)}")
+        return value or ""
+
+    def texts(self, name: str) -> list[str]:
+        """Return a list of strings, which may be absent."""
+        values = self.optional(name, list) or []
+        _check_items(name, values, str)
+        return values
+
+    def mapping(self, name: str, kind: type[_Value]) -> dict[str, _Value]:
+        """Return an object whose values have one type. It may be absent."""
+        values = self.optional(name, dict) or {}
+        _check_items(name, values.values(), kind)
+        return values
+
+    def entries(self) -> dict[str, "Fields"]:
+        """Return the entries of a batch by their Id, in order."""
+        found = self.optional("Entries", list)
+        if not found:
+            raise SqsError("EmptyBatchRequest", "the batch is empty: send at least one entry")
+        if len(found) > ENTRIES_MAX:
+            raise SqsError("TooManyEntriesInBatchRequest", f"the batch has {len(found)} entries, "
+                           f"but the maximum is {ENTRIES_MAX}: split it")
+        _check_items("Entries", found, dict)
+        entries: dict[str, Fields] = {}
+        for entry in map(Fields, found):
+            entry_id = entry.optional("Id", str) or ""
+            if not _ENTRY_ID(entry_id):
+                raise SqsError("InvalidBatchEntryId", "an entry's Id must have 1 to 80 ASCII "
+                               f"letters, digits, hyphens and underscores, not {shown(entry_id)}")
+            if entry_id in entries:
+                raise SqsError("BatchEntryIdsNotDistinct", f"two entries have the Id {entry_id}: "
+                               "give each entry its own")
+            entries[entry_id] = entry
+        return entries
+
+
+def read_fields(body: bytes) -> Fields:
+    """Parse the body of a request. Raises SqsError."""
+    if len(body) > _PUNCTUATION_MAX and sum(map(body.count, _PUNCTUATION)) > _PUNCTUATION_MAX:
+        raise invalid(f"the request is too large: its messages may have at most {MIB} bytes")
+    try:
+        found = json.loads(body.decode() or "{}")
+    except (ValueError, RecursionError) as error:
+        raise SqsError("SerializationException", f"the body is not valid JSON in UTF-8 ({error}): "
+                       "send one JSON object") from None
+    if not isinstance(found, dict):
+        raise SqsError("SerializationException",
+                       f"the body must be a JSON object, not {shown(found)}")
+    return Fields(found)
+
+
+def is_identifier(text: str) -> bool:
+    """Return whether the text is valid as a group, deduplication or attempt id."""
+    return _IDENTIFIER(text) is not None
+
+
+def missing(name: str) -> SqsError:
+    """Return the error for a required field."""
+    return SqsError("MissingParameter", f"{name} is required and must not be empty")
+
+
+def batch_result(outcomes: dict[str, Object | SqsError]) -> Object:
+    """Return the answer to a batch, from the result or the error of each entry."""
+    return {"Successful": [{"Id": entry_id} | outcome for entry_id, outcome in outcomes.items()
+                           if isinstance(outcome, dict)],
+            "Failed": [{"Id": entry_id, "SenderFault": True, "Code": error.query_code,
+                        "Message": str(error)}
+                       for entry_id, error in outcomes.items() if isinstance(error, SqsError)]}
+
+
+def _check_items(name: str, values: Iterable[object], kind: type) -> None:
+    for value in values:
+        if type(value) is not kind:
+            raise invalid(f"each item of {name} must be {_KINDS[kind]}, not {shown(value)}")

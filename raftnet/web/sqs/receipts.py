@@ -1,0 +1,109 @@
+"""DeleteMessage, ChangeMessageVisibility, and their batches. A receipt handle is ID:DELIVERY."""
+
+from collections import defaultdict
+
+from raftnet.client.aio.queue import AsyncQueue
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.receipts import parse_receipt
+from raftnet.client.values.settings import Settings
+from raftnet.errors import MalformedError
+from raftnet.web.sqs.attributes import VISIBILITY_S_MAX, is_fifo
+from raftnet.web.sqs.call import Call
+from raftnet.web.sqs.errors import SqsError, invalid, shown
+from raftnet.web.sqs.fields import Fields, Object, batch_result
+from raftnet.wire.queueresults import Outcome
+
+_Receipt = tuple[int, int]
+_Outcomes = dict[str, Object | SqsError]        # by the Id of the entry
+_REASON = "ChangeMessageVisibility to 0"
+
+
+async def delete_message(call: Call) -> Object:
+    """Acknowledge one message."""
+    return _only(await _delete(call, {"": call.fields}))
+
+
+async def delete_message_batch(call: Call) -> Object:
+    """Acknowledge up to 10 messages."""
+    return batch_result(await _delete(call, call.fields.entries()))
+
+
+async def change_message_visibility(call: Call) -> Object:
+    """Change when the lease of one message ends."""
+    return _only(await _change(call, {"": call.fields}))
+
+
+async def change_message_visibility_batch(call: Call) -> Object:
+    """Change when the leases of up to 10 messages end."""
+    return batch_result(await _change(call, call.fields.entries()))
+
+
+async def _delete(call: Call, entries: dict[str, Fields]) -> _Outcomes:
+    name, _ = await call.queue()
+    outcomes: _Outcomes = {entry_id: {} for entry_id in entries}
+    receipts: dict[str, _Receipt] = {}
+    for entry_id, entry in entries.items():
+        try:
+            receipts[entry_id] = _read_receipt(entry)
+        except SqsError as error:
+            outcomes[entry_id] = error
+    found = await call.client.ack(list(receipts.values())) if receipts else []
+    for (entry_id, (message_id, _)), outcome in zip(receipts.items(), found, strict=True):
+        if outcome == Outcome.STALE and is_fifo(name) and await _remains(call, name, message_id):
+            outcomes[entry_id] = invalid(
+                "the ReceiptHandle has expired, so the message was not deleted: use a longer "
+                "VisibilityTimeout, or extend it with ChangeMessageVisibility")
+    return outcomes
+
+
+async def _remains(call: Call, name: str, message_id: int) -> bool:
+    """Return whether a message is still in its queue or has become a dead letter. Otherwise its
+    receipt is stale because it was deleted, perhaps by an earlier attempt of this call."""
+    queue = call.client.queue(name)
+    if await _holds(queue, message_id):
+        return True
+    dead_letter = Settings((await queue.describe()).settings)["dead_letter"]
+    return (bool(dead_letter) and to_bytes(dead_letter).startswith(call.prefix)
+            and await _holds(call.client.queue(dead_letter), message_id))
+
+
+async def _holds(queue: AsyncQueue, message_id: int) -> bool:
+    return bool((await queue.inspect(1, id=message_id, preview=1))[1])
+
+
+async def _change(call: Call, entries: dict[str, Fields]) -> _Outcomes:
+    await call.queue()
+    outcomes: _Outcomes = {entry_id: {} for entry_id in entries}
+    by_timeout: dict[int, dict[str, _Receipt]] = defaultdict(dict)
+    for entry_id, entry in entries.items():
+        try:
+            receipt = _read_receipt(entry)
+            by_timeout[entry.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)][entry_id] = receipt
+        except SqsError as error:
+            outcomes[entry_id] = error
+    for timeout_s, receipts in by_timeout.items():
+        some = list(receipts.values())
+        found = await (call.client.extend(some, timeout_s) if timeout_s
+                       else call.client.nack(some, 0.0, _REASON))
+        for entry_id, outcome in zip(receipts, found, strict=True):
+            if outcome == Outcome.STALE:
+                outcomes[entry_id] = SqsError(
+                    "MessageNotInflight", "the message was deleted, or its visibility timeout has "
+                    "ended: change the visibility before the timeout ends")
+    return outcomes
+
+
+def _read_receipt(entry: Fields) -> _Receipt:
+    handle = entry.required("ReceiptHandle", str)
+    try:
+        return parse_receipt(handle)
+    except MalformedError:
+        raise SqsError("ReceiptHandleIsInvalid", f"{shown(handle)} is not a receipt handle: use "
+                       "the ReceiptHandle that ReceiveMessage returned") from None
+
+
+def _only(outcomes: _Outcomes) -> Object:
+    (outcome,) = outcomes.values()
+    if isinstance(outcome, SqsError):
+        raise outcome
+    return outcome

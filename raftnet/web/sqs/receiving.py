@@ -1,0 +1,111 @@
+"""ReceiveMessage: a lease, whose messages go back to the queue if the answer does not arrive."""
+
+import base64
+
+from raftnet.client.core.clocks import clock
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.receipts import AsyncLeasedMessage
+from raftnet.report.jsonforms import printable
+from raftnet.web.sqs import contents
+from raftnet.web.sqs.attributes import VISIBILITY_S_MAX, WAIT_S_MAX, is_fifo
+from raftnet.web.sqs.call import Call
+from raftnet.web.sqs.fields import ENTRIES_MAX, Object
+from raftnet.web.sqs.repeats import Receive
+from raftnet.wire.envelope import Attribute, Contents, unwrap
+from raftnet.wire.queueresults import Outcome
+
+INVOCATION_S, ATTEMPT_S = 60.0, 300.0       # how long an answer is kept, by the kind of its id
+_WAIT_S_MAX = WAIT_S_MAX - 0.5              # Celery gives up on a request after 20 s
+_LEASE_S_MIN = 0.001                        # stands for a visibility timeout of 0
+_CONSUMER = "sqs"
+_IN_BASE64 = {"raftnet.encoding": Attribute("String", "base64")}
+
+
+async def receive_message(call: Call) -> Object:
+    """Lease up to 10 messages. A retry gets the messages of the earlier attempt."""
+    began, fields = clock(), call.fields
+    name, record = await call.queue()
+    count = fields.number("MaxNumberOfMessages", 1, ENTRIES_MAX, 1)
+    lease_s = max(_LEASE_S_MIN, fields.number("VisibilityTimeout", 0, VISIBILITY_S_MAX,
+                                              record.number("VisibilityTimeout")))
+    wait_s = min(_WAIT_S_MAX, fields.number("WaitTimeSeconds", 0, WAIT_S_MAX,
+                                            record.number("ReceiveMessageWaitTimeSeconds")))
+    system_names = {*fields.texts("AttributeNames"), *fields.texts("MessageSystemAttributeNames")}
+    patterns = set(fields.texts("MessageAttributeNames"))
+    attempt_id = fields.identifier("ReceiveRequestAttemptId") if is_fifo(name) else ""
+    shared_id = attempt_id or call.invocation_id
+    receive = call.repeats.begin((call.key_id, name, shared_id) if shared_id else None)
+
+    async def told(arrived: bool) -> None:
+        if unseen := call.repeats.end(receive, arrived, ATTEMPT_S if attempt_id else INVOCATION_S):
+            await call.service.acks.give_back(unseen)
+
+    try:
+        async with receive.turn:
+            if not await _renew(call, receive, lease_s):
+                receive.messages = await call.client.queue(name).lease(
+                    lease_s, count, max(0.0, began + wait_s - clock()),
+                    f"{_CONSUMER} {call.key_id.partition('.')[0]}".rstrip())
+                receive.has_arrived = False
+        messages = [_message_object(message, system_names, patterns)
+                    for message in receive.messages]
+    except BaseException:
+        await told(False)
+        raise
+    if not messages:
+        await told(False)
+        return {}
+    call.told = told
+    return {"Messages": messages}
+
+
+async def _renew(call: Call, receive: Receive, lease_s: float) -> bool:
+    """Restart the visibility timeout of an earlier attempt's messages. Returns whether any of them
+    are still in flight."""
+    if receive.messages:
+        outcomes = await call.client.extend(receive.messages, lease_s)
+        receive.messages = [message for message, outcome
+                            in zip(receive.messages, outcomes, strict=True)
+                            if outcome != Outcome.STALE]
+    return bool(receive.messages)
+
+
+def _message_object(message: AsyncLeasedMessage, system_names: set[str],
+                    patterns: set[str]) -> Object:
+    found = unwrap(message.data)
+    attributes = {name: attribute for name, attribute in found.attributes.items()
+                  if _is_requested(name, patterns)}
+    body, text = found.body, contents.as_text(found.body)
+    if text is None:        # sent by another kind of client
+        body = base64.b64encode(body)
+        text, attributes = body.decode(), attributes | _IN_BASE64
+    result: Object = {"MessageId": str(message.id), "ReceiptHandle": message.receipt,
+                      "MD5OfBody": contents.md5(body), "Body": text}
+    if system_names and (system := {
+            name: value for name, value in _system_attributes(message, found).items()
+            if value and (name in system_names or "All" in system_names)}):
+        result["Attributes"] = system
+    if attributes:
+        result["MD5OfMessageAttributes"] = contents.attributes_md5(attributes)
+        result["MessageAttributes"] = {name: contents.attribute_object(attribute)
+                                       for name, attribute in attributes.items()}
+    return result
+
+
+def _is_requested(name: str, patterns: set[str]) -> bool:
+    return name in patterns or any(
+        pattern in ("All", ".*", "*") or pattern.endswith(".*") and name.startswith(pattern[:-2])
+        for pattern in patterns)
+
+
+def _system_attributes(message: AsyncLeasedMessage, found: Contents) -> dict[str, str]:
+    """Return all system attributes. Those that the message does not have are empty."""
+    attributes = {
+        "SentTimestamp": str(round(1000 * message.sent)) if message.sent else "",
+        "ApproximateReceiveCount": str(message.deliveries),
+        "MessageGroupId": printable(to_bytes(message.group or "")),
+        contents.TRACE_HEADER: found.trace_header}
+    if is_fifo(message.queue):
+        attributes |= {"SequenceNumber": contents.sequence_number(message.id),
+                       "MessageDeduplicationId": found.dedup_id or contents.content_id(found.body)}
+    return attributes

@@ -1,0 +1,139 @@
+"""SendMessage and SendMessageBatch. Every message has a deduplication id if its client can retry
+it, so a retry adds nothing."""
+
+import hashlib
+from typing import NamedTuple
+
+from raftnet.client.values.statuses import is_too_old
+from raftnet.config import WireConfig
+from raftnet.errors import RefusedError
+from raftnet.web.http.limits import MIB
+from raftnet.web.sqs import contents
+from raftnet.web.sqs.attributes import DELAY_S_MAX, is_fifo
+from raftnet.web.sqs.call import Call
+from raftnet.web.sqs.catalog import Record
+from raftnet.web.sqs.errors import SqsError, invalid
+from raftnet.web.sqs.fields import Fields, Object, batch_result
+from raftnet.wire.envelope import Attribute, Contents, wrap
+
+_STORED_BYTES_MAX = WireConfig().message_bytes_max
+_BATCH_BYTES_MAX = MIB
+
+
+class _Outgoing(NamedTuple):
+    """A checked message."""
+
+    data: bytes         # with its envelope
+    delay_s: int
+    dedup: str
+    group: str
+    size: int           # as SQS counts it
+    digests: Object
+
+
+async def send_message(call: Call) -> Object:
+    """Enqueue one message."""
+    name, record = await call.queue()
+    message = _read_message(call.fields, name, record, call.invocation_id)
+    (sent,) = await _send(call, name, [message])
+    return sent
+
+
+async def send_message_batch(call: Call) -> Object:
+    """Enqueue the valid entries in one transaction, in order, and report the others."""
+    entries = call.fields.entries()
+    name, record = await call.queue()
+    invocation = call.invocation_id
+    valid: dict[str, _Outgoing] = {}
+    outcomes: dict[str, Object | SqsError] = {}
+    for entry_id, entry in entries.items():
+        try:
+            valid[entry_id] = _read_message(entry, name, record,
+                                            invocation and f"{invocation}/{entry_id}")
+        except SqsError as error:
+            outcomes[entry_id] = error
+    if (size := sum(message.size for message in valid.values())) > _BATCH_BYTES_MAX:
+        raise SqsError("BatchRequestTooLong", f"the messages have {size} bytes in total, but the "
+                       f"maximum for a batch is {_BATCH_BYTES_MAX}: split it")
+    if valid:
+        outcomes.update(zip(valid, await _send(call, name, list(valid.values())), strict=True))
+    return batch_result(outcomes)
+
+
+def _read_message(fields: Fields, queue: str, record: Record, attempt_id: str) -> _Outgoing:
+    """Check a message. `attempt_id` is the same for its retries, or empty. Raises SqsError."""
+    body = contents.checked_text(fields.required("MessageBody", str), "MessageBody").encode()
+    found = Contents(body, contents.read_attributes(fields),
+                     fields.identifier("MessageDeduplicationId"),
+                     contents.read_trace_header(fields))
+    size = len(body) + contents.attributes_size(found.attributes)
+    if size > (size_max := record.number("MaximumMessageSize")):
+        raise invalid(f"the message has {size} bytes with its attributes, but the queue's "
+                      f"MaximumMessageSize is {size_max}: send less")
+    data = wrap(found)
+    if len(data) > _STORED_BYTES_MAX:
+        raise invalid(f"the message has {len(data)} bytes with the envelope of its attributes, but "
+                      f"the maximum is {_STORED_BYTES_MAX}: send less")
+    digests, group = _digests(found), fields.identifier("MessageGroupId")
+    delay_s = fields.number("DelaySeconds", 0, DELAY_S_MAX, record.number("DelaySeconds"))
+    if is_fifo(queue):
+        if fields.optional("DelaySeconds", int):
+            raise invalid("a message of a FIFO queue cannot have its own DelaySeconds: set the "
+                          "queue's attribute instead")
+        delay_s, dedup = record.number("DelaySeconds"), _fifo_dedup(found, group, record)
+    elif found.dedup_id:
+        raise invalid("MessageDeduplicationId is only for FIFO queues: omit it, or use a queue "
+                      "whose name ends in .fifo")
+    else:       # with the digest, a client that reuses an id by mistake loses no other message
+        dedup = attempt_id and f"{attempt_id}/{digests['MD5OfMessageBody'][:8]}"
+    return _Outgoing(data, delay_s, dedup, group, size, digests)
+
+
+def _fifo_dedup(message: Contents, group: str, record: Record) -> str:
+    if not group:
+        raise SqsError("MissingParameter", "a message of a FIFO queue requires a MessageGroupId")
+    dedup = message.dedup_id
+    if not dedup:
+        if record.attributes.get("ContentBasedDeduplication") != "true":
+            raise invalid("a message of a FIFO queue requires a MessageDeduplicationId: give one, "
+                          "or set the queue's attribute ContentBasedDeduplication to true")
+        dedup = contents.content_id(message.body)
+    if record.attributes.get("DeduplicationScope") == "messageGroup":
+        return hashlib.sha256(f"{group} {dedup}".encode()).hexdigest()
+    return dedup
+
+
+def _digests(message: Contents) -> Object:
+    digests = {"MD5OfMessageBody": contents.md5(message.body)}
+    if message.attributes:
+        digests["MD5OfMessageAttributes"] = contents.attributes_md5(message.attributes)
+    if message.trace_header:
+        digests["MD5OfMessageSystemAttributes"] = contents.attributes_md5(
+            {contents.TRACE_HEADER: Attribute("String", message.trace_header)})
+    return digests
+
+
+async def _send(call: Call, name: str, messages: list[_Outgoing]) -> list[Object]:
+    """Enqueue all of the messages or none, and return the result of each."""
+    try:
+        ids = await _enqueue(call, name, messages)
+    except RefusedError as error:
+        if not is_too_old(error) or is_fifo(name):
+            raise
+        # An older cluster has no groups. On a standard queue they only make delivery fairer.
+        ids = await _enqueue(call, name, [message._replace(group="") for message in messages])
+    return [{"MessageId": str(number)} | message.digests
+            | ({"SequenceNumber": contents.sequence_number(number)} if is_fifo(name) else {})
+            for number, message in zip(ids, messages, strict=True)]
+
+
+async def _enqueue(call: Call, name: str, messages: list[_Outgoing]) -> list[int]:
+    first = messages[0]
+    if all((each.delay_s, each.group) == (first.delay_s, first.group) for each in messages):
+        return await call.client.queue(name).enqueue_batch(
+            [each.data for each in messages], delay_s=first.delay_s,
+            dedup=[each.dedup for each in messages], group=first.group or None)
+    results = await call.client.execute([
+        {"enqueue": name, "messages": [each.data], "delay": each.delay_s, "dedup": [each.dedup],
+         "group": each.group or None} for each in messages])
+    return [number for (number,) in results]

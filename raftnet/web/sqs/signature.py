@@ -1,0 +1,114 @@
+"""AWS Signature Version 4. The access key id is a token's NAME.ID, and the secret key its MAC."""
+
+import hashlib
+import hmac
+import re
+from datetime import datetime
+from typing import NamedTuple
+from urllib.parse import quote, unquote_to_bytes
+
+from raftnet.web.http.messages import Request
+from raftnet.web.sqs.errors import SqsError, shown
+
+ALGORITHM = "AWS4-HMAC-SHA256"
+REGION_DEFAULT = "local"
+SKEW_S_MAX = 15 * 60
+_SERVICE = "sqs"
+_CREDENTIAL = re.compile(
+    r"Credential=(?P<key_id>[^/, ]+)/(?P<scope>(?P<day>[0-9]{8})/(?P<region>[\w-]{1,64})/"
+    r"(?P<service>[\w-]{1,64})/aws4_request)", re.ASCII)
+_AUTHORIZATION = re.compile(
+    rf"{ALGORITHM} +{_CREDENTIAL.pattern}, *SignedHeaders=(?P<headers>[^, ]+), *"
+    r"Signature=(?P<signature>[0-9a-f]{64})", re.ASCII).fullmatch
+_TIME = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch
+_SPACES = re.compile(r"[ \t]+")
+_MUST_SIGN = ("host", "x-amz-target")       # or a recorded request could be given another meaning
+_HOW = "`raftnet token url NAME --aws ENDPOINT` prints the access key of a token"
+
+
+class Signature(NamedTuple):
+    """The signature of a request, as its headers state it."""
+
+    key_id: str
+    scope: str          # DAY/REGION/sqs/aws4_request
+    time: str
+    headers: str        # the signed ones, separated by semicolons
+    value: str
+
+    def text_to_sign(self, request: Request) -> bytes:
+        """Return the bytes that the client has signed, if the request is unchanged."""
+        headers = "".join(f"{name}:{_SPACES.sub(' ', request.headers.get(name, ''))}\n"
+                          for name in self.headers.split(";"))
+        canonical = "\n".join((
+            request.method, quote(request.path), _canonical_query(request.query), headers,
+            self.headers, hashlib.sha256(request.body).hexdigest()))
+        digest = hashlib.sha256(canonical.encode("latin-1")).hexdigest()
+        return f"{ALGORITHM}\n{self.time}\n{self.scope}\n{digest}".encode()
+
+    def matches(self, text: bytes, secret_key: str) -> bool:
+        """Return whether this is the signature of the text with that secret key."""
+        key = f"AWS4{secret_key}".encode()
+        for part in self.scope.split("/"):
+            key = hmac.digest(key, part.encode(), "sha256")
+        return hmac.compare_digest(hmac.digest(key, text, "sha256").hex(), self.value)
+
+
+def read_signature(head: Request, now_s: float) -> Signature:
+    """Parse a request's signature, and check its date against Unix time. Raises SqsError."""
+    authorization = head.headers.get("authorization", "")
+    if not authorization.startswith(ALGORITHM):
+        raise SqsError("MissingAuthenticationToken",
+                       f"the request must be signed with AWS Signature Version 4: {_HOW}")
+    match, time = _AUTHORIZATION(authorization), head.headers.get("x-amz-date", "")
+    if match is None:
+        raise _incomplete(f"the Authorization header must be `{ALGORITHM} Credential=KEY/DAY/"
+                          "REGION/sqs/aws4_request, SignedHeaders=NAMES, Signature=HEX`")
+    names = match["headers"].split(";")
+    if not set(_MUST_SIGN) <= set(names) or len(set(names)) < len(names):
+        raise _incomplete("SignedHeaders must name each header once, and include "
+                          + " and ".join(_MUST_SIGN))
+    if abs(_read_time(time) - now_s) > SKEW_S_MAX:
+        raise SqsError("RequestExpired", f"the request was signed at {time}, which is more than "
+                       f"{SKEW_S_MAX // 60} minutes from the time of the web process: synchronize "
+                       "the clocks")
+    if match["service"] != _SERVICE or not time.startswith(match["day"]):
+        raise SqsError("SignatureDoesNotMatch", f"the credential's scope is {match['scope']}, but "
+                       f"it must have the day {time[:8]} and the service {_SERVICE}")
+    return Signature(match["key_id"], match["scope"], time, match["headers"], match["signature"])
+
+
+def scope_of(head: Request) -> tuple[str, str]:
+    """Return the region and the service that a request names, without checking anything."""
+    match = _CREDENTIAL.search(head.headers.get("authorization", ""))
+    return (match["region"], match["service"]) if match else (REGION_DEFAULT, _SERVICE)
+
+
+def mismatch() -> SqsError:
+    """Return the error for a wrong signature."""
+    return SqsError("SignatureDoesNotMatch", "the signature is wrong: check the secret access key, "
+                    f"and that no proxy changes the path or the Host header; {_HOW}")
+
+
+def unknown_key() -> SqsError:
+    """Return the error for an access key id that belongs to no valid token."""
+    return SqsError("InvalidClientTokenId", "the access key id is mistyped, or its token is "
+                    f"revoked, expired or from another cluster: {_HOW}")
+
+
+def _read_time(text: str) -> float:
+    try:
+        if _TIME(text):
+            return datetime.fromisoformat(text).timestamp()
+    except ValueError:
+        pass
+    raise _incomplete(f"X-Amz-Date must be a time such as 20260131T235959Z, not {shown(text)}")
+
+
+def _canonical_query(query: str) -> str:
+    pairs = [[quote(unquote_to_bytes(part), safe="") for part in item.partition("=")[::2]]
+             for item in query.split("&") if item]
+    return "&".join(f"{name}={value}" for name, value in sorted(pairs))
+
+
+def _incomplete(text: str) -> SqsError:
+    return SqsError("IncompleteSignature", text)

@@ -1,0 +1,82 @@
+"""The envelope in which a message from SQS keeps its attributes (docs/sqs.md, The envelope).
+
+The attributes are stored in the form of which SQS takes its MD5 digest. Any client can enqueue
+any bytes, so a message that only looks like an envelope is an ordinary message.
+"""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from raftnet.errors import MalformedError
+from raftnet.wire.fields import encode_counted, take_counted
+
+MARK = b"\0SQS\xff\x01\r\n"     # SQS forbids byte 0 in bodies
+ATTRIBUTES_MAX = 10
+_TEXT, _BINARY = b"\1", b"\2"
+
+
+class Attribute(NamedTuple):
+    """A message attribute. Its value is bytes if the type is Binary, and text otherwise."""
+
+    type: str
+    value: str | bytes
+
+
+class Contents(NamedTuple):
+    """A message's body, and the values that SQS sends with it."""
+
+    body: bytes
+    attributes: Mapping[str, Attribute] = {}
+    dedup_id: str = ""
+    trace_header: str = ""
+
+
+def wrap(contents: Contents) -> bytes:
+    """Return the bytes to enqueue: just the body, if there is nothing else."""
+    body, attributes, dedup_id, trace_header = contents
+    if not (attributes or dedup_id or trace_header):
+        return body
+    parts = dedup_id.encode(), trace_header.encode(), encode_attributes(attributes)
+    return b"".join((MARK, *map(encode_counted, parts), body))
+
+
+def unwrap(data: bytes) -> Contents:
+    """Return the contents of any message. One without an envelope has only a body."""
+    if not data.startswith(MARK):
+        return Contents(data)
+    try:
+        dedup_id, offset = take_counted(data, len(MARK))
+        trace_header, offset = take_counted(data, offset)
+        attributes, offset = take_counted(data, offset)
+        return Contents(data[offset:], _decode_attributes(attributes), dedup_id.decode(),
+                        trace_header.decode())
+    except (MalformedError, UnicodeDecodeError):
+        return Contents(data)
+
+
+def encode_attributes(attributes: Mapping[str, Attribute]) -> bytes:
+    """Return the attributes, sorted by name: name, type, a byte for the kind of value, value."""
+    parts: list[bytes] = []
+    for name, (data_type, value) in sorted(attributes.items()):
+        kind, data = (_TEXT, value.encode()) if isinstance(value, str) else (_BINARY, value)
+        parts += (encode_counted(name.encode()), encode_counted(data_type.encode()), kind,
+                  encode_counted(data))
+    return b"".join(parts)
+
+
+def _decode_attributes(data: bytes) -> dict[str, Attribute]:
+    attributes, offset = {}, 0
+    for _ in range(ATTRIBUTES_MAX):
+        if offset == len(data):
+            break
+        name, offset = take_counted(data, offset)
+        data_type, offset = take_counted(data, offset)
+        kind = data[offset:offset + 1]
+        value, offset = take_counted(data, offset + 1)
+        if not (name and value) or kind != (_BINARY if data_type.startswith(b"Binary") else _TEXT):
+            raise MalformedError("an attribute of the envelope is damaged")
+        attributes[name.decode()] = Attribute(data_type.decode(),
+                                              value.decode() if kind == _TEXT else value)
+    if offset < len(data):
+        raise MalformedError(f"the envelope has more than {ATTRIBUTES_MAX} attributes")
+    return attributes

@@ -1,0 +1,61 @@
+"""Real nodes and a real web process, for tests that use SQS over sockets."""
+
+import importlib
+import os
+
+from raftnet.localcluster.processes import wait_until
+from raftnet.localcluster.webprocess import WebProcess
+from tools.processes import LocalCluster, free_ports
+
+READY_S = 60.0
+# With these, an SDK reads none of the user's files and never looks for a metadata service.
+SDK_ENVIRONMENT = {
+    "AWS_ACCESS_KEY_ID": "x", "AWS_SECRET_ACCESS_KEY": "y", "AWS_DEFAULT_REGION": "local",
+    "AWS_REGION": "local", "AWS_EC2_METADATA_DISABLED": "true", "AWS_CONFIG_FILE": os.devnull,
+    "AWS_SHARED_CREDENTIALS_FILE": os.devnull, "NO_PROXY": "127.0.0.1", "no_proxy": "127.0.0.1"}
+
+
+class Served:
+    """A context manager. `options` are those of LocalCluster; with `secret`, the web process gets
+    the secret too. `web` can be killed, and `start_web` starts it again at the same `url`."""
+
+    def __init__(self, nodes=3, *web_arguments, **options):
+        self.cluster = LocalCluster(nodes, **options)
+        self._web_arguments = web_arguments
+        self.web = None
+
+    def __enter__(self):
+        try:
+            self.cluster.start()
+            self.web = WebProcess(self.cluster, free_ports(1)[0])
+            self.web.arguments += self._web_arguments
+            self.url = f"http://{self.web.address}"
+            self.start_web()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        if self.web is not None:
+            self.web.kill()
+        self.cluster.close()
+
+    def start_web(self):
+        """Start the web process, and wait until it listens."""
+        self.web.start()
+        wait_until(lambda: "raftnet web: open " in self.web.log_text() or not self.web.running,
+                   READY_S, "the web process listens")
+        assert self.web.running, self.web.log_text()
+
+    @property
+    def environment(self):
+        """The variables with which an SDK uses this web process, and nothing else."""
+        return SDK_ENVIRONMENT | {"AWS_ENDPOINT_URL": self.url}
+
+    def boto3(self, key_id="x", secret_key="y", service="sqs", **config):
+        """Return a boto3 client. `config` has the arguments of botocore's Config."""
+        boto3, options = map(importlib.import_module, ("boto3", "botocore.config"))
+        os.environ.update(SDK_ENVIRONMENT)
+        return boto3.Session(key_id, secret_key, region_name="local").client(
+            service, endpoint_url=self.url, config=options.Config(**config))
