@@ -65,7 +65,7 @@ examples:
   curl -X POST localhost:8080/queues/jobs/take    # dequeue it
 
 The dashboard is at http://localhost:8080/, and /openapi.json lists all routes.
-The same address speaks the protocol of Amazon SQS: AWS_ENDPOINT_URL=http://localhost:8080
+For Amazon SQS clients, set AWS_ENDPOINT_URL=http://localhost:8080.
 """
 
 
