@@ -11,6 +11,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.addresses import AROUND, read_addresses
 
 ROOT_NAME, ROOT_ID = "root", 0
+AWS_REGION = "local"        # AWS SDKs need a region; the web process accepts any
 _SCHEME = "raftnet://"
 _KEY_ID = re.compile(r"([a-z0-9][a-z0-9_-]{0,62})\.([0-9a-f]{16})")
 _MAC_DIGITS = 32

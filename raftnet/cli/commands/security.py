@@ -1,6 +1,7 @@
 """The commands for a secured cluster (docs/security.md): secret, token and pipe."""
 
 import argparse
+import re
 import time
 
 from raftnet.cli import arguments as kinds
@@ -9,12 +10,16 @@ from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
-from raftnet.errors import RaftnetError
+from raftnet.errors import MalformedError, RaftnetError
 from raftnet.report.jsonforms import text_object
+from raftnet.security.credentials import AWS_REGION, read_url, split_token
 from raftnet.wire.describevalues import describe_name
 
 COMMANDS = Commands()
 _NAME = argument("name", metavar="TOKEN_NAME", help="the token's name, as shown by `token list`")
+# No quotes work with both a shell and an env file, so only characters that need none are allowed.
+_ENDPOINT = re.compile(r"https?://(?:[\w.-]+|\[[0-9a-f:.]+\])(?::(?P<port>\d{1,5}))?(?:/[\w./-]*)?",
+                       re.ASCII | re.IGNORECASE)
 
 COMMANDS.add("secret", (Section.CLUSTER, 8, "create the secret file that secures a cluster"),
              "Create the secret file that secures a cluster.", at_prompt=False,
@@ -95,13 +100,39 @@ def _expiry(expires_ms: int) -> str:
     return f"{text} (expired)" if expires_ms <= 1000 * time.time() else text
 
 
-@COMMANDS.add("token url", None, "Print the URL of an existing token. The URL is built from the "
-              "first --secret file and the addresses of the current members.", _NAME,
-              examples=("token url shop --secret cluster.secret",))
+@COMMANDS.add(
+    "token url", None, "Print the URL of an existing token. The URL is built from the first "
+    "--secret file and the addresses of the current members.", _NAME,
+    argument("--aws", metavar="ENDPOINT",
+             help="instead of the URL, print the four environment variables with which an AWS SDK "
+             "uses SQS with this token; ENDPOINT is the http:// or https:// URL of a web process "
+             "that was started with --secret"),
+    examples=("token url shop --secret cluster.secret",
+              "token url shop --aws http://localhost:8080"))
 def token_url(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print the URL of an existing token."""
+    """Print an existing token as a URL, or as the environment of an AWS SDK."""
+    if arguments.aws is not None:
+        _check_endpoint(arguments.aws)
     _check_secret(client)
-    return _print_url(client.token_url(arguments.name), arguments, output)
+    url = client.token_url(arguments.name)
+    if arguments.aws is None:
+        return _print_url(url, arguments, output)
+    key_id, secret_key = split_token(read_url(url)[1].token)
+    variables = {"AWS_ENDPOINT_URL": arguments.aws, "AWS_ACCESS_KEY_ID": key_id,
+                 "AWS_SECRET_ACCESS_KEY": secret_key, "AWS_DEFAULT_REGION": AWS_REGION}
+    if output.as_json:
+        output.document(variables)
+    else:
+        output.lines([f"{name}={value}" for name, value in variables.items()])
+    return DONE
+
+
+def _check_endpoint(text: str) -> None:
+    """Raise MalformedError without showing the text, which may contain a secret key."""
+    match = _ENDPOINT.fullmatch(text)
+    if match is None or not 1 <= int(match["port"] or 80) <= 65535:
+        raise MalformedError("--aws needs the web process's URL, such as http://localhost:8080 or "
+                             "https://HOST:PORT, without a login, a query or special characters")
 
 
 def _check_secret(client: Client) -> None:

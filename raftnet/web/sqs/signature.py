@@ -7,11 +7,11 @@ from datetime import datetime
 from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
+from raftnet.security.credentials import AWS_REGION
 from raftnet.web.http.messages import Request
 from raftnet.web.sqs.errors import SqsError, shown
 
 ALGORITHM = "AWS4-HMAC-SHA256"
-REGION_DEFAULT = "local"
 SKEW_S_MAX = 15 * 60
 _SERVICE = "sqs"
 _CREDENTIAL = re.compile(
@@ -80,7 +80,7 @@ def read_signature(head: Request, now_s: float) -> Signature:
 def scope_of(head: Request) -> tuple[str, str]:
     """Return the region and the service that a request names, without checking anything."""
     match = _CREDENTIAL.search(head.headers.get("authorization", ""))
-    return (match["region"], match["service"]) if match else (REGION_DEFAULT, _SERVICE)
+    return (match["region"], match["service"]) if match else (AWS_REGION, _SERVICE)
 
 
 def mismatch() -> SqsError:
