@@ -8,6 +8,7 @@ from tests.documents.blocks import Block
 DOCUMENTS = {
     "demonstration.md": "tests/tools/test_demo.py plays the same",
     "files.md": "tests/wire compares its tables and examples",
+    "sqs.md": "needs the SDKs: with_examples.py and with_celery.py in tests/web/sqs run it",
     "workers.md": "tests/workers/test_programs.py and tests/systems/frameworks.py run its programs",
     "machines.md": "fourmachines.py runs it, on hosts of an emulated network",
     "peers.md": "tests/wire compares its tables and examples",
