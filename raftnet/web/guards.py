@@ -37,9 +37,14 @@ class Guard:
         self._allowed = {name_of(each) for each in allowed}
         self._known = {""}                  # values of Host that are all right
 
-    def check(self, head: Request, may_change: bool = True) -> None:
-        """Raise Problem if another site may have caused the request, or it is not allowed.
-        `may_change` is false for a request that only reads, whatever its method."""
+    def check(self, head: Request) -> None:
+        """Raise Problem if another site may have caused the request, or it is not allowed."""
+        self.check_sender(head)
+        if head.method not in _READING:
+            self.check_writable(head, head.method)
+
+    def check_sender(self, head: Request) -> None:
+        """Raise Problem if another site may have caused the request."""
         headers = head.headers
         host = headers.get("host", "")
         if host not in self._known:
@@ -47,9 +52,11 @@ class Guard:
         is_allowed = "origin" in headers and self._check_origin(headers["origin"], name_of(host))
         if not (is_allowed and self._has_tokens and not is_basic(head)):
             self._check_site(head)
-        if self._is_read_only and may_change and head.method not in _READING:
-            refused = "this operation" if "x-amz-target" in headers else head.method
-            raise Problem(403, f"this web process is read-only and refuses {refused}: restart it "
+
+    def check_writable(self, head: Request, action: str) -> None:
+        """Raise Problem if the process is read-only. `action` is a method or an SQS operation."""
+        if self._is_read_only:
+            raise Problem(403, f"this web process is read-only and refuses {action}: restart it "
                           "with --no-read-only to let everyone who can reach it make changes",
                           cors.headers_for(head))
 

@@ -1,6 +1,7 @@
 """`raftnet token url NAME --aws ENDPOINT` prints a token as the environment of an AWS SDK."""
 
 import json
+import re
 import subprocess
 import unittest
 from unittest import mock
@@ -34,7 +35,7 @@ class AwsVariablesTest(unittest.TestCase):
             exported = subprocess.run(["/bin/sh", "-c", "export $(cat); export -p"], input=out,
                                       env={"PATH": "/usr/bin:/bin"}, text=True, check=True,
                                       capture_output=True).stdout
-            self.assertLessEqual(set(lines), set(exported.replace("'", "").replace('"', "").split()))
+            self.assertLessEqual(set(lines), set(re.sub("['\"]", "", exported).split()))
 
     def test_json(self):
         self.assertEqual(json.loads(self.printed("http://h", "--json")[1]),
@@ -44,8 +45,8 @@ class AwsVariablesTest(unittest.TestCase):
         for endpoint in ("", "localhost:8080", "ftp://h", "http://", "http://h:0", "http://h:65536",
                          "http://h:", "http://h\n", "http://h/a b", "http://h;id", "http://$HOST",
                          "http://h/`id`", "http://h/*", "http://h/?a&b", "http://h/#", "http://h/~",
-                         "http://h/'", "http://\u212a", "http://h:\u0668", self.url, self.secret_key,
-                         f"http://shop:{self.secret_key}@h"):
+                         "http://h/'", "http://\u212a", "http://h:\u0668", self.url,
+                         self.secret_key, f"http://shop:{self.secret_key}@h"):
             with self.subTest(endpoint):
                 status, out, err = self.printed(endpoint)
                 self.assertEqual((status, out, err.count("\n")), (2, "", 1))

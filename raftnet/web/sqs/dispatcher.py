@@ -6,12 +6,13 @@ import logging
 import re
 import time
 import uuid
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import NamedTuple
 
 from raftnet.errors import RaftnetError
 from raftnet.security.credentials import ROOT_ID, read_key_id, split_token
 from raftnet.security.secret import Secret
+from raftnet.web.api import cors
 from raftnet.web.api.call import Service
 from raftnet.web.callers import Caller, Callers
 from raftnet.web.guards import Guard
@@ -27,6 +28,8 @@ from raftnet.web.sqs.signature import Signature
 from raftnet.wire.auth import Role
 
 _TARGET, _SERVICE = "x-amz-target", "AmazonSQS."
+_REQUEST_ID = "x-amzn-RequestId"
+_EXPOSED = {"Access-Control-Expose-Headers": f"{_REQUEST_ID}, x-amzn-query-error"}
 _QUEUE_PATH = re.compile(r"/([0-9]{12}/.+)?").fullmatch
 _SEND_BYTES_MAX = 8 * MIB       # in JSON, one byte of a message can take six
 _SMALL_BYTES = Limits().small_body_bytes
@@ -40,6 +43,11 @@ class Operation(NamedTuple):
     role: Role = Role.WRITE
     body_bytes_max: int = 256 * KIB
     too_large: str = "InvalidParameterValue"        # the error for a larger body
+
+    def explain(self, problem: Problem) -> Response:
+        """Return the response to a refusal by the HTTP server, such as of a long chunked body."""
+        return _json_response(SqsError(self.too_large, str(problem)) if problem.status == 413
+                              else problem)
 
 
 OPERATIONS = {
@@ -89,43 +97,45 @@ class Dispatcher:
 
     def begin(self, head: Request) -> Work | asyncio.Future[Work]:
         """Return the work for a request that `is_aws_request` accepts. Raises no Problem."""
+        headers = {_REQUEST_ID: str(uuid.uuid4())}
         try:
+            self._guard.check_sender(head)
+            if "origin" in head.headers:
+                headers |= cors.headers_for(head) | _EXPOSED
             name, operation = _find_operation(head)
-            self._guard.check(head, operation.role > Role.READ)
+            if operation.role > Role.READ:
+                self._guard.check_writable(head, name)
             length = int(head.headers.get("content-length", 0))
             if length > operation.body_bytes_max:
                 raise SqsError(operation.too_large, f"the request has {length} bytes, but the "
                                f"maximum for {name} is {operation.body_bytes_max}: send less")
             signed = self._signature_of(head)
         except Problem as problem:
-            return self._refusing(head, problem)
+            return self._refusing(head, problem, headers)
 
         async def answer(request: Request) -> Response:
             return await self._answer(name, operation, signed, request)
         work = Work(answer, operation.body_bytes_max, operation.run is receiving.receive_message,
-                    _headers(), _json_response)
+                    headers, operation.explain)
         if signed is None or length <= _SMALL_BYTES and "transfer-encoding" not in head.headers:
             return work
         return asyncio.create_task(self._if_key_is_valid(head, signed, work))
 
-    def _refusing(self, head: Request, problem: Problem) -> Work:
-        self._own.requests["", errors.of_problem(problem).status.value] += 1
-        return refusing(problem, _headers(),
+    def _refusing(self, head: Request, problem: Problem, headers: Mapping[str, str]) -> Work:
+        error = errors.of_problem(problem)
+        self._own.requests["", error.status.value] += 1
+        return refusing(error, headers,
                         _json_response if _TARGET in head.headers else errors.query_response)
 
     # --- authentication
 
     def _signature_of(self, head: Request) -> Signature | None:
         """Return the signature to verify, or None if the cluster has no tokens. Raises SqsError."""
-        if self._callers is not None:
-            if not self._secrets:
-                raise SqsError("InvalidSecurity", errors.NEEDS_SECRET)
-            return signature.read_signature(head, time.time())
-        if not self._has_warned:
-            self._has_warned = True
-            _LOG.warning("SQS requests are accepted with any access key, because this web process "
-                         "has no --secret")
-        return None
+        if self._callers is None:
+            return None
+        if not self._secrets:
+            raise SqsError("InvalidSecurity", errors.NEEDS_SECRET)
+        return signature.read_signature(head, time.time())
 
     def _tokens_of(self, signed: Signature) -> list[str]:
         """Return the token of an access key id under each secret. Raises SqsError."""
@@ -146,7 +156,7 @@ class Dispatcher:
                     return work
             raise signature.unknown_key()
         except Problem as problem:
-            return self._refusing(head, problem)
+            return self._refusing(head, problem, work.headers)
 
     async def _authenticate(self, signed: Signature, request: Request) -> Caller:
         assert self._callers is not None
@@ -158,6 +168,8 @@ class Dispatcher:
                     raise signature.unknown_key()
                 caller.note_request()
                 return caller
+        if self._callers.own_fault:     # the client's key may be right, and our secret wrong
+            raise SqsError("ServiceUnavailable", self._callers.own_fault)
         raise signature.mismatch()
 
     # --- running an operation
@@ -190,6 +202,10 @@ class Dispatcher:
                     key_id, self._is_https)
         await service.acks.send()
         result = await operation.run(call)
+        if self._callers is None and not self._has_warned:
+            self._has_warned = True
+            _LOG.warning("SQS requests are accepted with any access key, because this web process "
+                         "has no --secret")
         return Response(200, json.dumps(result).encode(), {"Content-Type": errors.CONTENT_TYPE},
                         call.told)
 
@@ -211,10 +227,6 @@ def _find_operation(head: Request) -> tuple[str, Operation]:
         raise SqsError("InvalidAction", f"{shown(target)} is not an operation of SQS: X-Amz-Target "
                        f"must be a name such as {_SERVICE}SendMessage")
     return name, OPERATIONS[name]
-
-
-def _headers() -> dict[str, str]:
-    return {"x-amzn-RequestId": str(uuid.uuid4())}
 
 
 def _json_response(problem: Problem) -> Response:

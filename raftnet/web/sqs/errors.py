@@ -1,7 +1,7 @@
 """SQS's typed errors. SDKs show nothing of any other refusal, so every error is converted here."""
 
+import html
 import json
-from xml.sax.saxutils import escape
 
 from raftnet.client.values.statuses import is_too_old
 from raftnet.errors import ErrorCode, PinError, RaftnetError, RefusedError
@@ -87,6 +87,6 @@ def query_response(problem: Problem) -> Response:
     """Return a refusal in XML, for a client that speaks the Query protocol."""
     error = of_problem(problem)
     body = (f'<?xml version="1.0"?><ErrorResponse><Error><Type>Sender</Type><Code>'
-            f"{error.query_code}</Code><Message>{escape(str(error))}</Message></Error>"
+            f"{error.query_code}</Code><Message>{html.escape(str(error))}</Message></Error>"
             "</ErrorResponse>")
     return Response(error.status.value, body.encode(), {"Content-Type": "text/xml"})

@@ -2,6 +2,7 @@
 
 import hashlib
 import hmac
+import posixpath
 import re
 from datetime import datetime
 from typing import NamedTuple
@@ -40,8 +41,8 @@ class Signature(NamedTuple):
         headers = "".join(f"{name}:{_SPACES.sub(' ', request.headers.get(name, ''))}\n"
                           for name in self.headers.split(";"))
         canonical = "\n".join((
-            request.method, quote(request.path), _canonical_query(request.query), headers,
-            self.headers, hashlib.sha256(request.body).hexdigest()))
+            request.method, _canonical_path(request.path), _canonical_query(request.query),
+            headers, self.headers, hashlib.sha256(request.body).hexdigest()))
         digest = hashlib.sha256(canonical.encode("latin-1")).hexdigest()
         return f"{ALGORITHM}\n{self.time}\n{self.scope}\n{digest}".encode()
 
@@ -85,8 +86,9 @@ def scope_of(head: Request) -> tuple[str, str]:
 
 def mismatch() -> SqsError:
     """Return the error for a wrong signature."""
-    return SqsError("SignatureDoesNotMatch", "the signature is wrong: check the secret access key, "
-                    f"and that no proxy changes the path or the Host header; {_HOW}")
+    return SqsError("SignatureDoesNotMatch", "the signature is wrong: check the access key id and "
+                    "the secret access key, and that no proxy changes the path or the Host header; "
+                    + _HOW)
 
 
 def unknown_key() -> SqsError:
@@ -102,6 +104,12 @@ def _read_time(text: str) -> float:
     except ValueError:
         pass
     raise _incomplete(f"X-Amz-Date must be a time such as 20260131T235959Z, not {shown(text)}")
+
+
+def _canonical_path(path: str) -> str:
+    """Return the path as SDKs sign it: without empty or dot segments, and encoded a second time."""
+    normal = posixpath.normpath("/" + path.lstrip("/"))
+    return quote(normal.rstrip("/") + "/" if path.endswith("/") else normal)
 
 
 def _canonical_query(query: str) -> str:
