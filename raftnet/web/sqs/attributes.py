@@ -19,9 +19,10 @@ DEFAULTS = {"DelaySeconds": "0", "MaximumMessageSize": str(MIB), RETENTION: "345
 FIFO_DEFAULTS = {FIFO: "true", "ContentBasedDeduplication": "false", "DeduplicationScope": "queue",
                  "FifoThroughputLimit": "perQueue"}
 _NATIVE = Settings(SETTING_DEFAULTS)
+_FIFO_SETTINGS = {"group_limit": 1, "dedup_window": 300}
 _FAIR_GROUP_LIMIT = 1_000
 _RECEIVES_DEFAULT, _RECEIVES_MAX = 10, 1_000
-_POLICY_LENGTH_MAX = 8 * KIB
+_POLICY_LENGTH_MAX, _POLICY_BRACKETS_MAX = 8 * KIB, 500
 _ARN = re.compile(r"arn:[^:]+:sqs:[^:]*:[^:]*:(.+)", re.DOTALL).fullmatch
 
 
@@ -75,16 +76,17 @@ def settings_of(attributes: dict[str, str]) -> dict[str, Any]:
     return settings
 
 
-def initial_settings(queue: str, present: Settings) -> dict[str, Any]:
-    """Return SQS's defaults for a new queue, except for settings that someone has configured."""
-    wanted: dict[str, Any] = {}
+def initial_settings(queue: str, present: Settings, has_other_clients: bool) -> dict[str, Any]:
+    """Return the settings that a FIFO queue requires, and SQS's defaults for the settings that
+    nobody has configured. A queue that has other clients does not get the defaults."""
+    wanted = dict(_FIFO_SETTINGS) if is_fifo(queue) else {}
+    if has_other_clients:
+        return wanted
     if not present["ttl"]:
         wanted |= settings_of({RETENTION: DEFAULTS[RETENTION]})
     if not present["dead_letter"] and present["delivery_limit"] == _NATIVE["delivery_limit"]:
         wanted["delivery_limit"] = 0
-    if is_fifo(queue):
-        wanted |= {name: _NATIVE[name] for name in ("group_limit", "dedup_window")}
-    elif present.get("group_limit") == _NATIVE["group_limit"]:
+    if not is_fifo(queue) and present.get("group_limit") == _NATIVE["group_limit"]:
         wanted["group_limit"] = _FAIR_GROUP_LIMIT
     return wanted
 
@@ -94,12 +96,12 @@ def native_settings(present: Settings) -> dict[str, Any]:
     return {name: value for name, value in _NATIVE.by_name().items() if name in present}
 
 
-def attributes_of(settings: Settings, arn_of: Callable[[str], str]) -> dict[str, str]:
+def attributes_of(settings: dict[str, Any], arn_of: Callable[[str], str]) -> dict[str, str]:
     """Return the attributes that are stored as settings."""
     found = {}
-    if settings["ttl"]:
+    if settings.get("ttl"):
         found[RETENTION] = str(max(1, round(settings["ttl"])))
-    if settings["dead_letter"] and settings["delivery_limit"]:
+    if settings.get("dead_letter") and settings["delivery_limit"]:
         found[REDRIVE] = json.dumps({"deadLetterTargetArn": arn_of(settings["dead_letter"]),
                                      "maxReceiveCount": settings["delivery_limit"]},
                                     separators=(",", ":"))
@@ -107,9 +109,7 @@ def attributes_of(settings: Settings, arn_of: Callable[[str], str]) -> dict[str,
 
 
 def is_same(name: str, first: str, second: str) -> bool:
-    """Return whether two checked values of an attribute mean the same."""
-    if name == REDRIVE and first and second:
-        return read_redrive(first) == read_redrive(second)
+    """Return whether two values of an attribute, as they are reported, mean the same."""
     if name.endswith("Policy") and first and second:
         return json.loads(first) == json.loads(second)
     return first == second
@@ -132,9 +132,12 @@ def _word(words: tuple[str, ...], text: str) -> str:
 
 
 def _json_object(text: str) -> dict[str, Any]:
+    # The depth at which the parser fails depends on its caller, and a stored policy is read again.
+    if text.count("[") + text.count("{") > _POLICY_BRACKETS_MAX:
+        raise ValueError(f"it must have at most {_POLICY_BRACKETS_MAX} lists and objects")
     try:
         found = json.loads(text) if len(text) <= _POLICY_LENGTH_MAX else None
-    except (ValueError, RecursionError):
+    except ValueError:
         found = None
     if not isinstance(found, dict):
         raise ValueError(  # noqa: TRY004

@@ -1,10 +1,12 @@
 """Call: the argument of an SQS operation. It also converts between queue names, URLs and ARNs."""
 
+import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from urllib.parse import quote, unquote_to_bytes
+from urllib.parse import quote, unquote
 
 from raftnet.client.aio.client import AsyncClient
+from raftnet.client.calls.topics import as_text
 from raftnet.client.values.checks import to_bytes
 from raftnet.config import WireConfig
 from raftnet.report.jsonforms import printable
@@ -17,6 +19,7 @@ from raftnet.web.sqs.repeats import Repeats
 from raftnet.web.sqs.signature import scope_of
 
 ACCOUNT = "000000000000"
+_AFTER_ACCOUNT = re.compile(r"[^/]/[0-9]{12}/(.+)", re.DOTALL).search
 _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
 
 
@@ -51,9 +54,12 @@ class Call:
 
     def queue_name(self) -> str:
         """Return the name at the end of the field QueueUrl. Raises SqsError."""
-        last = self.fields.required("QueueUrl", str).rstrip("/").rpartition("/")[2]
-        name = unquote_to_bytes(last.encode("utf-8", "replace"))
-        return self.allowed(name.decode("utf-8", "surrogateescape"))
+        url = self.fields.required("QueueUrl", str).rstrip("/")
+        match = _AFTER_ACCOUNT(url)         # ACCOUNT/a/b is the queue "a/b", never the queue "b"
+        name = match[1] if match else url.rpartition("/")[2]
+        if len(name) > 3 * _NAME_BYTES_MAX:     # decoding megabytes of escapes would be slow
+            raise not_found(name)
+        return self.allowed(unquote(name, errors="surrogateescape"))
 
     async def queue(self) -> tuple[str, Record]:
         """Return the name and the recent attributes of the queue in QueueUrl. Raises SqsError."""
@@ -63,17 +69,14 @@ class Call:
     def allowed(self, name: str) -> str:
         """Return the name, or raise SqsError if it cannot exist or is outside the token's prefix.
         The nodes check the prefix too, but all tokens share the catalog's cache."""
-        try:
-            data = name.encode("utf-8", "surrogateescape")
-        except UnicodeEncodeError:
-            raise not_found(name) from None
+        if not is_name(name):
+            raise not_found(name)
+        data = to_bytes(name)
         if not data.startswith(self.prefix):
             raise SqsError("AccessDenied", f"the queue {shown(name)} is outside your token's "
                            f"prefix {shown(printable(self.prefix))}: use a name with that prefix, "
                            "or another token")
-        if not 1 <= len(data) <= _NAME_BYTES_MAX:
-            raise not_found(name)
-        return name
+        return as_text(data)
 
     def url_of(self, name: str) -> str:
         """Return a queue's URL, at the address that the client has used."""
@@ -85,3 +88,11 @@ class Call:
     def arn_of(self, name: str) -> str:
         """Return a queue's ARN, in the region that the client has named."""
         return f"arn:aws:sqs:{scope_of(self.request)[0]}:{ACCOUNT}:{printable(to_bytes(name))}"
+
+
+def is_name(text: str) -> bool:
+    """Return whether the cluster can have a queue of that name."""
+    try:
+        return 1 <= len(text.encode("utf-8", "surrogateescape")) <= _NAME_BYTES_MAX
+    except UnicodeEncodeError:
+        return False

@@ -16,7 +16,7 @@ from raftnet.client.values.settings import Settings
 from raftnet.errors import StateRefusedError
 from raftnet.web.sqs import attributes
 from raftnet.web.sqs.errors import SqsError, invalid, shown
-from raftnet.web.sqs.fields import Fields, read_fields
+from raftnet.web.sqs.fields import read_fields
 from raftnet.wire.commands import Status
 from raftnet.wire.fields import TEXT_BYTES_MAX
 from raftnet.wire.queueresults import Description
@@ -33,6 +33,9 @@ class Record:
     tags: dict[str, str] = field(default_factory=dict)
     created: int = 0
     modified: int = 0
+    # The cluster keeps the deduplication ids of a queue that is deleted while a consumer waits.
+    # The next FIFO queue of that name puts this text before its ids, so that they are all new.
+    dedup_prefix: str = ""
 
     def number(self, name: str) -> int:
         """Return a numeric attribute."""
@@ -82,30 +85,37 @@ class Catalog:
                     settings: dict[str, Any]) -> bool:
         """Write or delete a queue's key, and change its settings, in one transaction. Returns False
         and changes nothing if the key has changed since `entry` was read."""
+        if not all(name in entry.settings for name in settings):
+            raise SqsError("UnsupportedOperation", "standard queues require state version 3 and "
+                           "FIFO queues require state version 4, but at least one node is older: "
+                           "upgrade raftnet on all nodes")
         key = _key_of(entry.name)
-        # The cluster lists an empty queue only if it has settings, so always configure one.
-        operations: list[dict] = [{"configure": entry.name, "settings": settings or {
-            "delivery_limit": entry.settings["delivery_limit"]}}]
+        may_write = key is not None and (entry.record is not None or not entry.version)
+        operations: list[dict] = []
         if record is not None:
-            if key is None or entry.version and entry.record is None:
+            if not may_write:
+                reason = "holds other data" if key else f"would be over {TEXT_BYTES_MAX} bytes long"
                 raise invalid(f"cannot store the attributes of {shown(entry.name)}, because the "
-                              "key QUEUE/sqs is too long or holds other data: use another name")
+                              f"key QUEUE/sqs {reason}: use another queue name")
             operations.append({"put": key, "value": json.dumps(asdict(record))})
-        elif entry.record is not None:
+            # The cluster lists an empty queue only if it has settings.
+            if not settings and not entry.description.configured:
+                settings = {"delivery_limit": entry.settings["delivery_limit"]}
+        elif may_write:
             operations.append({"delete": key})
+        if settings:
+            operations.append({"configure": entry.name, "settings": settings})
         try:
-            await client.execute(operations, [{"kv": key, "version": entry.version}] if key else [])
+            if operations:
+                await client.execute(operations,
+                                     [{"kv": key, "version": entry.version}] if key else [])
         except StateRefusedError as error:
             if error.status != Status.CONFLICT:
                 raise
             return False
         finally:
-            self.forget()
+            self._cache = {}        # reads that are in flight fill the old dict, which nobody uses
         return True
-
-    def forget(self) -> None:
-        """Empty the cache. Reads that are in flight fill the old dict, which nobody uses."""
-        self._cache = {}
 
 
 async def lookup(client: AsyncClient, name: str) -> Record | None:
@@ -148,9 +158,11 @@ def _read_record(name: str, item: KeyItem | None) -> Record | None:
     if item is None:
         return None
     try:
-        found: Fields = read_fields(item.value)
+        found = read_fields(item.value)
+        if None in (found.optional("attributes", dict), found.optional("tags", dict)):
+            return None
         return Record(attributes.checked(name, found.mapping("attributes", str)),
                       found.mapping("tags", str), found.required("created", int),
-                      found.required("modified", int))
+                      found.required("modified", int), found.optional("dedup_prefix", str) or "")
     except SqsError:
         return None

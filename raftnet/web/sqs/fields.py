@@ -96,7 +96,7 @@ def read_fields(body: bytes) -> Fields:
     if len(body) > _PUNCTUATION_MAX and sum(map(body.count, _PUNCTUATION)) > _PUNCTUATION_MAX:
         raise invalid(f"the request is too large: its messages may have at most {MIB} bytes")
     try:
-        found = json.loads(body.decode() or "{}")
+        found = json.loads(body.decode("utf-8-sig") or "{}")
     except (ValueError, RecursionError) as error:
         raise SqsError("SerializationException", f"the body is not valid JSON in UTF-8 ({error}): "
                        "send one JSON object") from None

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import secrets
 import time
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
@@ -11,7 +12,7 @@ from raftnet.client.calls.topics import as_text
 from raftnet.errors import StateRefusedError
 from raftnet.web.sqs import attributes
 from raftnet.web.sqs.attributes import FIFO, REDRIVE, RETENTION, is_fifo
-from raftnet.web.sqs.call import Call
+from raftnet.web.sqs.call import Call, is_name
 from raftnet.web.sqs.catalog import Entry, Record, lookup, not_found, read_entry
 from raftnet.web.sqs.errors import SqsError, invalid, shown
 from raftnet.web.sqs.fields import Object, missing
@@ -38,30 +39,38 @@ async def create_queue(call: Call) -> Object:
     if (given.pop(FIFO, "") == "true") != is_fifo(name):
         raise invalid("a FIFO queue needs both a name that ends in .fifo and the attribute "
                       "FifoQueue=true: give both or neither")
-    tags = _checked_tags(call.fields.mapping("tags", str))
+    tags = _with_tags(Record(), call.fields.mapping("tags", str)).tags
     await _check_dead_letter_queue(call, name, given)
     while True:
         entry = await read_entry(call.client, name)
         if entry.record is not None and entry.description.configured:
             _check_same(call, entry, given)
             break
-        if is_fifo(name) and "group_limit" not in entry.settings:
-            raise SqsError("UnsupportedOperation", "FIFO queues require state version 4, which at "
-                           "least one node does not have: upgrade raftnet on all nodes")
-        settings = attributes.settings_of(given)
-        # Other clients may rely on the settings of a queue that they are using.
-        if entry.record is not None or not entry.exists:
-            settings = attributes.initial_settings(name, entry.settings) | settings
-        record = _with_attributes(_record_of(entry), given)
-        if await call.catalog.store(call.client, entry, replace(record, tags=record.tags | tags),
-                                    settings):
+        settings = attributes.initial_settings(name, entry.settings,
+                                               await _has_other_clients(call, entry))
+        record = _with_tags(_with_attributes(_record_of(entry), given), tags)
+        if is_fifo(name) and not entry.exists and entry.description.dedup_ids:
+            record = replace(record, dedup_prefix=secrets.token_hex(4))
+        if await call.catalog.store(call.client, entry, record,
+                                    settings | attributes.settings_of(given)):
             break
     return {"QueueUrl": call.url_of(name)}
 
 
+async def _has_other_clients(call: Call, entry: Entry) -> bool:
+    """Return whether clients use the queue without its key, and may rely on its settings."""
+    knows_waiters = "group_limit" in entry.settings         # both came with state version 4
+    if entry.exists or not entry.description.waiting or not knows_waiters:
+        return entry.exists and entry.record is None
+    # A ReceiveMessage may still be waiting at a queue that was deleted.
+    return any(waiter.consumer.partition(b" ")[0] != b"sqs"
+               for waiter in await call.client.queue(entry.name).waiters())
+
+
 def _check_same(call: Call, entry: Entry, given: dict[str, str]) -> None:
     present = _attributes_of(call, entry)
-    for name, value in given.items():
+    as_reported = attributes.attributes_of(attributes.settings_of(given), call.arn_of)
+    for name, value in (given | as_reported).items():
         if not attributes.is_same(name, value, present.get(name, "")):
             raise SqsError("QueueNameExists", f"the queue {shown(entry.name)} already exists with "
                            f"{name} {shown(present.get(name, ''))}: change that with "
@@ -75,7 +84,7 @@ async def _check_dead_letter_queue(call: Call, name: str, given: dict[str, str])
     if target == name or is_fifo(target) != is_fifo(name):
         raise invalid(f"the dead-letter queue in {REDRIVE} must be another queue of the same type "
                       f"(FIFO or standard), not {shown(target)}")
-    if await lookup(call.client, call.allowed(target)) is None:
+    if not is_name(target) or await lookup(call.client, call.allowed(target)) is None:
         raise invalid(f"the dead-letter queue {shown(target)} in {REDRIVE} does not exist: create "
                       "it first")
 
@@ -120,6 +129,8 @@ async def _existing(call: Call, prefix: bytes, after: bytes) -> AsyncGenerator[l
             yield [prefix]
     while True:
         rows, after = await call.client.queues_page(after, _PAGE)
+        if after and not rows:      # the library omits a topic that is alone on its page
+            rows = [(after, 0)]
         rows = [row for row in rows if row[0].startswith(prefix)]
         found = await asyncio.gather(*[_exists(call, *row) for row in rows])
         yield [name for (name, _), exists in zip(rows, found, strict=True) if exists]
@@ -186,8 +197,7 @@ async def tag_queue(call: Call) -> Object:
     tags = call.fields.mapping("Tags", str)
     if not tags:
         raise missing("Tags")
-    return await _update(
-        call, lambda record: replace(record, tags=_checked_tags(record.tags | tags)), {})
+    return await _update(call, lambda record: _with_tags(record, tags), {})
 
 
 async def untag_queue(call: Call) -> Object:
@@ -199,14 +209,15 @@ async def untag_queue(call: Call) -> Object:
         key: value for key, value in record.tags.items() if key not in keys}), {})
 
 
-def _checked_tags(tags: dict[str, str]) -> dict[str, str]:
+def _with_tags(record: Record, added: dict[str, str]) -> Record:
+    tags = record.tags | added
     if len(tags) > _TAGS_MAX:
         raise invalid(f"a queue can have at most {_TAGS_MAX} tags, not {len(tags)}: remove some")
     for key, value in tags.items():
         if not 1 <= len(key) <= _TAG_KEY_MAX or len(value) > _TAG_VALUE_MAX:
             raise invalid(f"the tag {shown(key)} must have a key of 1 to {_TAG_KEY_MAX} "
                           f"characters, and a value of at most {_TAG_VALUE_MAX}")
-    return tags
+    return replace(record, tags=tags)
 
 
 # --- removing messages and queues
@@ -219,21 +230,25 @@ async def purge_queue(call: Call) -> Object:
 
 
 async def delete_queue(call: Call) -> Object:
-    """Remove a queue's key, messages and settings."""
+    """Remove a queue's messages, settings and key. The key goes last, so that a retry finds the
+    queue, and a concurrent CreateQueue cannot leave a key without settings."""
     entry = await _entry(call)
+    if entry.description.subscribers:
+        raise SqsError("UnsupportedOperation", f"{shown(entry.name)} is a topic: first remove its "
+                       "subscribers with `raftnet unsubscribe TOPIC -q QUEUE`")
     queue = call.client.queue(entry.name)
-    # The settings are reset first, because the cluster keeps them while a consumer waits.
-    while not await call.catalog.store(call.client, entry, None,
-                                       attributes.native_settings(entry.settings)):
+    while True:
+        await queue.purge(leased=True)
+        settings = {}
+        try:
+            await queue.delete()
+        except StateRefusedError as error:
+            if error.status != Status.IN_USE:
+                raise
+            settings = attributes.native_settings(entry.settings)       # a consumer waits
+        if await call.catalog.store(call.client, entry, None, settings):
+            return {}
         entry = await read_entry(call.client, entry.name)
-    await queue.purge(leased=True)
-    call.catalog.forget()
-    try:
-        await queue.delete()
-    except StateRefusedError as error:
-        if error.status != Status.IN_USE:
-            raise
-    return {}
 
 
 # --- reading and changing a queue's record
