@@ -1,7 +1,8 @@
 """The envelope in which a message from SQS keeps its attributes (docs/sqs.md, The envelope).
 
 The attributes are stored in the form of which SQS takes its MD5 digest. Any client can enqueue
-any bytes, so a message that only looks like an envelope is an ordinary message.
+any bytes, so a message that only looks like an envelope is an ordinary message, and `wrap` restores
+every message that `unwrap` has read.
 """
 
 from collections.abc import Mapping
@@ -13,6 +14,7 @@ from raftnet.wire.fields import encode_counted, take_counted
 MARK = b"\0SQS\xff\x01\r\n"     # SQS forbids byte 0 in bodies
 ATTRIBUTES_MAX = 10
 _TEXT, _BINARY = b"\1", b"\2"
+_KINDS = {b"String": _TEXT, b"Number": _TEXT, b"Binary": _BINARY}
 
 
 class Attribute(NamedTuple):
@@ -48,10 +50,12 @@ def unwrap(data: bytes) -> Contents:
         dedup_id, offset = take_counted(data, len(MARK))
         trace_header, offset = take_counted(data, offset)
         attributes, offset = take_counted(data, offset)
-        return Contents(data[offset:], _decode_attributes(attributes), dedup_id.decode(),
-                        trace_header.decode())
+        if attributes or dedup_id or trace_header:
+            return Contents(data[offset:], _decode_attributes(attributes), dedup_id.decode(),
+                            trace_header.decode())
     except (MalformedError, UnicodeDecodeError):
-        return Contents(data)
+        pass
+    return Contents(data)
 
 
 def encode_attributes(attributes: Mapping[str, Attribute]) -> bytes:
@@ -65,7 +69,7 @@ def encode_attributes(attributes: Mapping[str, Attribute]) -> bytes:
 
 
 def _decode_attributes(data: bytes) -> dict[str, Attribute]:
-    attributes, offset = {}, 0
+    attributes, offset, previous = {}, 0, b""
     for _ in range(ATTRIBUTES_MAX):
         if offset == len(data):
             break
@@ -73,10 +77,12 @@ def _decode_attributes(data: bytes) -> dict[str, Attribute]:
         data_type, offset = take_counted(data, offset)
         kind = data[offset:offset + 1]
         value, offset = take_counted(data, offset + 1)
-        if not (name and value) or kind != (_BINARY if data_type.startswith(b"Binary") else _TEXT):
+        if name <= previous or not value or kind != _KINDS.get(data_type.partition(b".")[0]):
             raise MalformedError("an attribute of the envelope is damaged")
-        attributes[name.decode()] = Attribute(data_type.decode(),
-                                              value.decode() if kind == _TEXT else value)
+        # SDKs sort other characters than ASCII differently, and would reject the digest.
+        attributes[name.decode("ascii")] = Attribute(data_type.decode(),
+                                                     value.decode() if kind == _TEXT else value)
+        previous = name
     if offset < len(data):
         raise MalformedError(f"the envelope has more than {ATTRIBUTES_MAX} attributes")
     return attributes
