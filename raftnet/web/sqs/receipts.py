@@ -1,6 +1,7 @@
 """DeleteMessage, ChangeMessageVisibility, and their batches. A receipt handle is ID:DELIVERY."""
 
 from collections import defaultdict
+from contextlib import suppress
 
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.values.checks import to_bytes
@@ -95,11 +96,11 @@ async def _change(call: Call, entries: dict[str, Fields]) -> _Outcomes:
 
 def _read_receipt(entry: Fields) -> _Receipt:
     handle = entry.required("ReceiptHandle", str)
-    try:
-        return parse_receipt(handle)
-    except MalformedError:
-        raise SqsError("ReceiptHandleIsInvalid", f"{shown(handle)} is not a receipt handle: use "
-                       "the ReceiptHandle that ReceiveMessage returned") from None
+    with suppress(MalformedError):
+        if all(receipt := parse_receipt(handle)):       # ids and deliveries start at 1
+            return receipt
+    raise SqsError("ReceiptHandleIsInvalid", f"{shown(handle)} is not a receipt handle: use the "
+                   "ReceiptHandle that ReceiveMessage returned")
 
 
 def _only(outcomes: _Outcomes) -> Object:

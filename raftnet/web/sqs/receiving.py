@@ -1,6 +1,7 @@
 """ReceiveMessage: a lease, whose messages go back to the queue if the answer does not arrive."""
 
 import base64
+from collections.abc import Callable
 
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import to_bytes
@@ -31,12 +32,14 @@ async def receive_message(call: Call) -> Object:
     wait_s = min(_WAIT_S_MAX, fields.number("WaitTimeSeconds", 0, WAIT_S_MAX,
                                             record.number("ReceiveMessageWaitTimeSeconds")))
     system_names = {*fields.texts("AttributeNames"), *fields.texts("MessageSystemAttributeNames")}
-    patterns = set(fields.texts("MessageAttributeNames"))
+    is_requested = _matcher(set(fields.texts("MessageAttributeNames")))
     attempt_id = fields.identifier("ReceiveRequestAttemptId") if is_fifo(name) else ""
     shared_id = attempt_id or call.invocation_id
     receive = call.repeats.begin((call.key_id, name, shared_id) if shared_id else None)
+    leased: list[AsyncLeasedMessage] = []
 
     async def told(arrived: bool) -> None:
+        arrived = arrived and leased is receive.messages        # a retry may have leased others
         if unseen := call.repeats.end(receive, arrived, ATTEMPT_S if attempt_id else INVOCATION_S):
             await call.service.acks.give_back(unseen)
 
@@ -47,8 +50,9 @@ async def receive_message(call: Call) -> Object:
                     lease_s, count, max(0.0, began + wait_s - clock()),
                     f"{_CONSUMER} {call.key_id.partition('.')[0]}".rstrip())
                 receive.has_arrived = False
-        messages = [_message_object(message, system_names, patterns)
-                    for message in receive.messages]
+        leased = receive.messages
+        messages = [_message_object(message, system_names, is_requested)
+                    for message in leased[:count]]
     except BaseException:
         await told(False)
         raise
@@ -64,17 +68,17 @@ async def _renew(call: Call, receive: Receive, lease_s: float) -> bool:
     are still in flight."""
     if receive.messages:
         outcomes = await call.client.extend(receive.messages, lease_s)
-        receive.messages = [message for message, outcome
-                            in zip(receive.messages, outcomes, strict=True)
-                            if outcome != Outcome.STALE]
+        receive.messages[:] = [message for message, outcome
+                               in zip(receive.messages, outcomes, strict=True)
+                               if outcome != Outcome.STALE]
     return bool(receive.messages)
 
 
 def _message_object(message: AsyncLeasedMessage, system_names: set[str],
-                    patterns: set[str]) -> Object:
+                    is_requested: Callable[[str], bool]) -> Object:
     found = unwrap(message.data)
     attributes = {name: attribute for name, attribute in found.attributes.items()
-                  if _is_requested(name, patterns)}
+                  if is_requested(name)}
     body, text = found.body, contents.as_text(found.body)
     if text is None:        # sent by another kind of client
         body = base64.b64encode(body)
@@ -92,10 +96,11 @@ def _message_object(message: AsyncLeasedMessage, system_names: set[str],
     return result
 
 
-def _is_requested(name: str, patterns: set[str]) -> bool:
-    return name in patterns or any(
-        pattern in ("All", ".*", "*") or pattern.endswith(".*") and name.startswith(pattern[:-2])
-        for pattern in patterns)
+def _matcher(patterns: set[str]) -> Callable[[str], bool]:
+    """Return a function that tells whether MessageAttributeNames selects an attribute."""
+    prefixes = ("",) if patterns & {"All", "*"} else tuple(
+        pattern[:-2] for pattern in patterns if pattern.endswith(".*"))
+    return lambda name: name in patterns or name.startswith(prefixes)
 
 
 def _system_attributes(message: AsyncLeasedMessage, found: Contents) -> dict[str, str]:

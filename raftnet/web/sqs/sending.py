@@ -21,7 +21,7 @@ _BATCH_BYTES_MAX = MIB
 
 
 class _Outgoing(NamedTuple):
-    """A checked message."""
+    """A message that is ready to enqueue."""
 
     data: bytes         # with its envelope
     delay_s: int
@@ -35,6 +35,7 @@ async def send_message(call: Call) -> Object:
     """Enqueue one message."""
     name, record = await call.queue()
     message = _read_message(call.fields, name, record, call.invocation_id)
+    _check_size(message, record)
     (sent,) = await _send(call, name, [message])
     return sent
 
@@ -43,16 +44,18 @@ async def send_message_batch(call: Call) -> Object:
     """Enqueue the valid entries in one transaction, in order, and report the others."""
     entries = call.fields.entries()
     name, record = await call.queue()
-    invocation = call.invocation_id
+    invocation, size = call.invocation_id, 0
     valid: dict[str, _Outgoing] = {}
     outcomes: dict[str, Object | SqsError] = {}
     for entry_id, entry in entries.items():
         try:
-            valid[entry_id] = _read_message(entry, name, record,
-                                            invocation and f"{invocation}/{entry_id}")
+            message = _read_message(entry, name, record, invocation and f"{invocation}/{entry_id}")
+            size += message.size
+            _check_size(message, record)
+            valid[entry_id] = message
         except SqsError as error:
             outcomes[entry_id] = error
-    if (size := sum(message.size for message in valid.values())) > _BATCH_BYTES_MAX:
+    if size > _BATCH_BYTES_MAX:
         raise SqsError("BatchRequestTooLong", f"the messages have {size} bytes in total, but the "
                        f"maximum for a batch is {_BATCH_BYTES_MAX}: split it")
     if valid:
@@ -61,19 +64,12 @@ async def send_message_batch(call: Call) -> Object:
 
 
 def _read_message(fields: Fields, queue: str, record: Record, attempt_id: str) -> _Outgoing:
-    """Check a message. `attempt_id` is the same for its retries, or empty. Raises SqsError."""
+    """Check a message, except for its size. `attempt_id` is the same for its retries, or empty.
+    Raises SqsError."""
     body = contents.checked_text(fields.required("MessageBody", str), "MessageBody").encode()
     found = Contents(body, contents.read_attributes(fields),
                      fields.identifier("MessageDeduplicationId"),
                      contents.read_trace_header(fields))
-    size = len(body) + contents.attributes_size(found.attributes)
-    if size > (size_max := record.number("MaximumMessageSize")):
-        raise invalid(f"the message has {size} bytes with its attributes, but the queue's "
-                      f"MaximumMessageSize is {size_max}: send less")
-    data = wrap(found)
-    if len(data) > _STORED_BYTES_MAX:
-        raise invalid(f"the message has {len(data)} bytes with the envelope of its attributes, but "
-                      f"the maximum is {_STORED_BYTES_MAX}: send less")
     digests, group = _digests(found), fields.identifier("MessageGroupId")
     delay_s = fields.number("DelaySeconds", 0, DELAY_S_MAX, record.number("DelaySeconds"))
     if is_fifo(queue):
@@ -86,7 +82,18 @@ def _read_message(fields: Fields, queue: str, record: Record, attempt_id: str) -
                       "whose name ends in .fifo")
     else:       # with the digest, a client that reuses an id by mistake loses no other message
         dedup = attempt_id and f"{attempt_id}/{digests['MD5OfMessageBody'][:8]}"
-    return _Outgoing(data, delay_s, dedup, group, size, digests)
+    size = len(body) + contents.attributes_size(found.attributes)
+    return _Outgoing(wrap(found), delay_s, dedup, group, size, digests)
+
+
+def _check_size(message: _Outgoing, record: Record) -> None:
+    if message.size > (size_max := record.number("MaximumMessageSize")):
+        raise invalid(f"the message has {message.size} bytes with its attributes, but the queue's "
+                      f"MaximumMessageSize is {size_max}: send less")
+    if len(message.data) > _STORED_BYTES_MAX:
+        raise invalid(f"the message has {len(message.data)} bytes with the envelope that stores "
+                      "its attributes, deduplication id and trace header, but the maximum is "
+                      f"{_STORED_BYTES_MAX}: send less")
 
 
 def _fifo_dedup(message: Contents, group: str, record: Record) -> str:
