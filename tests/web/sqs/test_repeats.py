@@ -27,6 +27,7 @@ class RepeatsTest(MessageCase):
         for key, (_, _, timer) in list(self.repeats._kept.items()):
             self.assertFalse(timer.cancelled())
             self.repeats._forget(key)
+            self.assertTrue(timer.cancelled())      # it would forget a later answer too early
         self.assertEqual(self.repeats._bytes, 0)
 
     async def fill(self, *bodies):
