@@ -12,6 +12,7 @@ help(Client) and help(Queue) describe the methods. Their arguments and results u
 each of which has its own help():
 
     messages        Message, LeasedMessage, Receipt, Outcome, Consumer, Enqueued, Purged, Moved
+    SQS messages    unwrap_sqs(message) returns Contents: the body, and each Attribute by name
     queues          QueueSize, Description, Inspected, Event, Reason, LeaseUnderWay, Bound
     inspection      MessagePage, Listed, Counts, Waiter, IdOutcomes
     queue settings  Setting, Overflow, Expired
@@ -58,7 +59,7 @@ from raftnet.client.locks import Leadership, Lock
 from raftnet.client.queue import Moved, Queue
 from raftnet.client.values.endings import Reject, Retry
 from raftnet.client.values.messages import (Enqueued, IdOutcomes, KeyItem, Message, MessagePage,
-                                            Purged, QueueSize)
+                                            Purged, QueueSize, unwrap_sqs)
 from raftnet.client.values.receipts import AsyncLeasedMessage, LeasedMessage, Receipt
 from raftnet.client.values.results import JobOutcome
 from raftnet.client.watching import Watching
@@ -69,6 +70,7 @@ from raftnet.raft.entry import Entry, EntryKind
 from raftnet.security.credentials import Credential
 from raftnet.wire.auth import Grant, Role
 from raftnet.wire.commands import Status
+from raftnet.wire.envelope import Attribute, Contents
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
 from raftnet.wire.listings import Counts, Listed, Waiter
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
@@ -89,16 +91,16 @@ if TYPE_CHECKING:
 
 __all__ = [
     "AsyncClient", "AsyncConsumer", "AsyncJob", "AsyncLeadership", "AsyncLeasedMessage",
-    "AsyncLock", "AsyncQueue", "AsyncWatching", "Bound", "Changed", "Client", "Condition",
-    "ConditionKind", "Consumer", "Counts", "Credential", "Description", "DiskFullError", "Endpoint",
-    "Enqueued", "Entry", "EntryKind", "ErrorCode", "Event", "Expired", "Grant", "HeldSnapshot",
-    "IdOutcomes", "Inspected", "Job", "JobError", "JobOutcome", "KeyItem", "KeyMapping", "KvItem",
-    "Leadership", "LeaseUnderWay", "LeasedMessage", "Limit", "Listed", "Lock", "LockError",
-    "MalformedError", "MemberStatus", "Message", "MessagePage", "Moved", "NO_CONDITION",
-    "NoAnswerError", "NodeStatus", "Outcome", "Overflow", "PeerStatistics", "Purged", "Queue",
-    "QueueSize", "QueueStatistics", "RaftnetError", "Reason", "Receipt", "RefusedError", "Reject",
-    "Retry", "Role", "Schedule", "Setting", "StateRefusedError", "Statistics", "Status",
-    "StorageError", "Table", "TokenRow", "Waiter", "Watching"]
+    "AsyncLock", "AsyncQueue", "AsyncWatching", "Attribute", "Bound", "Changed", "Client",
+    "Condition", "ConditionKind", "Consumer", "Contents", "Counts", "Credential", "Description",
+    "DiskFullError", "Endpoint", "Enqueued", "Entry", "EntryKind", "ErrorCode", "Event", "Expired",
+    "Grant", "HeldSnapshot", "IdOutcomes", "Inspected", "Job", "JobError", "JobOutcome", "KeyItem",
+    "KeyMapping", "KvItem", "Leadership", "LeaseUnderWay", "LeasedMessage", "Limit", "Listed",
+    "Lock", "LockError", "MalformedError", "MemberStatus", "Message", "MessagePage", "Moved",
+    "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome", "Overflow", "PeerStatistics",
+    "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError", "Reason", "Receipt",
+    "RefusedError", "Reject", "Retry", "Role", "Schedule", "Setting", "StateRefusedError",
+    "Statistics", "Status", "StorageError", "Table", "TokenRow", "Waiter", "Watching", "unwrap_sqs"]
 
 # Pickles of released versions, and their running worker pools, name these modules.
 sys.modules.update({f"{__name__}.{old}": sys.modules[moved.__module__] for old, moved in (

@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 
 from raftnet.client.values.payloads import read_json
 from raftnet.errors import MalformedError
-from raftnet.wire import commands, kvcommands, messagecommands
+from raftnet.wire import commands, envelope, kvcommands, messagecommands
 from raftnet.wire.commands import Status
 from raftnet.wire.listings import Counts, Listed
 
@@ -26,6 +26,18 @@ class Message:
     def json(self) -> Any:
         """What the message says as JSON; raises MalformedError."""
         return read_json(self.data, f"message {self.id}")
+
+
+def unwrap_sqs(message: Message | bytes) -> envelope.Contents:
+    """Return the body and the attributes of a message that was sent through SQS.
+
+    SQS stores attributes in an envelope before the body, and `message.data` has all of those
+    bytes. Any other message is returned as the body, with no attributes."""
+    data = message.data if isinstance(message, Message) else message
+    if not isinstance(data, bytes):
+        raise MalformedError(f"unwrap_sqs takes a Message or its bytes, not {type(data).__name__}")
+    found = envelope.unwrap(data)
+    return found._replace(attributes=dict(found.attributes))    # the default is a shared dict
 
 
 class KeyItem(kvcommands.KvItem):

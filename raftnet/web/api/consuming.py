@@ -20,6 +20,7 @@ from raftnet.report.jsonforms import (
 from raftnet.web.api import answers, cors
 from raftnet.web.api.call import Call
 from raftnet.web.api.delivery import LEASE_S, Delivery
+from raftnet.web.api.envelopes import strip_envelopes
 from raftnet.web.api.parameters import COUNT, SECONDS, SHORT, WAIT, seconds, short, time
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import ANY_BYTES, as_json, listed
@@ -83,6 +84,7 @@ def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response
     """Return one message as raw bytes, or a JSON list of messages."""
     if not messages:
         return Response(204)
+    strip_envelopes(messages)
     headers = {}
     if len(messages) == 1:
         headers["Message-Id"] = str(messages[0].id)

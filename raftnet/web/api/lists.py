@@ -8,30 +8,49 @@ from raftnet.report.jsonforms import outcome_object
 from raftnet.web.api import answers, cors
 from raftnet.web.api.bodies import JSON_BYTES_MAX, read_document
 from raftnet.web.api.call import Call
+from raftnet.web.api.envelopes import strip_envelopes
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Route
 from raftnet.web.api.schemas import as_json, listed, ref
-from raftnet.web.http.messages import Response
+from raftnet.web.http.messages import Problem, Response
 from raftnet.wire.kvcommands import KvItem
 
 
 async def execute(call: Call) -> Response:
     """What client/transactions.py explains."""
     operations, when = split_document(await read_document(call))
-    if isinstance(operations, list) and any(
-            isinstance(operation, dict) and "dequeue" in operation for operation in operations):
-        cors.check_readable(call.request)
+    for place, operation in enumerate(operations if isinstance(operations, list) else (), 1):
+        if isinstance(operation, dict):
+            _check(call, place, operation)
     outcomes = await call.client.execute(operations, when)
+    for outcome in outcomes:
+        strip_envelopes(_messages(outcome))
     return answers.stored(lambda: [outcome_object(outcome) for outcome in outcomes],
                           sum(map(_data_bytes, outcomes)))
+
+
+def _check(call: Call, place: int, operation: dict) -> None:
+    """Raise the Problem that the operation's own route would raise."""
+    if "dequeue" in operation:
+        cors.check_readable(call.request)
+    queue, settings = operation.get("configure"), operation.get("settings")
+    if queue and isinstance(settings, dict) and queue in (settings.get("dead_letter"),
+                                                          settings.get("dead-letter")):
+        raise Problem(422, f"operation {place}: a queue cannot send dead letters to itself: name a "
+                      "different queue")
+
+
+def _messages(outcome: Any) -> list[Message]:
+    """Return the messages in the result of one operation."""
+    if not isinstance(outcome, list):
+        return []
+    return [each for each in outcome if isinstance(each, Message)]
 
 
 def _data_bytes(outcome: Any) -> int:
     """Of the value or the messages in it."""
     if isinstance(outcome, KvItem):
         return len(outcome.value)
-    if isinstance(outcome, list):
-        return sum([len(each.data) for each in outcome if isinstance(each, Message)])
-    return 0
+    return sum([len(each.data) for each in _messages(outcome)])
 
 
 ROUTES = (

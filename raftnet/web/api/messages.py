@@ -22,6 +22,7 @@ from raftnet.report.jsonforms import (
 )
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
+from raftnet.web.api.envelopes import strip_envelopes, without_envelope
 from raftnet.web.api.parameters import IDS, SHORT, number, numbers, read_id, short
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, ref
@@ -82,6 +83,7 @@ async def get_message(call: Call) -> Response:
 async def peek(queue: AsyncQueue, count: int) -> Response:
     """Return the first ready messages. Dead letters also have their origin and history."""
     messages = await queue.peek(count)
+    strip_envelopes(messages)
     now_ms, page = 0, MessagePage()
     try:
         if messages:
@@ -151,7 +153,8 @@ async def _dead_letter_queue(call: Call, is_needed: bool = False) -> AsyncQueue 
 
 
 def _listed_object(message: Listed, now_ms: int, is_dead: bool) -> Object:
-    return inspected_object(message, now_ms) | ({"state": _DEAD} if is_dead else {})
+    found = inspected_object(without_envelope(message), now_ms)
+    return found | ({"state": _DEAD} if is_dead else {})
 
 
 def _json_bytes(message: Listed) -> int:

@@ -21,7 +21,7 @@ STATES = {"ready": "ready", "scheduled": "scheduled", "retrying": "retrying", "r
           "behind": "behind", "dead": "ready"}      # by tab; "dead" is in the dead-letter queue
 PAGE_MAX = MachineConfig().shown_count_max
 REQUESTS_MAX = 10           # to the node, for one HTTP request
-_PREVIEW_BYTES, _PREVIEW_LINES = 200, 3
+PREVIEW_BYTES, _PREVIEW_LINES = 200, 3
 
 
 class Clock:
@@ -73,11 +73,11 @@ async def select(queue: AsyncQueue, leader: str, selection: Selection, after: st
     comes first, in addition to them."""
     state, number = STATES[selection.tab], selection.id
     options: dict[str, Any] = {
-        "state": state, "preview": _PREVIEW_BYTES, "requests_max": 1,
+        "state": state, "preview": PREVIEW_BYTES, "requests_max": 1,
         "find": to_bytes(selection.find) or search_text(selection.reason) or None}
     found: list[Listed] = []
     if number and after is None:
-        _, page = await queue.inspect(1, leader, state=state, id=number, preview=_PREVIEW_BYTES)
+        _, page = await queue.inspect(1, leader, state=state, id=number, preview=PREVIEW_BYTES)
         found += filter(selection.admits, page)
         limit += len(found)
     is_filtered = selection.reason or selection.origin
@@ -123,7 +123,7 @@ def tab_of(message: Listed) -> str:
 def message_object(message: Inspected, clock: Clock) -> Object:
     """Return a message's row, with the start of its body."""
     size = message.size if isinstance(message, Listed) else len(message.message)
-    start = b"\n".join(message.message[:_PREVIEW_BYTES].split(b"\n")[:_PREVIEW_LINES])
+    start = b"\n".join(message.message[:PREVIEW_BYTES].split(b"\n")[:_PREVIEW_LINES])
     is_cut = len(start) < size
     last = message.history[-1] if message.history else None
     found = {

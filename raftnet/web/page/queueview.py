@@ -19,12 +19,14 @@ from raftnet.report.jsonforms import Object, default_dead_letter, printable
 from raftnet.report.textrows import setting_rows
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
+from raftnet.web.api.envelopes import without_envelope
 from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.page import deadletters
 from raftnet.web.page.jobs import jobs_object
 from raftnet.web.page.messagelist import (
     PAGE_MAX,
+    PREVIEW_BYTES,
     REQUESTS_MAX,
     STATES,
     Clock,
@@ -35,6 +37,7 @@ from raftnet.web.page.messagelist import (
     select,
     tab_of,
 )
+from raftnet.web.page.previews import body_previews
 from raftnet.web.page.queues import figures, link_to
 from raftnet.web.page.routing import number_up_to, page_route, stream_of
 from raftnet.web.page.stream import Stream
@@ -154,9 +157,10 @@ async def list_messages(call: Call) -> Response:
             "queue": _link(queue), "limited": True, "after": None,
             "messages": await _first_messages(stream, queue, selection.tab, leader)})
     clock = Clock(found.now_ms)
+    messages = await body_previews(queue, leader, found.messages, PREVIEW_BYTES)
     return answers.document({
         "queue": _link(queue), "after": found.after, "total": found.total, "share": found.share,
-        "messages": [message_object(each, clock) for each in found.messages],
+        "messages": [message_object(each, clock) for each in messages],
         "elsewhere": None if after else await _elsewhere(call, selection, leader)})
 
 
@@ -167,7 +171,8 @@ async def _first_messages(stream: Stream, queue: AsyncQueue, tab: str, leader: s
         return [lease_object(each, Clock(_current_ms(stream, entry_ms))) for each in leases]
     if STATES[tab] == "ready":
         entry_ms, first = await queue.inspect(_SHOWN, leader)
-        return [message_object(each, Clock(_current_ms(stream, entry_ms))) for each in first]
+        clock = Clock(_current_ms(stream, entry_ms))
+        return [message_object(without_envelope(each), clock) for each in first]
     return []
 
 
@@ -221,7 +226,7 @@ async def get_message(call: Call) -> Response:
     if message is None:
         raise Problem(404, f"Message {number} is no longer in this queue.")
     clock = Clock(now_ms if listed else _current_ms(stream, now_ms))
-    return answers.document({"text": printable(message.message),
+    return answers.document({"text": printable(without_envelope(message).message),
                              "history": [event_object(each, clock) for each in message.history]})
 
 

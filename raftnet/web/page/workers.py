@@ -29,9 +29,11 @@ from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import short
 from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Response
+from raftnet.web.page.previews import body_previews
 from raftnet.web.page.queues import link_to, name_of, path_of
 from raftnet.web.page.routing import page_route, stream_of
 from raftnet.web.page.stream import Stream
+from raftnet.wire.listings import Listed
 
 QUEUES_MAX = 100            # read by a survey: so many with leases, and so many with waits
 READ_MAX = 2_000            # leases that a survey reads, and waits too
@@ -206,11 +208,24 @@ async def _read_queue(client: AsyncClient, leader: str, name: bytes, leases_max:
         queue.inspect(leases_max, leader, state="leased", preview=_PREVIEW_BYTES, requests_max=1),
         queue.waiters(waits_max, leader))
     start = time.time() - now_ms / 1000
+    shown, hidden = _split_shown(leased)
+    leased = await body_previews(queue, leader, shown, _PREVIEW_BYTES) + hidden
     return ([(Consumer("named", each.consumer), Held(
         start + each.taken_ms / 1000, each.id, each.deliveries, name, each.message, each.size))
         for each in leased],
         Counter(Consumer("named" if each.lease_ms else "dequeue", each.consumer)
                 for each in waiters))
+
+
+def _split_shown(leased: list[Listed]) -> tuple[list[Listed], list[Listed]]:
+    """Return the oldest leases of each consumer, which its row may show, and the other leases."""
+    shown: list[Listed] = []
+    hidden: list[Listed] = []
+    counts: Counter[bytes] = Counter()
+    for each in sorted(leased, key=lambda each: (each.taken_ms, each.id)):
+        counts[each.consumer] += 1
+        (shown if counts[each.consumer] <= MESSAGES_SHOWN else hidden).append(each)
+    return shown, hidden
 
 
 async def _read_old(stream: Stream, client: AsyncClient, leader: str, name: bytes, leases_max: int,
