@@ -154,9 +154,10 @@ class Client(Runner):
         in help("raftnet.client.transactions").
 
         Returns a value for each: list of message ids, list of Message or LeasedMessage, QueueSize,
-        tuple of Outcome, a version (put, delete), KeyItem (get), how many (purge); None for an
-        absent key. Raises MalformedError for a list that is none, and StateRefusedError, with
-        nothing done, where a condition does not hold, a receipt is stale, or a queue is full."""
+        tuple of Outcome, a version (put, delete), KeyItem (get), how many (purge), True
+        (configure); None for an absent key. Raises MalformedError for a list that is none, and
+        StateRefusedError, with nothing done, where a condition does not hold, a receipt is stale,
+        or a queue is full."""
         return self._perform(execute.execute(self._caller, operations_, when))
 
     # --- leased messages

@@ -17,7 +17,8 @@ An operation is a dict with one verb; texts are strings, times are seconds, "5m"
     {"get": KEY}  {"delete": KEY}
     {"peek": QUEUE}  {"size": QUEUE}                more: "count" (peek)
     {"purge": QUEUE}                                more: "limit", "leased": true
-    {"configure": QUEUE, "settings": {...}}         the arguments of Queue.configure
+    {"configure": QUEUE, "settings": {...}}         the arguments of Queue.configure, also with -
+                                                    for _, or the fields of `describe --json`
     {"cancel": QUEUE, "ids": [ID, ...]}             the transaction fails unless all are cancelled
     {"promote": QUEUE, "ids": [ID, ...]}            the transaction fails unless all were delayed
 

@@ -248,6 +248,8 @@ def outcome_object(outcome: Any) -> Object:
         return {"version": outcome.version} | text_object("value", outcome.value)
     if outcome is None:
         return {"absent": True}
+    if isinstance(outcome, bool):
+        return {"configured": outcome}
     if isinstance(outcome, IdOutcomes):
         return {"outcomes": list(outcome.values())}
     if isinstance(outcome, Purged):

@@ -288,6 +288,19 @@ class KeysTest(unittest.TestCase):
         status, out, err = self.run_words("execute", "-", given=json.dumps(document).encode())
         return status, [json.loads(line) for line in out.splitlines()], err
 
+    def test_a_transaction_configures_a_queue(self):
+        step = {"configure": "a ", "settings": {"max-messages": 7, "ttl": "5m"}}
+        status, found, err = self.execute([step])
+        self.assertEqual((status, found), (0, [{"configured": True}]))
+        self.assertIn('the name "a " has leading or trailing spaces', err)
+        out = self.run_words("--json", "execute", json.dumps([step]))[1]
+        self.assertEqual(json.loads(out), [{"configured": True}])
+        settings = json.loads(self.run_words("--json", "describe", "-q", "a ")[1])["settings"]
+        self.assertEqual((settings["messages_max"], settings["ttl_ms"]), (7, 300_000))
+        status, found, err = self.execute([{"configure": "a", "settings": {"size": 7}}])
+        self.assertEqual((status, found), (2, []))
+        self.assertIn("operation 1: unknown setting 'size'; the settings are dead_letter,", err)
+
     def test_a_transaction_with_conditions(self):
         self.run_words("enqueue", "-q", "a", "one")
         self.run_words("dequeue", "-q", "a", "--lease", "60")

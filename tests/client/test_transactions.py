@@ -63,6 +63,8 @@ WRONG_OPERATIONS = [
     {"ack": "5"}, {"ack": 5}, {"ack": []}, {"ack": "5:7", "count": 1}, {"ack": "5:7", "get": "x"},
     {"nack": "5:7", "delay": "later"}, {"extend": "5:7"}, {"put": "x"}, {"put": "x", "value": 1},
     {"put": "", "value": "1"}, {"put": "x" * 256, "value": "1"}, {"get": 5}, {"purge": "q", 5: 1},
+    {"configure": "q"}, {"configure": "", "settings": {"ttl": 1}},
+    {"configure": "q", "settings": {5: 1}}, {"configure": "q", "settings": {}},
 ]
 WRONG_CONDITIONS = [
     3, {}, {"kv": "x"}, {"kv": "", "absent": True}, {"kv": "x", "absent": False},

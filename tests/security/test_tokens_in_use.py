@@ -85,6 +85,19 @@ class TokensInUseTest(unittest.TestCase):
         self.assertEqual({each.id: each.state for each in left},
                          dict(zip(ids, ("ready", "delayed"))))
 
+    def test_the_prefix_applies_to_the_settings_in_a_transaction(self):
+        client, reader = self.client("tune"), self.client("view", role="read")
+        first = {"put": "tune.key", "value": "v"}
+        for queue, dead in (("tune.q", "apart.dead"), ("apart.q", "tune.dead")):
+            self.assert_refused(ErrorCode.FORBIDDEN, client.execute,
+                                [first, {"configure": queue, "settings": {"dead-letter": dead}}])
+        self.assert_refused(ErrorCode.FORBIDDEN, reader.execute,
+                            [{"configure": "view.q", "settings": {"ttl": 1}}])
+        self.assertIsNone(client.kv_get("tune.key"))
+        self.assertFalse(client.queue("tune.q").describe().configured)
+        client.execute([first, {"configure": "tune.q", "settings": {"dead-letter": "tune.dead"}}])
+        self.assertEqual(client.queue("tune.q").describe().settings["dead_letter"], "tune.dead")
+
     def test_a_token_works_after_all_nodes_were_killed(self):
         with LocalCluster(secret=secret_file()) as cluster:
             cluster.start()

@@ -20,7 +20,7 @@ from raftnet.report.jsonforms import outcome_object
 COMMANDS = Commands()
 EXECUTE_FILE_BYTES_MAX = 16 * 1024 * 1024
 _NAMED = ("enqueue", "dequeue", "lease", "put", "get", "delete", "peek", "size", "purge", "cancel",
-          "promote", "kv", "queue")     # the fields that hold the name of a queue or key
+          "promote", "configure", "kv", "queue")  # the fields that hold the name of a queue or key
 _JSON = """\
 FILE contains a JSON list of operations, or an object of the form
 {"when": [conditions], "do": [operations]}. The operations run only if all
@@ -44,6 +44,9 @@ operations, with their optional fields:
   {"size": QUEUE}
   {"purge": QUEUE}                   "limit" (maximum number of messages),
                                      "leased": true (also leased messages)
+  {"configure": QUEUE, "settings": {NAME: VALUE, ...}}
+                                     the options of the configure command,
+                                     such as {"max-messages": 10, "ttl": "5m"}
   {"cancel": QUEUE, "ids": [ID, ...]}
   {"promote": QUEUE, "ids": [ID, ...]}
 

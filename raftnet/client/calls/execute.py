@@ -2,13 +2,14 @@
 
 from typing import Any, Literal
 
-from raftnet.client.calls import leases
+from raftnet.client.calls import leases, queues
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Steps, in_newest_form
 from raftnet.client.calls.transactions import Reader, decode_outcomes, encode_list
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import Verb, checked_ending
 from raftnet.client.values.receipts import as_messages, note_outcomes
+from raftnet.client.values.settings import normalized
 from raftnet.client.values.times import to_seconds
 
 _LEASE_VERBS: tuple[Verb | Literal["extend"], ...] = ("ack", "nack", "reject", "extend")
@@ -32,7 +33,10 @@ def execute(caller: CallerState, operations: list[dict], when: list[dict] | None
             _note_settled(caller, operation, outcome)
         return outcomes
 
-    return in_newest_form(caller, command, ask, newest)
+    steps = in_newest_form(caller, command, ask, newest)
+    settings = {name: value for operation in operations if "configure" in operation
+                for name, value in normalized(operation["settings"]).items()}
+    return queues.naming_newer_settings(steps, settings) if settings else steps
 
 
 def _reader_of_lease(caller: CallerState, operation: dict) -> Reader:

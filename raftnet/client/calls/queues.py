@@ -1,7 +1,7 @@
 """Operations on whole queues: listing, inspection, settings, purge and redrive."""
 
 import contextlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Self
 
 from raftnet.client.calls.state import CallerState
@@ -185,8 +185,19 @@ def _read_with_time(caller: CallerState, command: bytes, result: Callable[[int, 
 def configure(queue: bytes, settings: dict[str, int | float | str]) -> Steps[None]:
     """Change the given settings."""
     values = setting_values(settings)
+    yield from naming_newer_settings(
+        Command(queuecommands.encode_configure(queue, values), read_changed), settings)
+
+
+def naming_newer_settings(operation: Command[Result] | Steps[Result],
+                          settings: Mapping[str, object]) -> Steps[Result]:
+    """Run an operation that changes these settings. If a node is too old for some of them, the
+    error names them."""
     try:
-        yield Command(queuecommands.encode_configure(queue, values), read_changed)
+        if isinstance(operation, Command):
+            result: Result = yield operation
+            return result
+        return (yield from operation)
     except StateRefusedError:
         raise
     except RefusedError as error:

@@ -12,7 +12,7 @@ from raftnet.client.values.messages import (Enqueued, KeyItem, Message, Purged, 
 from raftnet.client.values.payloads import json_data, json_list
 from raftnet.client.values.receipts import Receipts, parse_receipt, parse_receipts, read_leased
 from raftnet.client.values.results import as_json, check_size
-from raftnet.client.values.settings import setting_values
+from raftnet.client.values.settings import normalized, setting_values
 from raftnet.client.values.statuses import check_status
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
@@ -254,10 +254,10 @@ def _read_purged(_: int, result: bytes) -> Purged:
 def _configure(queue, settings) -> tuple[bytes, Reader]:
     if not isinstance(settings, dict):
         raise MalformedError('"settings" must be an object such as {"max_messages": 1000}, not '
-                             f"{settings!r}")
+                             f"{settings!r:.50}")
     check_twice(settings)
-    return (queuecommands.encode_configure(queue_name(queue), setting_values(settings)),
-            lambda status, _: status == Status.OK)
+    name, values = queue_name(queue), setting_values(normalized(settings))
+    return queuecommands.encode_configure(name, values), lambda status, _: status == Status.OK
 
 
 def _by_id(encode, done: str, queue, ids) -> tuple[bytes, Reader]:

@@ -25,6 +25,7 @@ WORDS = {
     "overflow": {"refuse": int(Overflow.REFUSE), "dead-letter": int(Overflow.DEAD_LETTER)},
     "expired": {"dead-letter": int(Expired.DEAD_LETTER), "drop": int(Expired.DROP)}}
 TIMES = (Setting.TTL_MS, Setting.DEDUP_WINDOW_MS, Setting.BACKOFF_MS, Setting.BACKOFF_MAX_MS)
+_MILLISECOND_FIELDS = [setting.name.lower() for setting in TIMES]
 _OLD_NAMES = {
     "ttl_s": "ttl", "messages_max": "max_messages", "bytes_max": "max_bytes",
     "dedup_window_s": "dedup_window", "backoff_s": "backoff", "backoff_max_s": "backoff_max"}
@@ -90,6 +91,30 @@ def _read(name: str, text: str) -> int | str:
         return read_size(text) if name == "max_bytes" else text
     except MalformedError as error:
         raise MalformedError(f"{name}: {error}") from error
+
+
+def normalized(document: dict[str, Any]) -> dict[str, Any]:
+    """Return the settings of a JSON document as arguments for `configure`. A document may also use
+    - for _, and the field names of a description, such as `ttl_ms`. Raises MalformedError."""
+    found: dict[str, Any] = {}
+    for given, value in document.items():
+        name = str(given).replace("-", "_")
+        if name in _MILLISECOND_FIELDS:
+            if type(value) not in (int, float) or not 0 <= value <= U64_MAX:
+                raise MalformedError(f"{given} must be a number of milliseconds, not {value!a:.50};"
+                                     f' {given[:-3]} also accepts a time with a unit, such as "5m"')
+            name, value = name.removesuffix("_ms"), value / 1000
+        elif name == "rate_per_day":
+            if type(value) is not int:
+                raise MalformedError(f"{given} must be a whole number, not {value!a:.50}; rate "
+                                     'also accepts a text such as "100/m"')
+            name, value = "rate", f"{value}/d"
+        elif name == "leased_max":
+            name = "max_leased"
+        if name in found:
+            raise MalformedError(f'"{name}" is given twice, under two of its names')
+        found[name] = "" if value is None and name == "dead_letter" else value
+    return found
 
 
 def setting_values(settings: dict[str, Any]) -> dict[int, int | bytes]:

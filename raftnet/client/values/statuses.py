@@ -79,6 +79,7 @@ _LIMIT_ADVICE = {
     b"a topic takes no jobs": "submit the job to one queue, or publish without a keep time",
     b"a dead-letter queue takes no jobs": "use a queue whose name does not end in .dead",
     b"the name of a queue with jobs has at most 229 bytes": "use a shorter name",
+    b"a queue is not its own dead-letter queue": "name a different queue",
 }
 
 

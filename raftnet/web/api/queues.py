@@ -5,8 +5,8 @@ from typing import Any
 
 from raftnet.client.calls import queues as calls
 from raftnet.client.transactions import JsonObject
-from raftnet.client.values.checks import U64_MAX, to_bytes
-from raftnet.client.values.settings import TIMES, setting_value
+from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.settings import normalized, setting_value
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError
 from raftnet.report.jsonforms import (
@@ -36,7 +36,6 @@ from raftnet.wire.queuecommands import Setting
 _PAGE = 1_000               # queues fetched per request
 _PEEKED = 10                # default number of messages for `peek`
 _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
-_MILLISECOND_FIELDS = [setting.name.lower() for setting in TIMES]
 
 
 async def describe_queue(call: Call) -> Response:
@@ -80,25 +79,7 @@ def _settings(document: object) -> dict[str, Any]:
         raise MalformedError('expected a JSON object with settings, such as {"max_messages": 1000}')
     if document.twice is not None:
         raise MalformedError(f'"{document.twice}" is given twice')
-    found: dict[str, Any] = {}
-    for given, value in document.items():
-        name = given.replace("-", "_")
-        if name in _MILLISECOND_FIELDS:
-            if type(value) not in (int, float) or not 0 <= value <= U64_MAX:
-                raise MalformedError(f"{given} must be a number of milliseconds, not {value!a:.50};"
-                                     f' {given[:-3]} also accepts a time with a unit, such as "5m"')
-            name, value = name.removesuffix("_ms"), value / 1000
-        elif name == "rate_per_day":
-            if type(value) is not int:
-                raise MalformedError(f"{given} must be a whole number, not {value!a:.50}; rate "
-                                     'also accepts a text such as "100/m"')
-            name, value = "rate", f"{value}/d"
-        elif name == "leased_max":
-            name = "max_leased"
-        if name in found:
-            raise MalformedError(f'"{name}" is given twice, under two of its names')
-        found[name] = "" if value is None and name == "dead_letter" else value
-    return found
+    return normalized(document)
 
 
 async def _unescape_dead_letter(call: Call, settings: dict[str, Any]) -> None:

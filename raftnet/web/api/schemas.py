@@ -128,6 +128,7 @@ _OPERATIONS: list[Schema] = [
     _exactly({"peek": _NAME}, {"count": _COUNT}), _exactly({"size": _NAME}),
     _exactly({"purge": _NAME}, {"limit": {"anyOf": [_COUNT, {"type": "null"}]},
                                 "leased": {"type": "boolean"}}),
+    _exactly({"configure": _NAME, "settings": ref("GivenSettings")}),
     _exactly({"cancel": _NAME, "ids": _IDS}), _exactly({"promote": _NAME, "ids": _IDS}),
 ]
 _CONDITIONS: list[Schema] = [
@@ -208,7 +209,7 @@ COMPONENTS: dict[str, Schema] = {
         {"do": ref("Operations")}, {"when": listed("Condition") | {
             "maxItems": MachineConfig().conditions_max}})]},
     "Result": {"type": "object", "description": "the result of one operation: `ids`, `messages`, "
-               "`outcomes`, `version`, `value`, `size`, `removed` or `absent`"},
+               "`outcomes`, `version`, `value`, `size`, `removed`, `configured` or `absent`"},
     "Problem": record({
         "type": _TEXT, "title": _TEXT, "status": {"type": "integer"},
         "detail": _TEXT | {"description": "one line that describes the error and what to do next"},

@@ -4,6 +4,8 @@ import json
 from typing import Any
 
 from raftnet.client.values.settings import NAMES
+from raftnet.client.values.statuses import TOO_OLD_MEANING
+from raftnet.errors import RefusedError
 from raftnet.web.api.schemas import COMPONENTS
 from tests.web.api.asking import Answered, ApiCase
 
@@ -80,3 +82,69 @@ class SettingsTest(ApiCase):
             answer = await self.configure("jobs", {"ttl_ms": value})
             self.assertEqual(answer.status, 400)
             self.assertIn("ttl_ms must be a number of milliseconds, not ", answer.detail)
+
+
+class TransactionTest(ApiCase):
+    """The operation `configure` of a transaction."""
+
+    async def execute(self, *operations: dict, when: tuple = ()) -> Answered:
+        return await self.post("/execute", json.dumps({"when": when, "do": operations}))
+
+    async def describe(self, queue: str) -> dict[str, Any]:
+        return (await self.get(f"/queues/{queue}", accept="application/json")).json
+
+    async def test_it_accepts_each_spelling_of_each_setting(self) -> None:
+        expected = {field: value for _, field, value in SETTINGS.values()}
+        options = {option: values[-1] for option, (values, _, _) in SETTINGS.items()}
+        arguments = {option.replace("-", "_"): value for option, value in options.items()}
+        for queue, settings in (("a", options), ("b", arguments), ("c", expected)):
+            found = await self.execute({"configure": queue, "settings": settings})
+            self.assertEqual(found.json, [{"configured": True}])
+            self.assertEqual((await self.describe(queue))["settings"], expected)
+        again = await self.client.execute([{"configure": "a", "settings": arguments}])
+        self.assertIs(again[0], True)
+
+    async def test_a_failed_transaction_changes_no_setting(self) -> None:
+        await self.client.queue("old").configure(ttl=60)
+        await self.client.queue("old").enqueue_many(["a", "b"])
+        for queue in ("old", "new"):
+            before = await self.describe(queue)
+            step = {"configure": queue, "settings": {"max_messages": 1, "ttl": 9, "group_limit": 2}}
+            for found, code in (
+                    (await self.execute(step, when=({"kv": "k", "present": True},)), "CONFLICT"),
+                    (await self.execute(step, {"ack": "99:1"}), "STALE"),
+                    (await self.execute(step, {"enqueue": queue, "messages": ["x", "y"]}), "FULL")):
+                self.assertEqual((found.status, found.json["code"]), (409, code))
+                self.assertEqual(await self.describe(queue), before)
+
+    async def test_bad_settings_are_refused(self) -> None:
+        first = {"put": "k", "value": "v"}
+        for settings, status, text in (
+                ([], 400, 'operation 2: "settings" must be an object'),
+                ({}, 400, "operation 2: configure requires at least one"),
+                ({"size": 1}, 400, "operation 2: unknown setting 'size'"),
+                ({"ttl": 1, "ttl_ms": 1}, 400, 'operation 2: "ttl" is given twice'),
+                ({"ttl": 4 * 10**8}, 400, "the maximum time to live"),
+                ({"dead-letter": "q"}, 422, "operation 2: a queue cannot send dead letters to"),
+                *(({name: value}, 400, "operation 2: ")
+                  for name in NAMES for value in (-1, True, [], {}))):
+            found = await self.execute(first, {"configure": "q", "settings": settings})
+            self.assertEqual(found.status, status, settings)
+            self.assertIn(text, found.detail)
+        twice = '[{"configure": "q", "settings": {"ttl": 1, "ttl": 2}}]'
+        self.assertIn('"ttl" appears twice', (await self.post("/execute", twice)).detail)
+        with self.assertRaisesRegex(RefusedError, "own dead-letter queue: name a different queue"):
+            await self.client.execute([first, {"configure": "q", "settings": {"dead_letter": "q"}}])
+        self.assertIsNone(await self.client.kv_get("k"))
+        self.assertFalse((await self.describe("q"))["configured"])
+
+    async def test_the_settings_that_an_older_node_lacks_are_named(self) -> None:
+        self.cluster.machine.state_version = 3
+        old = {"configure": "q", "settings": {"ttl": 60}}
+        new = {"configure": "r", "settings": {"group-limit": 1, "ttl": 1, "rate_per_day": 5}}
+        for more in ((), ({"lease": "q", "seconds": 1},)):
+            found = await self.execute(old, new, *more)
+            self.assertEqual((found.status, found.detail),
+                             (501, f"group_limit, rate: {TOO_OLD_MEANING}"))
+        self.assertFalse((await self.describe("q"))["configured"])
+        self.assertEqual((await self.execute(old)).json, [{"configured": True}])
