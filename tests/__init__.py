@@ -19,6 +19,8 @@ if sys.dont_write_bytecode and "PYTHONPYCACHEPREFIX" not in os.environ:
     _bytecode = tempfile.TemporaryDirectory(prefix="raftnet-bytecode-", ignore_cleanup_errors=True)
     os.environ["PYTHONPYCACHEPREFIX"] = _bytecode.name
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    # Forks and multiprocessing's processes inherit these settings, not the environment's.
+    sys.pycache_prefix, sys.dont_write_bytecode = _bytecode.name, False
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)

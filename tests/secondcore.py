@@ -2,6 +2,7 @@
 end, as if they had run in the first process."""
 
 import contextlib
+import gc
 import itertools
 import os
 import pickle
@@ -29,6 +30,7 @@ class OnTwoCores(unittest.TestSuite):
             else:
                 here.addTest(test)
         self._tests.clear()             # a suite lets go of each test that has run
+        gc.freeze()                     # or each full collection would walk all imported modules
         reading, writing = os.pipe()
         pid = os.fork()
         if not pid:

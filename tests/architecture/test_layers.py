@@ -291,18 +291,23 @@ class TestLayers(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.imported: dict[str, set[str]] = {}      # by each module, when it is imported itself
-        cls.trees: dict[str, ast.Module] = {}
+        cls.ever_imported: dict[str, set[str]] = {}     # also in functions, and for types
+        cls.trees: dict[str, ast.Module] = {}       # of the client and its users
+        cls.addClassCleanup(cls.trees.clear)        # they would slow down later forks
         cls.greeting: list[str] = []                # the modules that make a client's HELLO
         cls.import_faults, cls.text_faults, cls.node_faults = [], [], []
         for path in _files():
             module = _module(path)
             with open(os.path.join(ROOT, path), encoding="utf-8") as file:
                 text = file.read()
-            tree = cls.trees[module] = ast.parse(text, path)
+            tree = ast.parse(text, path)
+            if module.startswith(("raftnet.client.", *CLIENT_USERS)):
+                cls.trees[module] = tree
             if re.search(r"Hello\([^)]*ROLE_CLIENT", text) and not module.startswith("tests"):
                 cls.greeting.append(module)
             nodes = list(_nodes(tree))
             cls.imported[module] = {name for _, name in _imports(_nodes(tree, functions=False))}
+            cls.ever_imported[module] = {name for _, name in _imports(nodes)}
             cls.import_faults += import_faults(module, nodes)
             cls.text_faults += text_faults(module, text)
             cls.node_faults += node_faults(module, nodes)
@@ -318,9 +323,7 @@ class TestLayers(unittest.TestCase):
         self.assertEqual(cycle_in(self.imported), [])
 
     def test_deferred_and_typing_imports_close_no_cycle_either(self):
-        graph = {module: {name for _, name in _imports(_nodes(tree))}
-                 for module, tree in self.trees.items()}
-        self.assertEqual(cycle_in(graph), [])
+        self.assertEqual(cycle_in(self.ever_imported), [])
 
     def test_the_private_attributes_of_the_client_are_used_nowhere_else(self):
         private = set().union(*(private_names(tree) for module, tree in self.trees.items()
