@@ -2,7 +2,6 @@
 
 import base64
 import contextlib
-import glob
 import os
 from pathlib import Path
 
@@ -83,12 +82,16 @@ class ArgumentSampler(LoadThread):
             self._sample_below(child)
 
 
+# These two run thousands of times a second, and glob and pathlib would double their cost.
 def _children(pid):
-    return [int(word) for task in glob.glob("*", root_dir=f"/proc/{pid}/task")
-            for word in _read(pid, f"task/{task}/children").split()]
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):    # the process has ended
+        return [int(word) for task in os.listdir(f"/proc/{pid}/task")
+                for word in _read(pid, f"task/{task}/children").split()]
+    return []
 
 
 def _read(pid, name):
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):    # the process has ended
-        return Path(f"/proc/{pid}/{name}").read_bytes()
+    with (contextlib.suppress(FileNotFoundError, ProcessLookupError),
+          open(f"/proc/{pid}/{name}", "rb", buffering=0) as file):
+        return file.read()
     return b""

@@ -7,6 +7,7 @@ caught, and the same without the break, which must be clean (test_variants.py: a
 """
 
 import argparse
+import dataclasses
 import json
 import os
 import statistics
@@ -125,13 +126,21 @@ def replay(name: str, broken: bool) -> Caught | None:
     return VARIANTS[name].run(found["seed"], found["run_ms"], broken)
 
 
+def _unbroken_run(name: str, found: dict) -> tuple[int, int, str]:
+    """Return everything that determines a variant's recorded run without the break."""
+    settings = dataclasses.replace(VARIANTS[name], name="", broken="", patches=list)
+    return found["seed"], found["run_ms"], repr(settings)
+
+
 def replay_all() -> int:
     """Every recorded run, both ways; exit 1 where one ended otherwise than recorded."""
     record = read_record()
     wrong = 0
+    # Some variants have the same run without their breaks. It runs once.
+    clean = {_unbroken_run(name, found): name for name, found in record.items()}
     with all_cores() as pool:
         runs = [(name, broken, pool.submit(replay, name, broken))
-                for name in record for broken in (True, False)]
+                for broken, names in ((True, record), (False, clean.values())) for name in names]
         for name, broken, run in runs:
             caught = run.result()
             if (caught.by if caught else None) != (record[name]["caught_by"] if broken else None):

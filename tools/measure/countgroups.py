@@ -4,6 +4,7 @@ Only the state machine's work can depend on the backlog, so it runs alone, in th
 and the log would add the same amount to each count and hide a difference.
 """
 
+import gc
 import sys
 import threading
 from collections.abc import Iterator
@@ -97,6 +98,7 @@ def _lines(rows: dict[str, Counts]) -> Iterator[str]:
 
 def check_groups() -> int:
     """Print the counts for all backlogs. Returns the exit status: 1 if they differ too much."""
+    gc.disable()        # as in a node; collections would walk the backlog while it is filled
     rows = {f"{messages:,} messages in {groups:,} groups": count_backlog(messages, groups)
             for messages, groups in BACKLOGS}
     ratios = spreads(list(rows.values()))
