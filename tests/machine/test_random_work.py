@@ -89,7 +89,7 @@ def seen_in_model(model: Reference) -> Seen:
 
 class RandomWorkTest(HistoryCase):
 
-    seeds = runs(8, 60)
+    seeds = runs(8, 24, longest=60)
     single_messages = True
 
     def begin(self, seed: int, result_bytes_max: int = 4_000) -> Work:
@@ -225,7 +225,7 @@ class RandomJobsTest(JobHistoryCase, RandomWorkTest):
     """The same with groups, limits, results, topics and schedules, and their invariants. Another
     machine is loaded from a snapshot at random points, and must continue like the first."""
 
-    seeds = runs(1, 30)
+    seeds = runs(1, 12, longest=30)
     test_every_event_has_its_place_in_the_history = None        # the base class shows that
 
     @only_thorough

@@ -92,7 +92,7 @@ class RoundTripTest(JobsCase):
         self.fill()
         original, source, refused = self.machine, random.Random(5), 0
         pieces = list(encode_state(original))
-        for _ in range(runs(150, 6_000)):
+        for _ in range(runs(150, 2_000, longest=6_000)):
             at = source.randrange(1, len(pieces))
             data = bytearray(pieces[at])
             data[source.randrange(len(data))] ^= 1 << source.randrange(8)

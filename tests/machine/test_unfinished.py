@@ -63,7 +63,7 @@ class TestHistories(HistoryCase):
         return applied
 
     def test_equal_to_the_last_bit(self) -> None:
-        for seed in range(runs(20, 2_000)):
+        for seed in range(runs(20, 200, longest=2_000)):
             self.begin(seed)
             self.other = self.machine
             work = self.begin(seed)

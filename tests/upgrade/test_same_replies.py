@@ -2,7 +2,6 @@
 digests, and so equal replies, entry by entry. Both may run in one cluster."""
 
 import json
-import os
 import subprocess
 import sys
 import tempfile
@@ -61,7 +60,7 @@ class SameRepliesTest(unittest.TestCase):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         programs.unpack(self.release, folder)
         version = self.release.state_version
-        for seed in range(runs(2, 40)):
+        for seed in range(runs(2, 16, longest=40)):
             work = HistoryCase()
             random = work.begin(seed)
             work.machine.state_version = version
@@ -74,7 +73,7 @@ class SameRepliesTest(unittest.TestCase):
                 clients.step()
         done = subprocess.run([sys.executable, "-P", "-c", OLD_MACHINE, folder, str(version)],
                               input=json.dumps(self.histories), stdout=subprocess.PIPE, text=True,
-                              env=os.environ | {"PYTHONDONTWRITEBYTECODE": "1"}, check=True)
+                              check=True)
         for mine, old in zip(self.digests, json.loads(done.stdout), strict=True):
             self.assertEqual(mine, old)
 
