@@ -1,31 +1,52 @@
 # Functions that .ci/run and .ci/measure share. Source this file at the top of the checkout.
 #
 # `check NAME COMMAND...` runs the command in the background, at most $slots at once. It passes with
-# exit status 0. `require NAME COMMAND...` runs it alone, and ends the script if it fails. `finish`
-# waits for all checks, and prints their times, the end of each failure, and `N passed, N failed`.
+# exit status 0. `require NAME COMMAND...` also waits for it, and ends the script if it fails.
+# `when_idle NAME COMMAND...` starts a check at once, at the lowest priority and without a slot; it
+# must have no deadlines. `finish` waits for all checks, and prints their times, the end of each
+# failure, and `N passed, N failed`.
 
 LIMIT_S=1200            # a guard against a check that hangs
+IDLE_LIMIT_S=3600       # the same for `when_idle`, whose checks wait for all others
 SCHEMATHESIS=schemathesis==4.32.5
 slots=1
 started=0
+idle_pids=()
 work=$(mktemp -d)       # logs, and installed checkers
 venv=$work/venv
 trap 'jobs -pr | xargs -r kill 2>/dev/null; wait; rm -rf "$work"' EXIT
 trap 'exit 130' INT
 
+# The checks start many Python processes. They share one bytecode cache, outside the checkout.
+export PYTHONPYCACHEPREFIX=$work/bytecode
+unset PYTHONDONTWRITEBYTECODE
+
 check() {
-    while [ "$(jobs -pr | wc -l)" -ge "$slots" ]; do wait -n; done
+    while [ "$(used_slots)" -ge "$slots" ]; do wait -n; done
+    start_check "$@"
+}
+
+when_idle() {
+    LIMIT_S=$IDLE_LIMIT_S start_check "$1" nice -n 19 "${@:2}"
+    idle_pids+=("$!")
+}
+
+used_slots() {
+    jobs -pr | grep -cvxF "$(printf '%s\n' "${idle_pids[@]}")"
+}
+
+start_check() {
     started=$((started + 1))
     run_check "$work/$started" "$@" &
 }
 
 require() {
-    wait
     check "$@"
     wait "$!" || finish
 }
 
-# Run a check. Write its output to PREFIX.log, and "passed failed seconds name" to PREFIX.result.
+# Run a check. Write its output to PREFIX.log, and "passed failed seconds CPU-seconds name" to
+# PREFIX.result.
 run_check() {
     local prefix=$1 name=$2 began=$SECONDS status verdict=took
     shift 2
@@ -37,10 +58,17 @@ run_check() {
     status=$?
     [ "$status" -eq 0 ] || verdict="FAILED with status $status after"
     echo "== $name $verdict $((SECONDS - began)) s" >>"$prefix.log"
-    echo "$(count_tests "$prefix.log" "$status") $((SECONDS - began)) $name" >"$prefix.result"
+    times >"$prefix.times"
+    echo "$(count_tests "$prefix.log" "$status") $((SECONDS - began))" \
+        "$(cpu_seconds "$prefix.times") $name" >"$prefix.result"
     [ "$status" -eq 0 ] || tail -n 60 "$prefix.log" >>"$work/failures"
     cat "$prefix.log"
     return "$status"
+}
+
+# Print the user and system time of the child processes, from a FILE with the output of `times`.
+cpu_seconds() {
+    awk -F '[ms ]+' 'NR == 2 { printf "%d", ($1 + $3) * 60 + $2 + $4 }' "$1"
 }
 
 # Print "passed failed" for a LOG and exit STATUS: unittest's counts, or one for any other command.
@@ -63,8 +91,8 @@ count_tests() {
 
 finish() {
     wait
-    echo "== seconds of each check; all together took $SECONDS s"
-    cat "$work"/*.result | cut -d ' ' -f 3- | sort -rn | sed 's/ /\t/'
+    echo "== seconds and CPU seconds of each check; all together took $SECONDS s"
+    cat "$work"/*.result | cut -d ' ' -f 3- | sort -rn | sed 's/ /\t/; s/ /\t/'
     [ ! -f "$work/failures" ] || cat "$work/failures"
     # A check that was killed left no result, and has failed.
     cat "$work"/*.result | awk -v started="$started" '
@@ -90,6 +118,16 @@ unpack_debian() {
     for package in *.deb; do dpkg --extract "$package" . || return; done
 }
 
+# Make `python3` the system's, if that is Python 3.11. Distributions optimize their build, and pyenv
+# does not. conda-forge's build will not do: it lacks os.RWF_DSYNC, so nodes would sync differently.
+prefer_system_python() {
+    if [[ $(/usr/bin/python3 -V 2>/dev/null) == "Python 3.11."* ]]; then
+        mkdir "$work/bin" && ln -s /usr/bin/python3 "$work/bin"
+        PATH=$work/bin:$PATH
+    fi
+    echo "== $(python3 -VV)"
+}
+
 # Install Python PACKAGES into a temporary environment, DIRECTORY.
 install_python() {
     local directory=$1
@@ -98,7 +136,7 @@ install_python() {
         apt-get update && apt-get install --yes python3-venv &&     # Debian packages it separately
             python3 -m venv "$directory" || return
     fi
-    "$directory/bin/pip" install --quiet "$@"
+    "$directory/bin/pip" install --quiet --no-compile "$@"
 }
 
 export -f install_debian unpack_debian install_python

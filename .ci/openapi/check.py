@@ -46,7 +46,7 @@ def main(program: str, more: list[str]) -> int:
                  "--generation-database", "none", *more],
                 cwd=cluster.directory, check=False,
                 env=os.environ | {"SCHEMATHESIS_HOOKS": "hooks", "PYTHONPATH": HERE,
-                                  "PYTHONDONTWRITEBYTECODE": "1", "PYTHONHASHSEED": "0"}).returncode
+                                  "PYTHONHASHSEED": "0"}).returncode
 
 
 if __name__ == "__main__":

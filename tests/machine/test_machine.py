@@ -173,7 +173,7 @@ class DeterminismTest(unittest.TestCase):
         root = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
         seen = {str(digest_of_workload())}
         for seed in ("0", "4711"):
-            done = subprocess.run([sys.executable, "-c", program], cwd=root, timeout=60,
+            done = subprocess.run([sys.executable, "-c", program], cwd=root, timeout=600,
                                   env={**os.environ, "PYTHONHASHSEED": seed}, check=True,
                                   capture_output=True, text=True)
             seen.add(done.stdout.strip())

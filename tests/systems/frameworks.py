@@ -53,7 +53,7 @@ class ProjectCase(unittest.TestCase):
         cluster = cls.enterClassContext(LocalCluster(1)).start()
         cls.client = cls.enterClassContext(Client(cluster.addresses))
         cls.variables = os.environ | {"PYTHONPATH": ROOT, "RAFTNET_SERVERS": cluster.addresses[0],
-                                      "PYTHONDONTWRITEBYTECODE": "1", "no_proxy": "*"}
+                                      "no_proxy": "*"}
 
     @classmethod
     def write(cls, path, text):
