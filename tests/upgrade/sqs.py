@@ -188,6 +188,7 @@ class Version3Test(ReleaseCase):
         self.check_fifo()
         self.sqs("CreateQueue", QueueName="fair")
         self.check_fair("fair")
+        self.check_fair("kept")
 
     def upgrade(self, node):
         self.assertEqual(node.interrupt(WAIT_S), 0)

@@ -86,9 +86,13 @@ def initial_settings(queue: str, present: Settings, has_other_clients: bool) -> 
         wanted |= settings_of({RETENTION: DEFAULTS[RETENTION]})
     if not present["dead_letter"] and present["delivery_limit"] == _NATIVE["delivery_limit"]:
         wanted["delivery_limit"] = 0
-    if not is_fifo(queue) and present.get("group_limit") == _NATIVE["group_limit"]:
-        wanted["group_limit"] = _FAIR_GROUP_LIMIT
-    return wanted
+    return wanted if is_fifo(queue) else wanted | fair_settings(present)
+
+
+def fair_settings(present: Settings) -> dict[str, Any]:
+    """Return a standard queue's group limit, if the cluster has groups and none is configured."""
+    is_default = present.get("group_limit") == _NATIVE["group_limit"]
+    return {"group_limit": _FAIR_GROUP_LIMIT} if is_default else {}
 
 
 def native_settings(present: Settings) -> dict[str, Any]:

@@ -5,7 +5,7 @@ attributes. MessageRetentionPeriod and RedrivePolicy are settings of the queue, 
 """
 
 import json
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, NamedTuple
 
 from raftnet.client.aio.client import AsyncClient
@@ -36,6 +36,7 @@ class Record:
     # The cluster keeps the deduplication ids of a queue that is deleted while a consumer waits.
     # The next FIFO queue of that name puts this text before its ids, so that they are all new.
     dedup_prefix: str = ""
+    needs_group_limit: bool = False     # it was created on a cluster that had no groups yet
 
     def number(self, name: str) -> int:
         """Return a numeric attribute."""
@@ -117,6 +118,13 @@ class Catalog:
             self._cache = {}        # reads that are in flight fill the old dict, which nobody uses
         return True
 
+    async def add_group_limit(self, client: AsyncClient, name: str) -> None:
+        """Set the group limit that CreateQueue could not set, if the cluster has groups by now."""
+        entry = await read_entry(client, name)
+        if entry.record and entry.record.needs_group_limit and "group_limit" in entry.settings:
+            await self.store(client, entry, replace(entry.record, needs_group_limit=False),
+                             attributes.fair_settings(entry.settings))
+
 
 async def lookup(client: AsyncClient, name: str) -> Record | None:
     """Return a queue's current record, or None if the queue does not exist."""
@@ -163,6 +171,7 @@ def _read_record(name: str, item: KeyItem | None) -> Record | None:
             return None
         return Record(attributes.checked(name, found.mapping("attributes", str)),
                       found.mapping("tags", str), found.required("created", int),
-                      found.required("modified", int), found.optional("dedup_prefix", str) or "")
+                      found.required("modified", int), found.optional("dedup_prefix", str) or "",
+                      bool(found.optional("needs_group_limit", bool)))
     except SqsError:
         return None

@@ -11,7 +11,7 @@ from raftnet.web.sqs.errors import SqsError, invalid, shown
 Object = dict[str, Any]
 ENTRIES_MAX = 10
 _Value = TypeVar("_Value")
-_KINDS = {str: "a string", int: "an integer", list: "a list", dict: "an object"}
+_KINDS = {str: "a string", int: "an integer", list: "a list", dict: "an object", bool: "a boolean"}
 _ENTRY_ID = re.compile(r"[A-Za-z0-9_-]{1,80}").fullmatch
 _IDENTIFIER = re.compile(r"[!-~]{1,128}").fullmatch
 # Messages can have 1 MiB of these characters. With more of them, parsing would be slow.

@@ -46,9 +46,11 @@ async def create_queue(call: Call) -> Object:
         if entry.record is not None and entry.description.configured:
             _check_same(call, entry, given)
             break
-        settings = attributes.initial_settings(name, entry.settings,
-                                               await _has_other_clients(call, entry))
+        is_shared = await _has_other_clients(call, entry)
+        settings = attributes.initial_settings(name, entry.settings, is_shared)
         record = _with_tags(_with_attributes(_record_of(entry), given), tags)
+        if not is_shared and "group_limit" not in entry.settings:
+            record = replace(record, needs_group_limit=True)
         if is_fifo(name) and not entry.exists and entry.description.dedup_ids:
             record = replace(record, dedup_prefix=secrets.token_hex(4))
         if await call.catalog.store(call.client, entry, record,

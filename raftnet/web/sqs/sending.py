@@ -36,7 +36,7 @@ async def send_message(call: Call) -> Object:
     name, record = await call.queue()
     message = _read_message(call.fields, name, record, call.invocation_id)
     _check_size(message, record)
-    (sent,) = await _send(call, name, [message])
+    (sent,) = await _send(call, name, record, [message])
     return sent
 
 
@@ -59,7 +59,8 @@ async def send_message_batch(call: Call) -> Object:
         raise SqsError("BatchRequestTooLong", f"the messages have {size} bytes in total, but the "
                        f"maximum for a batch is {_BATCH_BYTES_MAX}: split it")
     if valid:
-        outcomes.update(zip(valid, await _send(call, name, list(valid.values())), strict=True))
+        sent = await _send(call, name, record, list(valid.values()))
+        outcomes.update(zip(valid, sent, strict=True))
     return batch_result(outcomes)
 
 
@@ -105,6 +106,7 @@ def _fifo_dedup(message: Contents, group: str, record: Record) -> str:
             raise invalid("a message of a FIFO queue requires a MessageDeduplicationId: give one, "
                           "or set the queue's attribute ContentBasedDeduplication to true")
         dedup = contents.content_id(message.body)
+    dedup = record.dedup_prefix + dedup
     if record.attributes.get("DeduplicationScope") == "messageGroup":
         return hashlib.sha256(f"{group} {dedup}".encode()).hexdigest()
     return dedup
@@ -120,8 +122,10 @@ def _digests(message: Contents) -> Object:
     return digests
 
 
-async def _send(call: Call, name: str, messages: list[_Outgoing]) -> list[Object]:
+async def _send(call: Call, name: str, record: Record, messages: list[_Outgoing]) -> list[Object]:
     """Enqueue all of the messages or none, and return the result of each."""
+    if record.needs_group_limit and any(message.group for message in messages):
+        await call.catalog.add_group_limit(call.client, name)
     try:
         ids = await _enqueue(call, name, messages)
     except RefusedError as error:

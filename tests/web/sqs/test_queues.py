@@ -515,6 +515,22 @@ class RemovingTest(QueuesCase):
             self.assertEqual(len(await self.receive("q.fifo")), 1)
             await self.sqs("DeleteQueue", "q.fifo")
 
+    async def test_old_deduplication_ids_do_not_count_even_if_a_consumer_keeps_them(self):
+        send = {"MessageBody": "x", "MessageGroupId": "g", "MessageDeduplicationId": "1"}
+        for scope in ("queue", "queue", "queue", "messageGroup", "messageGroup"):
+            await self.create("q.fifo", DeduplicationScope=scope)
+            for _ in range(2):
+                await self.sqs("SendMessage", "q.fifo", **send)
+            (message,) = await self.receive("q.fifo", AttributeNames=["All"])
+            self.assertEqual(message["Attributes"]["MessageDeduplicationId"], "1")
+            self.assertEqual(await self.counts("q.fifo"), (0, 1, 0, 0))
+            consumer = await self.waiting(self.receive("q.fifo", WaitTimeSeconds=20))
+            await self.sqs("DeleteQueue", "q.fifo")
+            consumer.cancel()
+            async with asyncio.timeout(LIMIT_S):
+                while self.cluster.waits():
+                    await asyncio.sleep(0.001)
+
     async def test_a_topic_is_not_deleted(self):
         await self.create("topic")
         await self.client.queue("q").subscribe("topic")
