@@ -131,13 +131,13 @@ class Client(Runner):
     def queues(self, local: str | None = None) -> list[tuple[str, int]]:
         """(name, ready messages) of every queue that holds messages, ready or not, or was
         configured, in order of their names."""
-        return self._perform(queues.names(local))
+        return self._perform(queues.names(self._caller, local))
 
     def queues_page(self, after: str | bytes = b"", limit: int = 1000,
                     local: str | None = None) -> tuple[list[tuple[bytes, int]], bytes]:
         """Return up to `limit` queues that follow the name `after`, with their names as bytes, and
         the `after` of the next page, which is empty at the end."""
-        return self._perform(queues.page(after, limit, local))
+        return self._perform(queues.page(self._caller, after, limit, local))
 
     def subscriptions(self, topic: str | None = None, queue: str | None = None,
                       local: str | None = None) -> list[tuple[str, str]]:

@@ -103,6 +103,11 @@ class ClientTest(unittest.TestCase):
         with mock.patch.object(queues, "QUEUES_PAGE", 2):
             self.assertEqual(client.queues(), [("a", 1), ("b", 1), ("c", 1)])
 
+    def test_a_topic_that_is_alone_on_its_page_is_listed(self):
+        client = self.client()
+        client.queue("bills").subscribe("sales")
+        self.assertEqual(client.queues(), [("sales", 0)])
+
     def test_queues_behind_many_that_hold_no_message(self):
         # a page ends early where more of them than this limit were passed over
         self.cluster.machine = Machine(MachineConfig(purge_count_max=50), WireConfig())

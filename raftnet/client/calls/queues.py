@@ -58,18 +58,19 @@ class Moved(int):
 # --- listing
 
 
-def names(local: str | None) -> Steps[list[tuple[str, int]]]:
+def names(caller: CallerState, local: str | None) -> Steps[list[tuple[str, int]]]:
     """Return (name, ready messages) for each queue with messages or settings, sorted by name."""
     found: Names = []
     last = b""
     while True:
-        some, last = yield from page(last, QUEUES_PAGE, local)
+        some, last = yield from page(caller, last, QUEUES_PAGE, local)
         if not last:
             return [(name.decode("utf-8", "surrogateescape"), size) for name, size in found]
         found += some
 
 
-def page(after: str | bytes, limit: int, local: str | None) -> Steps[tuple[Names, bytes]]:
+def page(caller: CallerState, after: str | bytes, limit: int,
+         local: str | None) -> Steps[tuple[Names, bytes]]:
     """Return up to `limit` queues after the name `after`, possibly none, and the `after` of the
     next page, which is empty at the end."""
     command = commands.encode_queues(short_text(after, "after"), check_count(limit, "limit"))
@@ -78,7 +79,7 @@ def page(after: str | bytes, limit: int, local: str | None) -> Steps[tuple[Names
         return [], b""
     last = found[-1][0]
     # A single queue without ready messages may only be a marker for where to continue.
-    if len(found) == 1 and not found[0][1] and not (yield _is_listed(last, local)):
+    if found == [(last, 0)] and not _is_listed((yield from describe(caller, last, local))):
         found = []
     return found, last
 
@@ -87,12 +88,9 @@ def _read_names(status: int, payload: bytes) -> list[tuple[bytes, int]]:
     return commands.decode_queue_list(payload) if status == Status.OK else []
 
 
-def _is_listed(queue: bytes, local: str | None) -> Question[bool]:
-    def is_listed(_: int, payload: bytes) -> bool:
-        found = queueresults.decode_describe_result(payload)
-        return bool(found.configured or found.ready or found.leased or found.delayed)
-
-    return read(queuecommands.encode_describe(queue), is_listed, local)
+def _is_listed(found: Description) -> bool:
+    return bool(found.configured or found.ready or found.leased or found.delayed
+                or found.subscribers)
 
 
 # --- inspection

@@ -131,8 +131,6 @@ async def _existing(call: Call, prefix: bytes, after: bytes) -> AsyncGenerator[l
             yield [prefix]
     while True:
         rows, after = await call.client.queues_page(after, _PAGE)
-        if after and not rows:      # the library omits a topic that is alone on its page
-            rows = [(after, 0)]
         rows = [row for row in rows if row[0].startswith(prefix)]
         found = await asyncio.gather(*[_exists(call, *row) for row in rows])
         yield [name for (name, _), exists in zip(rows, found, strict=True) if exists]
