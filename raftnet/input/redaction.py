@@ -6,8 +6,11 @@ import re
 # because a mistyped token is nearly as secret as a correct one.
 _TOKEN = re.compile(r"(?<=raftnet://)[^\s/@]+(?=@)|(?<=\.)00\w{30,}|\b\w{20,}(?=@)",
                     re.IGNORECASE)
+# An AWS secret access key looks like a node id, so it is recognised only after its name or key id.
+_SECRET_KEY = re.compile(r"""((?:secret_access_key|\.00[0-9a-f]{14})["' =,:]{1,8})(?!aws)\w{20,}""",
+                         re.IGNORECASE)
 
 
 def hide_tokens(text: str) -> str:
-    """Return the text with *** in place of each token."""
-    return _TOKEN.sub("***", text)
+    """Return the text with *** in place of each token and AWS secret access key."""
+    return _SECRET_KEY.sub(r"\1***", _TOKEN.sub("***", text))

@@ -37,6 +37,16 @@ class AwsVariablesTest(unittest.TestCase):
                                       capture_output=True).stdout
             self.assertLessEqual(set(lines), set(re.sub("['\"]", "", exported).split()))
 
+    def test_a_pasted_secret_key_is_hidden_in_errors(self):
+        for text in (self.printed("http://h")[1], self.printed("http://h", "--json")[1],
+                     f"aws_secret_access_key = {self.secret_key}",
+                     f"shop.0000000000000007:{self.secret_key}",
+                     f"sqs://shop.0000000000000007:{self.secret_key}@localhost:8080"):
+            status, _, err = run("size", *text.split())
+            self.assertEqual(status, 2)
+            self.assertIn("***", err)
+            self.assertNotIn(self.secret_key[8:16], err)
+
     def test_json(self):
         self.assertEqual(json.loads(self.printed("http://h", "--json")[1]),
                          self.variables("http://h"))
