@@ -25,6 +25,7 @@ from raftnet.client import (
     StateRefusedError,
 )
 from raftnet.client.core.endpoint import endpoint_of
+from raftnet.client.lockstate import LockState
 from raftnet.client.workers.pool import WorkerPool
 from raftnet.wire.address import parse_address
 from raftnet.zatt.client import DistributedDict
@@ -202,10 +203,14 @@ class ClientTest(TokenCase):
                    for local in (None, follower)]
         for events in watches:
             next(events)
+        is_free = self.enterContext(mock.patch.object(LockState, "_is_free", autospec=True,
+                                                      side_effect=LockState._is_free))
         running = [self.threads.submit(call) for call in (
             lambda: list(client.queue(self.name).consume()), client.lock(self.name).acquire,
             *(events.__next__ for events in watches))]
         wait_until(lambda: root.queue(self.name).describe().waiting, WAIT_S, "the loop waits")
+        # A write that is in flight at the revocation would have an unknown outcome.
+        wait_until(lambda: is_free.called, WAIT_S, "the lock's first write is answered")
         root.revoke_token(self.name)
         for future in running:
             self.assert_revoked(future.result, WAIT_S)
