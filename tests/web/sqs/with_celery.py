@@ -159,8 +159,10 @@ class Secured(ProjectCase):
 
     def setUp(self):
         self.notes = self.client.queue(f"{PREFIX}{self._testMethodName}")
+        self.gate = f"{self.notes.name}/gate"       # a key that tasks can wait for
 
     def tearDown(self):
+        self.client.kv_put(self.gate, "open")
         for name in ("celery", "orders.fifo", "crash"):
             self.wait_until_empty(self.client.queue(PREFIX + name))
 
@@ -209,39 +211,38 @@ class Secured(ProjectCase):
         def send(group, text, gate=None):
             return self.shop.note.apply_async((self.notes.name, text, gate), queue="orders.fifo",
                                               MessageGroupId=group)
-        gate = f"{self.notes.name}/gate"
-        sent = [send("ada", str(number), gate) for number in range(5)]
+        sent = [send("ada", str(number), self.gate) for number in range(5)]
         wait_until(lambda: self.notes.size().messages, LIMIT_S, "the first task runs")
         self.result(send("bob", "bob"))
-        self.client.kv_put(gate, "open")
+        self.client.kv_put(self.gate, "open")
         self.result(sent[-1])
         self.assertEqual(self.noted(), ["0", "bob", "1", "2", "3", "4"])
 
     def test_the_task_of_a_killed_worker_runs_again(self):
-        queue, gate = self.client.queue(f"{PREFIX}crash"), f"{self.notes.name}/gate"
+        queue = self.client.queue(f"{PREFIX}crash")
         self.served.boto3(*map(os.getenv, ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"))
                           ).create_queue(QueueName=queue.name,
                                          Attributes={"VisibilityTimeout": "3"})
-        sent = self.shop.note.apply_async((self.notes.name, "began", gate), queue="crash")
+        sent = self.shop.note.apply_async((self.notes.name, "began", self.gate), queue="crash")
         with self.worker("shop", "--queues", "crash"):          # it ends with kill -9
             wait_until(self.noted, LIMIT_S, "the task runs")
         self.assertEqual(sent.state, "PENDING")
-        self.client.kv_put(gate, "open")
+        self.client.kv_put(self.gate, "open")
         with self.worker("shop", "--queues", "crash") as second:
             self.assertEqual(self.result(sent), second.pid)
             self.wait_until_empty(queue)
 
     def test_each_task_runs_once_although_the_leader_is_killed(self):
         # The visibility timeout exceeds LIMIT_S, so a message that is leased to nobody fails this.
-        texts, sent, gate = [str(number) for number in range(100)], [], f"{self.notes.name}/gate"
+        texts, sent = [str(number) for number in range(100)], []
         for text in texts:
             if len(sent) == len(texts) // 2:
                 wait_until(lambda: self.notes.size().messages, LIMIT_S, "tasks are running")
                 leader = self.served.cluster.leader()
-                self.client.kv_put(gate, "open")
+                self.client.kv_put(self.gate, "open")
                 leader.kill()
                 self.addCleanup(leader.start)
-            sent.append(self.shop.note.delay(self.notes.name, text, gate))
+            sent.append(self.shop.note.delay(self.notes.name, text, self.gate))
         for each in sent:
             self.result(each)
         self.wait_until_empty(self.client.queue(f"{PREFIX}celery"))

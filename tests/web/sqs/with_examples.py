@@ -41,4 +41,5 @@ class Examples(unittest.TestCase):
                                blocks.printed(python)), str(python))
             terminal.read(script)
             for queue in ("mail", "orders.fifo"):       # the messages were deleted
-                terminal.take(Step(f"raftnet inspect -q {queue} # exit status 3", ""), PAGE)
+                terminal.take(Step(f"raftnet inspect -q {queue} --state all # exit status 3", ""),
+                              PAGE)
