@@ -220,9 +220,8 @@ class Secured(ProjectCase):
 
     def test_the_task_of_a_killed_worker_runs_again(self):
         queue = self.client.queue(f"{PREFIX}crash")
-        self.served.boto3(*map(os.getenv, ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"))
-                          ).create_queue(QueueName=queue.name,
-                                         Attributes={"VisibilityTimeout": "3"})
+        importlib.import_module("boto3").Session().client("sqs").create_queue(
+            QueueName=queue.name, Attributes={"VisibilityTimeout": "3"})
         sent = self.shop.note.apply_async((self.notes.name, "began", self.gate), queue="crash")
         with self.worker("shop", "--queues", "crash"):          # it ends with kill -9
             wait_until(self.noted, LIMIT_S, "the task runs")
