@@ -5,6 +5,8 @@ attributes. MessageRetentionPeriod and RedrivePolicy are settings of the queue, 
 """
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, NamedTuple
 
@@ -67,20 +69,32 @@ class Catalog:
 
     def __init__(self) -> None:
         self._cache: dict[str, tuple[Record, float]] = {}       # with the time at which it expires
+        self._deleting: list[str] = []
 
     async def recent(self, client: AsyncClient, name: str) -> Record:
         """Return a queue's record, at most CACHE_S old. Raises SqsError if there is no queue."""
         cache, now = self._cache, clock()
         record, expires = cache.get(name, (None, 0.0))
+        if name in self._deleting:
+            raise not_found(name)
         if record is not None and now < expires:
             return record
         record = await lookup(client, name)
-        if record is None:
+        if record is None or name in self._deleting:
             raise not_found(name)
         if len(cache) >= _CACHED_MAX:
             cache.clear()
         cache[name] = record, now + CACHE_S
         return record
+
+    @contextmanager
+    def deleting(self, name: str) -> Iterator[None]:
+        """Hide a queue from `recent`. A message sent after its purge would keep it in existence."""
+        self._deleting.append(name)
+        try:
+            yield
+        finally:
+            self._deleting.remove(name)
 
     async def store(self, client: AsyncClient, entry: Entry, record: Record | None,
                     settings: dict[str, Any]) -> bool:
@@ -167,11 +181,13 @@ def _read_record(name: str, item: KeyItem | None) -> Record | None:
         return None
     try:
         found = read_fields(item.value)
-        if None in (found.optional("attributes", dict), found.optional("tags", dict)):
+        prefix = found.optional("dedup_prefix", str) or ""
+        if None in (found.optional("attributes", dict), found.optional("tags", dict)) or (
+                len(prefix) > 8 or not prefix.isascii()):
             return None
         return Record(attributes.checked(name, found.mapping("attributes", str)),
                       found.mapping("tags", str), found.required("created", int),
-                      found.required("modified", int), found.optional("dedup_prefix", str) or "",
+                      found.required("modified", int), prefix,
                       bool(found.optional("needs_group_limit", bool)))
     except SqsError:
         return None

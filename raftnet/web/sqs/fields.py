@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterable
 from typing import Any, TypeVar
 
-from raftnet.web.http.limits import KIB, MIB
+from raftnet.web.http.limits import KIB
 from raftnet.web.sqs.errors import SqsError, invalid, shown
 
 Object = dict[str, Any]
@@ -14,8 +14,8 @@ _Value = TypeVar("_Value")
 _KINDS = {str: "a string", int: "an integer", list: "a list", dict: "an object", bool: "a boolean"}
 _ENTRY_ID = re.compile(r"[A-Za-z0-9_-]{1,80}").fullmatch
 _IDENTIFIER = re.compile(r"[!-~]{1,128}").fullmatch
-# Messages can have 1 MiB of these characters. With more of them, parsing would be slow.
-_PUNCTUATION, _PUNCTUATION_MAX = b",[{", MIB + 4 * KIB
+# Only the strings of messages make a request large. Many small values would be slow to parse.
+_STRINGS_MAX, _OTHER_BYTES_MAX = 5_000, 256 * KIB
 
 
 class Fields:
@@ -93,8 +93,8 @@ class Fields:
 
 def read_fields(body: bytes) -> Fields:
     """Parse the body of a request. Raises SqsError."""
-    if len(body) > _PUNCTUATION_MAX and sum(map(body.count, _PUNCTUATION)) > _PUNCTUATION_MAX:
-        raise invalid(f"the request is too large: its messages may have at most {MIB} bytes")
+    if len(body) > _OTHER_BYTES_MAX and _bytes_outside_strings(body) > _OTHER_BYTES_MAX:
+        raise invalid(f"the request has too many JSON values: send at most {ENTRIES_MAX} messages")
     try:
         found = json.loads(body.decode("utf-8-sig") or "{}")
     except (ValueError, RecursionError) as error:
@@ -104,6 +104,12 @@ def read_fields(body: bytes) -> Fields:
         raise SqsError("SerializationException",
                        f"the body must be a JSON object, not {shown(found)}")
     return Fields(found)
+
+
+def _bytes_outside_strings(body: bytes) -> int:
+    """Return how many bytes of a JSON text are outside its first _STRINGS_MAX strings."""
+    unescaped = body.replace(b"\\\\", b"..").replace(b'\\"', b"..")
+    return sum(map(len, unescaped.split(b'"', 2 * _STRINGS_MAX)[::2]))
 
 
 def is_identifier(text: str) -> bool:

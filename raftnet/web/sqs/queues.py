@@ -230,13 +230,23 @@ async def purge_queue(call: Call) -> Object:
 
 
 async def delete_queue(call: Call) -> Object:
-    """Remove a queue's messages, settings and key. The key goes last, so that a retry finds the
-    queue, and a concurrent CreateQueue cannot leave a key without settings."""
+    """Remove a queue's subscriptions, messages, settings and key."""
     entry = await _entry(call)
     if entry.description.subscribers:
         raise SqsError("UnsupportedOperation", f"{shown(entry.name)} is a topic: first remove its "
                        "subscribers with `raftnet unsubscribe TOPIC -q QUEUE`")
+    with call.catalog.deleting(entry.name):
+        await _remove(call, entry)
+    return {}
+
+
+async def _remove(call: Call, entry: Entry) -> None:
+    """Remove the key last, so that a retry finds the queue, and a concurrent CreateQueue cannot
+    leave a key without settings."""
     queue = call.client.queue(entry.name)
+    if "group_limit" in entry.settings:         # topics also came with state version 4
+        for topic, _ in await call.client.subscriptions(queue=entry.name):
+            await queue.unsubscribe(topic)
     while True:
         await queue.purge(leased=True)
         settings = {}
@@ -247,7 +257,7 @@ async def delete_queue(call: Call) -> Object:
                 raise
             settings = attributes.native_settings(entry.settings)       # a consumer waits
         if await call.catalog.store(call.client, entry, None, settings):
-            return {}
+            return
         entry = await read_entry(call.client, entry.name)
 
 

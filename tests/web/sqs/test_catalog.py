@@ -46,6 +46,7 @@ class CatalogTest(QueuesCase):
         record = {"attributes": {}, "tags": {}, "created": 1, "modified": 1}
         for value in (b"", b"\xff", b"{}", b"[" * 5000, b'{"created": 1, "modified": 2}',
                       json.dumps(record | {"attributes": {"DelaySeconds": "soon"}}),
+                      json.dumps(record | {"dedup_prefix": "\ud800"}),
                       json.dumps(record | {"tags": {"a": 1}})):
             await self.client.kv_put("q/sqs", value)
             item = await self.client.kv_get("q/sqs")

@@ -140,10 +140,12 @@ class ReadFieldsTest(unittest.TestCase):
         for name in ("true", "float", "text"):
             self.assertEqual(self.code(fields.number, name, 0, 9), "InvalidParameterValue")
 
-    def test_a_body_with_millions_of_values_is_refused_without_parsing(self):
-        commas = "," * 2**20
-        self.assertEqual(read_fields(json.dumps({"a": commas}).encode()).required("a", str), commas)
+    def test_a_body_with_very_many_values_is_refused_without_parsing(self):
+        for text in ("," * 2**19, '"' * 2**19, '\\",' * 2**18):
+            body = json.dumps({"first": "\\", "a": text}).encode()
+            self.assertEqual(read_fields(body).required("a", str), text)
         with mock.patch("raftnet.web.sqs.fields.json") as parser:
-            self.assertEqual(self.code(read_fields, b'{"a": [' + b"[]," * 2**20 + b"0]}"),
-                             "InvalidParameterValue")
+            for value in (b"[],", b'"a",', b"1e-310,", b'"\\\\",'):
+                self.assertEqual(self.code(read_fields, b'{"a": [' + value * 2**17 + b"0]}"),
+                                 "InvalidParameterValue")
         parser.loads.assert_not_called()

@@ -531,6 +531,25 @@ class RemovingTest(QueuesCase):
                 while self.cluster.waits():
                     await asyncio.sleep(0.001)
 
+    async def test_a_send_during_the_deletion_does_not_keep_the_queue(self):
+        await self.create("q")
+        send = {"MessageBody": "x"}
+        await self.sqs("SendMessage", "q", **send)
+        self.before_next_store(
+            lambda: self.refused("QueueDoesNotExist", "SendMessage", "q", **send))
+        await self.sqs("DeleteQueue", "q")
+        self.assertEqual(await self.client.queues(), [])
+        await self.create("q")
+        await self.sqs("SendMessage", "q", **send)
+
+    async def test_a_topic_does_not_bring_back_a_deleted_subscriber(self):
+        for name in ("deleted", "kept"):
+            await self.create(name)
+            await self.client.queue(name).subscribe("topic")
+        await self.sqs("DeleteQueue", "deleted")
+        await self.sqs("SendMessage", "topic", MessageBody="x")
+        self.assertEqual(await self.listed(), ["kept", "topic"])
+
     async def test_a_topic_is_not_deleted(self):
         await self.create("topic")
         await self.client.queue("q").subscribe("topic")
