@@ -9,6 +9,7 @@
 LIMIT_S=1200            # a guard against a check that hangs
 IDLE_LIMIT_S=3600       # the same for `when_idle`, whose checks wait for all others
 SCHEMATHESIS=schemathesis==4.32.5
+BOTO3=(boto3==1.45.8 botocore==1.45.8)
 slots=1
 started=0
 idle_pids=()

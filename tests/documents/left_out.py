@@ -17,6 +17,7 @@ BLOCKS = {
     "pip install .": "needs packages from elsewhere: tests/systems/installed.py does the same",
     "python3 -m venv /opt/raftnet": "as `pip install`",
     "pip install redis nats-py": "as `pip install`: tests/tools/test_clientcost.py runs it alone",
+    "pip install boto3": "as `pip install`: `.ci/measure sqs` does the same",
     "python3 tools/httpbench.py": "takes minutes: tests/tools/test_httpbench.py has a short run",
     "FROM python:3.11-slim": "needs docker",
     "docker build": "needs docker",
