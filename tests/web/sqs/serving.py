@@ -56,6 +56,7 @@ class Served:
     def boto3(self, key_id="x", secret_key="y", service="sqs", **config):
         """Return a boto3 client. `config` has the arguments of botocore's Config."""
         boto3, options = map(importlib.import_module, ("boto3", "botocore.config"))
-        os.environ.update(SDK_ENVIRONMENT)
+        os.environ.update({name: value for name, value in SDK_ENVIRONMENT.items()
+                           if "ACCESS_KEY" not in name})        # a test may have set a token's
         return boto3.Session(key_id, secret_key, region_name="local").client(
             service, endpoint_url=self.url, config=options.Config(**config))
