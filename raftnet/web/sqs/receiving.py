@@ -16,7 +16,7 @@ from raftnet.wire.envelope import Attribute, Contents, unwrap
 from raftnet.wire.queueresults import Outcome
 
 INVOCATION_S, ATTEMPT_S = 60.0, 300.0       # how long an answer is kept, by the kind of its id
-_WAIT_S_MAX = WAIT_S_MAX - 0.5              # Celery gives up on a request after 20 s
+_WAIT_S_MAX = WAIT_S_MAX - 0.5              # a client may give up on a request after 20 s
 _LEASE_S_MIN = 0.001                        # stands for a visibility timeout of 0
 _CONSUMER = "sqs"
 _IN_BASE64 = {"raftnet.encoding": Attribute("String", "base64")}
