@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measure SQS calls to `raftnet web` and to moto's server, under the same load from boto3.
 
 In each round the clients send messages to a standard queue, one per call, and then receive and
@@ -20,8 +19,6 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, ProcessPoolExecutor, ThreadPoolExecutor
 from typing import Any, NamedTuple
 
-sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-
 from raftnet.cli import arguments as kinds
 from raftnet.errors import RaftnetError
 from raftnet.localcluster.webprocess import WebProcess
@@ -30,6 +27,7 @@ from tools.processes import HOST, LocalCluster, free_ports, port_is_taken, wait_
 CLIENTS = (1, 32)
 _PROCESSES = 2              # boto3 needs so much CPU time that one process would limit the load
 _START_S = 60.0
+_PROGRAM = "python3 -m tests.web.sqs.beside_moto"
 _MOTO = ("import logging, moto.server; logging.getLogger('werkzeug').setLevel('ERROR'); "
          "moto.server.main()")
 _DESCRIPTION = """\
@@ -183,7 +181,7 @@ def _compare(rounds: int, count: int) -> bool:
 
 def main() -> int:
     """Return 0 if raftnet is ahead, 1 if it is not or a server fails, 2 for wrong arguments."""
-    parser = argparse.ArgumentParser(prog="sqsbench.py", description=_DESCRIPTION,
+    parser = argparse.ArgumentParser(prog=_PROGRAM, description=_DESCRIPTION,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=kinds.positive, default=5, metavar="N",
                         help="report the median of this many rounds (default: %(default)s)")
@@ -205,7 +203,7 @@ def main() -> int:
         problem = str(error)
     except KeyboardInterrupt:
         return 130
-    print(f"sqsbench.py: {problem}", file=sys.stderr)
+    print(f"{_PROGRAM}: {problem}", file=sys.stderr)
     return 1
 
 
