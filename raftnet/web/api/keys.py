@@ -117,9 +117,10 @@ async def put_key(call: Call) -> Response:
     if not call.has_body:
         raise Problem(400, "the request has no body: send the value as in curl -X PUT -d blue "
                       "(-d '' for an empty value)")
+    key = key_name(call.names["key"])       # an invalid key is a 400, whatever the conditions
     condition = await _condition(call)
-    version = await call.client.kv_put(call.names["key"], call.request.body,
-                                       call.given.get("ttl", 0.0), condition)
+    version = await call.client.kv_put(key, call.request.body, call.given.get("ttl", 0.0),
+                                       condition)
     tag = {"ETag": f'"{version}"'}
     if call.wants_json:
         return answers.document({"version": version}, headers=tag)

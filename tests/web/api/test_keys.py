@@ -55,6 +55,13 @@ class KeysTest(ApiCase):
         answer = await self.ask("DELETE", "/kv/k", if_match='"5"')
         self.assertEqual((answer.status, answer.json["version"]), (412, 0))
 
+    async def test_an_invalid_request_is_refused_before_its_conditions(self) -> None:
+        for path, value, status in (("/kv/" + "k" * 256, "v", 400), ("/kv/k?ttl=x", "v", 400),
+                                    ("/kv/k", "v" * (2 ** 20 + 1), 413)):
+            for headers in ({"if_match": '"7"'}, {"if_match": "*", "if_none_match": "*"}):
+                answer = await self.put(path, value, **headers)
+                self.assertEqual(answer.status, status, (path, headers))
+
     async def test_a_list_of_versions(self) -> None:
         for tags, status, version in (('"7", "0"', 200, 1), ('"9",W/"1"', 200, 2),
                                       ('"0", "1"', 412, 2), ('"other", "2"', 200, 3)):
