@@ -173,10 +173,11 @@ class UnmodifiedClient(Case):
             except (OSError, MalformedError):       # it went to the dead one
                 return False
 
+        wait_until(helpers, LIMIT_S, "the helper's line in the log")
         dead = helpers()[-1]
         os.kill(dead, signal.SIGKILL)
         wait_until(answers, LIMIT_S, "an answer")
-        self.assertNotEqual(helpers()[-1], dead)
+        wait_until(lambda: helpers()[-1] != dead, LIMIT_S, "another helper's line in the log")
 
 
 class Importing(Case):
