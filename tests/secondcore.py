@@ -1,5 +1,5 @@
-"""The suite on two cores: about half of the tests run in a fork. Their outcomes are reported at the
-end, as if they had run in the first process."""
+"""The suite on two cores: about two thirds of the tests run in two forks. Their outcomes are
+reported at the end, as if they had run in the first process."""
 
 import contextlib
 import gc
@@ -14,34 +14,38 @@ from typing import BinaryIO, NoReturn
 
 from tests.support import forks
 
-FOLDERS = ("architecture", "cli", "client", "machine", "raft", "simulation")    # of tests/
+# The folders of tests/ that each fork runs. Many tests wait for nodes, so it takes three processes
+# to keep two cores busy.
+FORKS = (("architecture", "cli", "machine", "raft", "simulation", "workers"),
+         ("client", "security", "web"))
 
 
 class OnTwoCores(unittest.TestSuite):
-    """Any tests; those of FOLDERS run beside the others."""
+    """Any tests; those of FORKS run beside the others."""
 
     def run(self, result: unittest.TestResult, debug: bool = False) -> unittest.TestResult:
         if debug or sys.platform != "linux" or os.environ.get(forks.VARIABLE) == "0":
             return super().run(result, debug)
-        here, beside = unittest.TestSuite(), []
-        for test in _cases(self):
-            if _is_beside(test):
-                beside.append(test)
-            else:
-                here.addTest(test)
+        here = unittest.TestSuite(test for test in _cases(self)
+                                  if not any(_is_in(test, folders) for folders in FORKS))
+        shares = [[test for test in _cases(self) if _is_in(test, folders)] for folders in FORKS]
         self._tests.clear()             # a suite lets go of each test that has run
         gc.freeze()                     # or each full collection would walk all imported modules
-        reading, writing = os.pipe()
-        pid = os.fork()
-        if not pid:
-            _record(beside, reading, writing)
-        os.close(writing)
-        os.waitpid(pid, 0)
-        with open(reading, "rb") as pipe:
+        with contextlib.ExitStack() as stack:
+            pipes: list[BinaryIO] = []
+            for tests in shares:
+                reading, writing = os.pipe()
+                pipes.append(stack.enter_context(open(reading, "rb")))
+                pid = os.fork()
+                if not pid:
+                    _record(tests, pipes, writing)
+                os.close(writing)
+                os.waitpid(pid, 0)
             here.run(result)
-            for test in beside:
-                if not result.shouldStop:
-                    _tell(test, pipe, result)
+            for tests, pipe in zip(shares, pipes, strict=True):
+                for test in tests:
+                    if not result.shouldStop:
+                        _tell(test, pipe, result)
         return result
 
 
@@ -50,17 +54,18 @@ def _cases(suite: unittest.TestSuite) -> Iterator[unittest.TestCase]:
         yield from _cases(test) if isinstance(test, unittest.TestSuite) else [test]
 
 
-def _is_beside(test: unittest.TestCase) -> bool:
-    return type(test).__module__.startswith(tuple(f"tests.{folder}." for folder in FOLDERS))
+def _is_in(test: unittest.TestCase, folders: tuple[str, ...]) -> bool:
+    return type(test).__module__.startswith(tuple(f"tests.{folder}." for folder in folders))
 
 
-def _record(tests: list[unittest.TestCase], reading: int, writing: int) -> NoReturn:
+def _record(tests: list[unittest.TestCase], pipes: list[BinaryIO], writing: int) -> NoReturn:
     """Run them, and write for each: what failed, and why it was skipped. It ends when nobody reads
     any more."""
     try:
         if os.fork():                   # some tests look at all children of the suite's process
             os._exit(0)
-        os.close(reading)
+        for reading in pipes:
+            reading.close()
         with contextlib.suppress(BrokenPipeError), open(writing, "wb") as pipe:
             for _, together in itertools.groupby(tests, type):
                 cases, result = list(together), unittest.TestResult()

@@ -52,3 +52,9 @@ class OutcomesTest(unittest.TestCase):
                                    _case("raft", test_dies=lambda _: os._exit(0)),
                                    _case("raft", test_later=lambda _: None))
         self.assertEqual((ran, set(failed)), (3, {"test_dies", "test_later"}))
+
+    def test_one_fork_outlives_the_other(self) -> None:
+        ran, failed, _ = self.told(_case("raft", test_dies=lambda _: os._exit(0)),
+                                   _case("web", test_passes=lambda _: None,
+                                         test_fails=lambda test: test.fail()))
+        self.assertEqual((ran, set(failed)), (3, {"test_dies", "test_fails"}))
