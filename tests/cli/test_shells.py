@@ -18,7 +18,7 @@ KILL_LINE = "\x15"
 # Tab offers no names if the node does not answer at once, which a busy machine cannot promise.
 PATIENT = f"from raftnet.cli.editing import completion\ncompletion.LIMIT_S = {LIMIT_S}\n"
 BASH, ZSH = ["bash", "--norc", "--noprofile", "-i"], ["zsh", "-f", "-i"]
-BREAKS = "\"'@><=;|&(: "    # $COMP_WORDBREAKS, without tab and newline
+BREAKS = ":@' \"=><;|&("    # $COMP_WORDBREAKS, without tab and newline
 
 
 class Shells(CommandLineCase):
@@ -62,7 +62,7 @@ class Shells(CommandLineCase):
     def see_breaks(self, typed: Typed) -> None:
         cases = [("--queue=a@", "--queue=a@end"), ("-q 'a:", "a:end"), ("-q a\\:e", "a:end"),
                  ("-q jobs", "jobs:")][:runs(2, 4)]
-        for character in BREAKS[:runs(0, len(BREAKS))]:
+        for character in BREAKS[:runs(0, 4, longest=len(BREAKS))]:
             quotes = [quote for quote in "'\"" if quote != character]
             begun = [f"a\\{character}", *(f"{quote}a{character}" for quote in quotes),
                      f"{quotes[0]}a{character}{quotes[0]}e"]

@@ -38,12 +38,13 @@ class TestClockChanges(unittest.TestCase):
             self.assertEqual(len(clock_changes(zone)), 4)
             for change_s in clock_changes(zone):
                 reach_s = runs(4 * HOUR, 2 * DAY)
+                step_s = runs(1777, 397, longest=97)
                 span = change_s - reach_s, change_s + reach_s
                 for rule, expected in walk(zone, *span).items():
                     with self.subTest(zone=str(zone), change=change_s, rule=rule):
                         self.assertEqual(calculated(rule, zone, *span), expected)
                         # A first plan starts at any second, and has no previous tick.
-                        for after_s in range(change_s - HOUR, change_s + 3 * HOUR, runs(1777, 97)):
+                        for after_s in range(change_s - HOUR, change_s + 3 * HOUR, step_s):
                             at = bisect_right(expected, (after_s, DAY))
                             if at < len(expected):
                                 self.assertEqual(next_tick(parse_rule(rule), zone, after_s),

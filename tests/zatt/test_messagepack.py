@@ -44,7 +44,7 @@ class MessagePack(unittest.TestCase):
         values = [*EDGES, *("x" * size for size in LENGTHS), *(bytes(size) for size in LENGTHS),
                   *([None] * size for size in LENGTHS),
                   *({number: None for number in range(size)} for size in (0, 15, 16, 300)),
-                  *(any_value(chance) for _ in range(runs(60, 20_000)))]
+                  *(any_value(chance) for _ in range(runs(60, 4_000, longest=20_000)))]
         for value in values:
             data = pack(value)
             self.assertEqual(unpack(data), value)
