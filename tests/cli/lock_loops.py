@@ -16,9 +16,11 @@ import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.thorough import runs
 from tools.processes import ROOT, LocalCluster, wait_until
 
-ROUNDS, KILL_ROUND, FREEZE_ROUND = 200, 60, 120
+ROUNDS = runs(60, 200)      # in .ci/run, and in .ci/measure
+KILL_ROUND, FREEZE_ROUND = ROUNDS * 3 // 10, ROUNDS * 6 // 10
 LIMIT_S = 300
 # Logs its fencing number, and runs until stdin is closed. Its child ignores SIGTERM.
 SCRIPT = """exec 9>>"$0"; flock -n 9 || echo overlap >&9; echo $RAFTNET_LOCK_NUMBER >&9
