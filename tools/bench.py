@@ -6,11 +6,13 @@ stops them; `-s` measures running ones. The load comes from this one process (be
 Machines are noisy: compare figures of one run, quote medians. What an operation is stands in
 benchworks.py; its latency is that of the request frame it travelled in. With `--delay` there is a
 line for each delay (benchdelay.py), and with `--versus-plain` one for each load (benchsecured.py).
+`--work workers` and `--work backlog` are in benchworkers.py and benchbacklog.py.
 """
 
 import argparse
 import json
 import os
+import signal
 import socket
 import statistics
 import sys
@@ -24,11 +26,18 @@ from raftnet.cli import arguments as kinds
 from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE, Endpoint, endpoint_of
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.repeats import RepeatWarningParser
+from tools.measure import benchbacklog, benchworkers
 from tools.measure.benchdelay import CLIENTS, MTU, OUTSTANDING, RUNS, measure_delays, parse_delays
+from tools.measure.benchjobs import NUMBER_BYTES
 from tools.measure.benchload import measure
 from tools.measure.benchsecured import check_rights, compare, measure_local
 from tools.measure.benchworks import WITHOUT_BATCH, WORKS
 from tools.network.emulatednetwork import MTU_MAX, MTU_MIN
+
+_PAYLOAD = 100
+_FILL = 1_000_000
+# The workloads that consist of whole runs on new clusters, and the kinds of each.
+_KINDS = {"workers": benchworkers.KINDS, "backlog": benchbacklog.KINDS}
 
 _DESCRIPTION = """\
 Measure the throughput and latency of a cluster, and print the result as one
@@ -46,10 +55,17 @@ workloads:
   execute     run a transaction that acknowledges a message, enqueues a
               message and sets a key; messages are leased 100 at a time
   job         acknowledge a job with a result; jobs are leased 100 at a time
+  workers     drain a queue of jobs that do nothing with worker processes;
+              the kinds are work, work-prefetch, consume and consume-async,
+              and on request celery, dramatiq and huey, which need Redis
+  backlog     fill one queue, restart a node and drain the queue; reports
+              memory, disk space and times; the kinds are plain and ttl
 
 examples:
   python3 tools/bench.py --local 3
   python3 tools/bench.py -s 127.0.0.1:5001 --clients 1 --outstanding 1
+  python3 tools/bench.py --local 3 --work workers --against ../older
+  python3 tools/bench.py --local 3 --work backlog --fill 100000 --idle 0
 """
 
 
@@ -97,26 +113,28 @@ def _parser() -> argparse.ArgumentParser:
                        "measure them")
     where.add_argument("--reference", action="store_true", help="measure only this machine: an "
                        "fdatasync of 256 bytes and a loopback round trip")
-    parser.add_argument("--work", choices=WORKS, default="enq", help="workload to measure; see "
-                        "below (default: %(default)s)")
+    parser.add_argument("--work", choices=[*WORKS, *_KINDS], default="enq", metavar="WORKLOAD",
+                        help="workload to measure; see below (default: %(default)s)")
     parser.add_argument("--clients", type=int, metavar="C", help="number of client connections, "
                         f"each with its own session (default: {CLIENTS}; with --delay, enough to "
-                        "saturate the link)")
+                        "saturate the link); with --work workers: number of processes (default: "
+                        f"{benchworkers.PROCESSES})")
     parser.add_argument("--outstanding", type=int, metavar="M", help="requests in flight per "
                         f"client (default: {OUTSTANDING}; with --delay, enough to saturate the "
                         "link)")
     parser.add_argument("--batch", type=int, default=1, metavar="B",
                         help="messages per request (default: %(default)s)")
-    parser.add_argument("--payload", type=kinds.size, default=100, metavar="SIZE",
-                        help="message size in bytes (default: %(default)s)")
+    parser.add_argument("--payload", type=kinds.size, metavar="SIZE", help="message size in bytes "
+                        f"(default: {_PAYLOAD}; with --work backlog, {benchbacklog.PAYLOAD})")
     parser.add_argument("--seconds", type=kinds.wait, default=5.0, metavar="TIME",
                         help="duration of the measurement, in seconds (default: %(default)s)")
     parser.add_argument("--warmup", type=kinds.wait, default=1.0, metavar="TIME",
                         help="warm-up time before the measurement, in seconds (default: "
                         "%(default)s)")
-    parser.add_argument("--fill", type=int, default=1_000_000, metavar="MESSAGES",
-                        help="number of messages to enqueue before the deq, lease-ack, execute and "
-                        "job workloads (default: %(default)s)")
+    parser.add_argument("--fill", type=int, metavar="MESSAGES",
+                        help="number of messages to enqueue before the deq, lease-ack, execute, "
+                        f"job, backlog and workers workloads (default: {_FILL}; with --work "
+                        "workers, a few thousand)")
     parser.add_argument("--groups", type=int, metavar="N", help="with --work lease-ack: spread the "
                         "messages over this many groups")
     parser.add_argument("--subscribers", type=int, metavar="N", help="with --work enq: enqueue to "
@@ -124,9 +142,16 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--delay", metavar="TIMES", help="measure on an emulated network, first "
                         "without delay and then with each of these one-way delays, such as "
                         "1ms,20ms,100ms; prints one line per delay; requires --local and root")
-    parser.add_argument("--runs", type=int, default=RUNS, metavar="R", help="with --delay or "
-                        "--versus-plain: report the median of this many runs (default: "
-                        "%(default)s)")
+    parser.add_argument("--runs", type=int, metavar="R", help="with --delay, --versus-plain, "
+                        "--work workers or --work backlog: report the median of this many runs "
+                        f"(default: {RUNS}; with --work backlog, 1)")
+    parser.add_argument("--kinds", metavar="KIND,...", help="with --work workers or backlog: the "
+                        "kinds to measure, one line each; see below (default: all of raftnet's)")
+    parser.add_argument("--against", metavar="DIRECTORY", help="with --work workers or backlog: "
+                        "also measure this other checkout of raftnet, in alternating runs")
+    parser.add_argument("--idle", type=kinds.wait, metavar="TIME", help="with --work backlog: "
+                        "measure this checkout's nodes again this long after the drain; 0 skips "
+                        f"that step (default: {benchbacklog.IDLE_S:g})")
     parser.add_argument("--mtu", type=kinds.size, default=MTU, metavar="SIZE", help="with --delay: "
                         "maximum packet size (default: %(default)s, as on loopback)")
     parser.add_argument("--send-buffer", type=kinds.size, default=0, metavar="SIZE", help="with "
@@ -145,6 +170,41 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--json", action="store_true", help="print JSON (this is already the "
                         "default)")
     return parser
+
+
+def _set_defaults(arguments: argparse.Namespace) -> None:
+    """Set the defaults that depend on the workload."""
+    defaults = {"payload": _PAYLOAD, "fill": _FILL, "runs": RUNS} | {
+        "workers": {"fill": None, "clients": benchworkers.PROCESSES,
+                    "kinds": ",".join(benchworkers.OWN)},
+        "backlog": {"payload": benchbacklog.PAYLOAD, "runs": 1, "idle": benchbacklog.IDLE_S,
+                    "kinds": ",".join(benchbacklog.KINDS)}}.get(arguments.work, {})
+    for name, default in defaults.items():
+        if getattr(arguments, name) is None:
+            setattr(arguments, name, default)
+
+
+def _check_kinds(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
+    """Check the options of --work workers and --work backlog, and split --kinds."""
+    work = arguments.work
+    if not arguments.local or sys.platform != "linux":
+        parser.error(f"--work {work} needs --local N, and runs on Linux only")
+    for name in ("outstanding", "batch", "seconds", "warmup", "delay", "secret", "versus_plain",
+                 "clients" if work == "backlog" else "idle"):
+        if getattr(arguments, name) != parser.get_default(name):
+            parser.error(f"--{name.replace('_', '-')} cannot be used with --work {work}")
+    arguments.kinds = arguments.kinds.split(",")
+    for kind in arguments.kinds:
+        if kind not in _KINDS[work]:
+            parser.error(f"--kinds: unknown kind {kind!r}; choose from {', '.join(_KINDS[work])}")
+    least = (benchbacklog.MESSAGES_MIN if work == "backlog"
+             else benchworkers.JOBS_PER_PROCESS_MIN * arguments.clients)
+    if (arguments.fill or least) < least or arguments.payload < NUMBER_BYTES:
+        parser.error(f"--work {work} needs a --fill of at least {least} messages, and a --payload "
+                     f"of at least {NUMBER_BYTES} bytes")
+    if arguments.against is not None and not os.path.isfile(f"{arguments.against}/node.py"):
+        parser.error(f"--against: {arguments.against!r} has no node.py; name the top directory of "
+                     "a checkout")
 
 
 def _check(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
@@ -168,6 +228,11 @@ def _check(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> No
                                    or arguments.clients or arguments.outstanding):
         parser.error("--versus-plain needs --local N and chooses its own loads: leave out "
                      "--clients, --outstanding, --token and --delay")
+    if arguments.work in _KINDS:
+        _check_kinds(parser, arguments)
+        return
+    if (arguments.kinds, arguments.against, arguments.idle) != (None, None, None):
+        parser.error("--kinds, --against and --idle need --work workers or --work backlog")
     if not arguments.delay:
         arguments.clients = arguments.clients or CLIENTS
         arguments.outstanding = arguments.outstanding or OUTSTANDING
@@ -187,6 +252,10 @@ def _results(arguments: argparse.Namespace) -> Iterator[dict]:
     endpoint_of(Endpoint(()), secret=arguments.secret)  # report a bad file before any node starts
     if arguments.reference:
         yield reference()
+    elif arguments.work == "workers":
+        yield from benchworkers.measure_workers(arguments)
+    elif arguments.work == "backlog":
+        yield from benchbacklog.measure_backlog(arguments)
     elif arguments.delay:
         yield from measure_delays(arguments)
     elif arguments.versus_plain:
@@ -204,6 +273,7 @@ def main() -> int:
     emulated network; 2 wrong arguments."""
     parser = _parser()
     arguments = parser.parse_args()
+    _set_defaults(arguments)
     _check(parser, arguments)
     try:
         for result in _results(arguments):
@@ -217,4 +287,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))     # clean up first
     sys.exit(main())

@@ -1,0 +1,43 @@
+"""The rates of workers, against those of release 5a991f6 and of other task queues.
+
+    .ci/measure workers         installs the other task queues and Redis
+"""
+
+import json
+import tempfile
+import unittest
+
+from tests.support import timelimits
+from tests.tools.test_benchsecured import run_bench
+from tests.upgrade.programs import RELEASES, unpack
+from tools.measure.benchworkers import KINDS
+
+COMMIT = "5a991f6"
+GAINS = {"work": 1.8, "work-prefetch": 2.5, "consume": 3.5, "consume-async": 3.5}
+AHEAD = (("work", "celery"), ("work", "dramatiq"), ("work-prefetch", "huey"))
+
+
+def bench_against_release(case: unittest.TestCase, *words: str) -> dict[str, dict]:
+    """Run bench.py on three nodes, against the release. Return its lines by their kind."""
+    with tempfile.TemporaryDirectory() as folder:
+        unpack(next(release for release in RELEASES if release.commit == COMMIT), folder)
+        status, output, errors = run_bench("--local", "3", "--against", folder, *words)
+    print(output)
+    case.assertEqual((status, errors), (0, ""))
+    return {line["kind"]: line for line in map(json.loads, output.splitlines())}
+
+
+class WorkerRatesTest(unittest.TestCase):
+    def test_against_the_release_and_other_task_queues(self):
+        lines = bench_against_release(self, "--work", "workers", "--runs", "5", "--kinds",
+                                      ",".join(KINDS))
+        for kind, gain in GAINS.items():
+            timelimits.at_least(f"{kind}: jobs per second, relative to {COMMIT}",
+                                lines[kind]["ratios"]["jobs_per_s"], gain)
+        for kind, peer in AHEAD:
+            timelimits.at_least(f"{kind}: rate, compared with {peer} on a syncing Redis",
+                                lines[kind]["jobs_per_s"], lines[peer]["jobs_per_s"], "jobs/s")
+
+
+if __name__ == "__main__":
+    unittest.main()
