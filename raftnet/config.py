@@ -193,6 +193,20 @@ class MemoryConfig:
 
 
 @dataclass(slots=True)
+class PagingConfig:
+    """How message bodies are moved to scratch files (machine/paging/)."""
+
+    share_bytes: int = 16 * MIB             # a quarter of the memory budget for bodies
+    limit_divisor: int = 32                 # but at most this part of the node's memory limit
+    body_bytes_min: int = 128               # at least 1; paging a smaller body saves too little
+    page_bytes: int = 64 * KIB              # a page is full from this size on
+    open_pages_max: int = 2_048             # further queues share one page
+    write_bytes: int = MIB                  # of full pages, before a write starts
+    check_bytes: int = MIB                  # of input, between two checks of the budget
+    read_ahead_pages: int = 64
+
+
+@dataclass(slots=True)
 class Config:
     """All of a node's settings."""
 
@@ -203,4 +217,5 @@ class Config:
     net: NetConfig = field(default_factory=NetConfig)
     snapshot: SnapshotConfig = field(default_factory=SnapshotConfig)
     memory: MemoryConfig = field(default_factory=MemoryConfig)
+    paging: PagingConfig = field(default_factory=PagingConfig)
     log_lines_per_second: int = 3           # of one kind of action; the rest is counted

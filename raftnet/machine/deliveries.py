@@ -141,7 +141,7 @@ class Deliveries:
         leased, rows = [], []
         delivery = leases.next_delivery
         for place, what, priority in items:
-            if type(what) is bytes:
+            if type(what) is not Message:
                 message = Message(place, place, what, priority, 1, 0, b"", (),
                                   queue.sent_ms(place, priority) if priority
                                   else self._time_of(queue.sent, place))
@@ -150,9 +150,10 @@ class Deliveries:
                                   what.expires_ms, what.origin, what.history, what.sent_ms,
                                   what.ready_ms, what.tags)
             leased.append(Lease(delivery, message, name, deadline_ms, now_ms, consumer))
-            rows.append((message.id, delivery, message.deliveries, message.sent_ms, message.body,
+            body = bytes(message.body)
+            rows.append((message.id, delivery, message.deliveries, message.sent_ms, body,
                          message.tags) if tells_sent else
-                        (message.id, delivery, message.deliveries, message.body))
+                        (message.id, delivery, message.deliveries, body))
             delivery += 1
         if count == 1:          # quicker for one
             leases.begin_one(leased[0])
@@ -197,6 +198,7 @@ class Deliveries:
                 forget(times, queue.ids)
             if (watched := executor.queue_watch) is not None:
                 watched.add(name)
+        body = bytes(body)
         return (OK, encode_lease_with_result(now_ms, [(place, delivery, 1, sent_ms, body, b"")])
                 if tells_sent else encode_lease_result([(place, delivery, 1, body)])), left
 
@@ -332,6 +334,8 @@ class Deliveries:
                 count_events(executor, queue, DELIVERY_LIMIT)
                 if message.tags:
                     executor.admission.fail(name, queue, message, admission.DEAD, text)
+                if executor.pager.has_pages:
+                    message = message.with_body(executor.pager.page_again(dead, message.body))
                 self.bury(name, dead, message, event)
                 return True
             history = self._with_event(message, event)

@@ -138,7 +138,7 @@ def _message_text(message: Message, everything: bool, delivery: int | None = Non
     known += [describe_event(event) for event in history]
     if len(history) < len(message.history):
         known.append(_count(len(message.history) - 1, "event") + " before")
-    return (f"{message.id}{receipt} {describe_bytes(message.body)}"
+    return (f"{message.id}{receipt} {describe_bytes(bytes(message.body))}"
             + (f" ({', '.join(known)})" if known else ""))
 
 

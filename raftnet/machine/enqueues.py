@@ -13,7 +13,8 @@ from raftnet.machine.dedup import Dedup
 from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.eventcounts import count_events
 from raftnet.machine.handlers import FULL, LIMIT, OK, REPLY_FULL, Prepared, Result, handles
-from raftnet.machine.message import Message, later
+from raftnet.machine.message import Message, group_of, later
+from raftnet.machine.paging.page import Body
 from raftnet.machine.queue import Queue
 from raftnet.machine.settings import defaults_of
 from raftnet.wire import commands, jobs, queuecommands
@@ -44,7 +45,7 @@ class Enqueues:
     def enqueue(self, name: bytes, queue: Queue, messages: list[bytes]) -> Result:
         """Perform a plain ENQUEUE into a configured queue or a topic."""
         if queue.subscribers:
-            first_id = self._executor.topics.publish(queue, messages, _NO_OPTIONS)
+            first_id = self._executor.topics.publish(name, queue, messages, _NO_OPTIONS)
             if type(first_id) is not int:
                 return first_id
         else:
@@ -52,7 +53,7 @@ class Enqueues:
             if refusal is not None:
                 return refusal
             first_id = self._executor.next_message_id
-            self.add(name, queue, messages, _NO_OPTIONS)
+            self.add(name, queue, self.bodies_of(name, messages, _NO_OPTIONS), _NO_OPTIONS)
         return OK, commands.encode_enqueue_result(first_id)
 
     @handles(Operation.ENQUEUE_WITH, Operation.SEND)
@@ -96,7 +97,7 @@ class Enqueues:
         if keep_ms and new and (limit := executor.admission.why_no_jobs(name, queue, len(new))):
             return executor.text(LIMIT, limit)
         if queue.subscribers and new:
-            next_id = executor.topics.publish(queue, new, options)
+            next_id = executor.topics.publish(name, queue, new, options)
             if type(next_id) is not int:
                 return next_id
         else:
@@ -105,7 +106,7 @@ class Enqueues:
                 if refusal is not None:
                     return refusal
             next_id = executor.next_message_id
-            self.add(name, queue, new, options)
+            self.add(name, queue, self.bodies_of(name, new, options), options)
         duplicates = []
         for at, found in enumerate(ids):
             duplicates.append(found is not None)
@@ -218,7 +219,16 @@ class Enqueues:
             return b"bytes_max"
         return None
 
-    def add(self, name: bytes, queue: Queue, messages: list[bytes], options: Options) -> None:
+    def bodies_of(self, name: bytes, messages: list[bytes], options: Options) -> list[Body]:
+        """Return what queues should hold for new messages. Delayed and grouped ones are not paged,
+        because they would not be read back in the order of writing."""
+        pager = self._executor.pager
+        if not pager.is_paging:
+            return messages
+        _, delay_ms, _, tags = options
+        return messages if delay_ms or group_of(tags) else pager.page_out_all(name, messages)
+
+    def add(self, name: bytes, queue: Queue, messages: list[Body], options: Options) -> None:
         """Add messages for which there is room. They take the next ids."""
         executor, deliveries = self._executor, self._deliveries
         if not messages:

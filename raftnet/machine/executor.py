@@ -37,9 +37,11 @@ from raftnet.machine.kvoperations import KvOperations
 from raftnet.machine.leases import Leases
 from raftnet.machine.limits import Limits, permitted
 from raftnet.machine.listing import Listing
-from raftnet.machine.message import later
+from raftnet.machine.message import Message, later
 from raftnet.machine.messageoperations import MessageOperations
 from raftnet.machine.moves import Moves
+from raftnet.machine.paging.page import Body
+from raftnet.machine.paging.pager import Pager
 from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES, Item, Queue
 from raftnet.machine.queueoperations import QueueOperations
 from raftnet.machine.queues import Queues
@@ -58,11 +60,13 @@ _COUNT_TEXT = b"count: 1 to dequeue_count_max"
 class Executor:
     """The queues, the waits at them, the keys, and the request that is being performed."""
 
-    def __init__(self, machine_config: MachineConfig, wire_config: WireConfig):
+    def __init__(self, machine_config: MachineConfig, wire_config: WireConfig,
+                 pager: Pager | None = None):
         self.config = machine_config
         self.message_bytes_max = wire_config.message_bytes_max
         self.result_bytes_max = wire_config.result_bytes_max
         self.queues = Queues()
+        self.pager = pager or Pager()
         self.waits = Waits()
         self.leases = Leases()
         self.kv = KeyValue()
@@ -136,7 +140,8 @@ class Executor:
             queue = self.queues.make(name)
             if queue.sent[-1] != sent_ms:
                 queue.sent.extend((next_id, sent_ms))
-            queue.append(next_id, messages)
+            queue.append(next_id, self.pager.page_out_all(name, messages) if self.pager.is_paging
+                         else messages)
             next_id += len(messages)
         self.next_message_id = next_id
         if (watched := self.queue_watch) is not None:
@@ -348,6 +353,8 @@ class Executor:
         if not queue.ordinary and (queue.subscribers or queue.settings is not None
                                    and queue.settings.bind_enqueues):
             return self.enqueues.enqueue(name, queue, messages)
+        if self.pager.is_paging:
+            messages = self.pager.page_out_all(name, messages)
         first_id = self.next_message_id
         if queue.ordinary and self.journal is None:
             self.next_message_id = first_id + len(messages)
@@ -378,7 +385,7 @@ class Executor:
         queue.size_bytes -= size
         queue.done += 1
         queue.used_ms = self.now_ms
-        payload = commands.encode_one_message(queue.ids.popleft(), queue.messages.popleft())
+        payload = commands.encode_one_message(queue.ids.popleft(), bytes(queue.messages.popleft()))
         if SPARE < len(queue.sent) > len(queue.ids):
             forget(queue.sent, queue.ids)
         if (watched := self.queue_watch) is not None:
@@ -404,7 +411,7 @@ class Executor:
             watched.add(name)
         if not queue.messages:
             self.queues.settle(name)
-        return OK, commands.encode_messages(taken)
+        return OK, self._encode(taken)
 
     def fetch(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
               consumer: bytes, tells_sent: bool) -> tuple[Result, int]:
@@ -427,7 +434,7 @@ class Executor:
         if self.journal is not None:
             self.journal += (undo, (add_events, queue, DONE, -len(taken)))
         self._touched[name] = None
-        return (OK, commands.encode_messages(found)), room
+        return (OK, self._encode(found)), room
 
     def _peek(self, name: bytes, count: int) -> Result:
         queue = self.queues.by_name.get(name)
@@ -438,7 +445,12 @@ class Executor:
         else:
             items, self.room = queue.head_mixed(count, self.room)
             found = _plain(items)
-        return (OK, commands.encode_messages(found)) if found else (REPLY_FULL, b"")
+        return (OK, self._encode(found)) if found else (REPLY_FULL, b"")
+
+    def _encode(self, messages: list[tuple[int, Body]]) -> bytes:
+        if self.pager.has_pages:
+            messages = [(message_id, bytes(body)) for message_id, body in messages]
+        return commands.encode_messages(messages)
 
     def _size(self, name: bytes, _: None) -> Result:
         if self.room < 16:
@@ -478,5 +490,5 @@ class Executor:
 
 def _plain(items: list[Item]) -> list[tuple[int, bytes]]:
     """[(id, bytes)] of messages of all kinds."""
-    return [(place, what) if type(what) is bytes else (what.id, what.body)
+    return [(place, what) if type(what) is not Message else (what.id, what.body)
             for place, what, _ in items]

@@ -129,11 +129,11 @@ def _encode_leased(held: list[Lease], is_with: bool) -> bytes:
     """The result that had these leases, which were all given at one time."""
     if not is_with:
         return encode_lease_result([
-            (lease.message.id, lease.delivery, lease.message.deliveries, lease.message.body)
+            (lease.message.id, lease.delivery, lease.message.deliveries, bytes(lease.message.body))
             for lease in held])
     return encode_lease_with_result(held[0].taken_ms, [
         (lease.message.id, lease.delivery, lease.message.deliveries, lease.message.sent_ms,
-         lease.message.body, lease.message.tags) for lease in held])
+         bytes(lease.message.body), lease.message.tags) for lease in held])
 
 
 def highest_delivery(kept: bytes, count_max: int) -> int:

@@ -12,7 +12,7 @@ from typing import Any
 from raftnet.machine.deadlines import DueQueues
 from raftnet.machine.eventcounts import DONE, count_events
 from raftnet.machine.handlers import EMPTY, OK, REPLY_FULL, Result
-from raftnet.machine.message import U64_MAX
+from raftnet.machine.message import U64_MAX, Message
 from raftnet.machine.queue import Queue
 from raftnet.wire import commands
 from raftnet.wire.queueresults import Bound
@@ -107,10 +107,10 @@ class Limits:
             if executor.journal is not None:
                 executor.journal.append((queue.put_back, taken))
             place, what, _ = taken[0]
-            if isinstance(what, bytes):
-                found.append((place, what))
+            if not isinstance(what, Message):
+                found.append((place, bytes(what)))
                 continue
-            found.append((what.id, what.body))
+            found.append((what.id, bytes(what.body)))
             if what.tags:
                 executor.admission.leave(name, queue, what)
         if not found:

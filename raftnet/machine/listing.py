@@ -14,6 +14,7 @@ from raftnet.machine.groups import was_delivered
 from raftnet.machine.handlers import LIMIT, OK, REPLY_FULL, Prepared, Result, handles
 from raftnet.machine.leases import Lease, Leases
 from raftnet.machine.message import Message
+from raftnet.machine.paging.page import Body
 from raftnet.machine.queue import Queue
 from raftnet.wire import commands, listings
 from raftnet.wire.listings import DELAYED, START, Counts, Position, Query, State, Waiter
@@ -27,8 +28,8 @@ _REASON_WORDS: dict[int, bytes] = {
     Reason.LEASE_EXPIRED: b"lease expired", Reason.TTL_EXPIRED: b"ttl expired",
     Reason.OVERFLOW: b"overflow"}
 
-# State, place, priority, the message (bytes if it is plain), and its due time or its lease.
-Found = tuple[int, int, int, bytes | Message, int | Lease]
+# State, place, priority, the message (its body if it is plain), and its due time or its lease.
+Found = tuple[int, int, int, Body | Message, int | Lease]
 
 
 class Listing:
@@ -89,9 +90,9 @@ class Listing:
                 following = _position(last)
                 break
             what = found[3]
-            body, history = (what, ()) if isinstance(what, bytes) else (what.body, what.history)
+            body, history = (what.body, what.history) if isinstance(what, Message) else (what, ())
             # `find` is faster than `in`, which first tries to read the text as a number.
-            if found[0] & states and (not text or body.lower().find(text) >= 0
+            if found[0] & states and (not text or bytes(body).lower().find(text) >= 0
                                       or history and _has_reason(history, text)):
                 row = _encode_row(queue, found, query)
                 if len(row) > room:
@@ -179,7 +180,7 @@ def _position(found: Found) -> Position:
     state, place, priority, what, until = found
     due_ms, delivery = (0, until.delivery) if isinstance(until, Lease) else (until, 0)
     return listings.position_of(state, priority, due_ms, delivery, place,
-                                b"" if isinstance(what, bytes) else what.group)
+                                what.group if isinstance(what, Message) else b"")
 
 
 def _encode_row(queue: Queue, found: Found, query: Query) -> bytes:
@@ -190,5 +191,5 @@ def _encode_row(queue: Queue, found: Found, query: Query) -> bytes:
     history = message.history[-query.events_max:] if query.events_max else ()
     return listings.encode_row(
         (message.id, priority, message.deliveries, message.expires_ms, message.origin, history,
-         message.body[:query.body_bytes_max]),
+         bytes(message.body)[:query.body_bytes_max]),
         (message.sent_ms, state, place, len(message.body), *times), consumer, message.tags)

@@ -30,6 +30,7 @@ from raftnet.machine.executor import Executor
 from raftnet.machine.handlers import CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN
 from raftnet.machine.keptleases import Done
 from raftnet.machine.kv import Change
+from raftnet.machine.paging.pager import Pager
 from raftnet.machine.sessions import Session, Sessions
 from raftnet.machine.versions import hide_newer
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
@@ -84,13 +85,14 @@ class Applied:
 class Machine:
     """Queues, waits, leases, keys, tokens and sessions as of `applied_index`."""
 
-    def __init__(self, machine_config: MachineConfig, wire_config: WireConfig):
+    def __init__(self, machine_config: MachineConfig, wire_config: WireConfig,
+                 pager: Pager | None = None):
         self.applied_index = 0
         self.digest = 0             # CRC-32 chain over entries and their replies
         self.time_ms = 0            # replicated time: the stamp of the last batch
         self.state_version = 1      # of the replicated state; Invariant: <= STATE_VERSION
         self.sessions = Sessions(machine_config)
-        self.executor = Executor(machine_config, wire_config)
+        self.executor = Executor(machine_config, wire_config, pager)
         # Another thread uses it: nobody else may look at more than `applied_index`, `digest`,
         # `time_ms`, and how much there is (node/serving/figures.py). Who lends it takes it back.
         self.is_lent = False
@@ -115,7 +117,7 @@ class Machine:
         again for the end. In between it is lent to who does.
 
         Raises RaftnetError, with nothing changed, at a membership whose state version this program
-        does not know: the node must stop.
+        does not know: the node must stop. So must it after a StorageError from a paged body.
         """
         index, data = entry.index, entry.data
         assert index == self.applied_index + 1, "entries are applied in order"
@@ -124,7 +126,11 @@ class Machine:
         else:
             applied = Applied([], [])
             if entry.kind == _BATCH:
-                self.executor.index = index
+                executor = self.executor
+                executor.index, pager = index, executor.pager
+                pager.unchecked_bytes_left -= len(data)
+                if pager.unchecked_bytes_left < 0:
+                    pager.check(executor.queues.by_name.values())
                 rest = self._apply_batch(data, applied, 0, work_max)
                 if rest:
                     self.unfinished, self._rest, self.is_lent = applied, (data, rest), True
@@ -304,7 +310,8 @@ class Machine:
             if queue.sent[-1] != executor.sent_ms:
                 queue.sent.extend((message_id, executor.sent_ms))
             queue.ids.append(message_id)
-            queue.messages.append(data[start:stop])
+            queue.messages.append(executor.pager.page_out(name, data[start:stop])
+                                  if executor.pager.is_paging else data[start:stop])
             queue.size_bytes += size
             if (watched := executor.queue_watch) is not None:
                 watched.add(name)

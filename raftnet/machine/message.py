@@ -6,6 +6,7 @@ message has no deliveries, expiry, origin, history or tags, and its place is its
 knows when it was sent. A ready Message looks like a plain one only after a RELEASE.
 """
 
+from raftnet.machine.paging.page import Body
 from raftnet.wire.queueresults import Event
 
 U64_MAX = 0xFFFF_FFFF_FFFF_FFFF     # of the numbers and times in snapshots and results
@@ -18,7 +19,7 @@ class Message:
     __slots__ = ("place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "history",
                  "sent_ms", "ready_ms", "tags")
 
-    def __init__(self, place: int, message_id: int, body: bytes, priority: int, deliveries: int,
+    def __init__(self, place: int, message_id: int, body: Body, priority: int, deliveries: int,
                  expires_ms: int, origin: bytes, history: tuple[Event, ...], sent_ms: int = 0,
                  ready_ms: int = 0, tags: bytes = b""):
         self.place = place              # order of delivery within the priority; each is given once
@@ -50,10 +51,20 @@ class Message:
         return Message(place, self.id, self.body, self.priority, self.deliveries, self.expires_ms,
                        self.origin, self.history, self.sent_ms, ready_ms, self.tags)
 
+    def with_body(self, body: Body) -> "Message":
+        """Return the same message with its body stored elsewhere."""
+        return Message(self.place, self.id, body, self.priority, self.deliveries, self.expires_ms,
+                       self.origin, self.history, self.sent_ms, self.ready_ms, self.tags)
+
     def expiring(self, expires_ms: int) -> "Message":
         """Return the same message with a new expiry time."""
         return Message(self.place, self.id, self.body, self.priority, self.deliveries, expires_ms,
                        self.origin, self.history, self.sent_ms, self.ready_ms, self.tags)
+
+
+def group_of(tags: bytes) -> bytes:
+    """Return the name of the group in a message's tags; empty if it has none."""
+    return tags[1:-_KEEP_BYTES]
 
 
 def later(now_ms: int, span_ms: int) -> int:

@@ -236,5 +236,5 @@ def _chosen(queue: Queue, ids: list[int], after: tuple[int, int] | None) -> list
 def _destination(item: Item, name: bytes, to: bytes) -> bytes:
     """Where a message of the queue `name` is sent back to; empty: it stays."""
     what = item[1]
-    destination = to or (b"" if isinstance(what, bytes) else what.origin)
+    destination = to or (what.origin if isinstance(what, Message) else b"")
     return b"" if destination == name else destination

@@ -15,7 +15,8 @@ executor.py then use the deques directly. `take` and `head` require plain messag
 their ids ascend (middle.py).
 
 What an `undo_` method or `put_back` takes back is the last thing that was done and not yet taken
-back. Nothing here knows limits, commands or sessions, nor what the time is.
+back. Nothing here knows limits, commands or sessions, nor what the time is. Any body may be a
+PagedBody instead of bytes (paging/); only its length is used here.
 """
 
 from array import array
@@ -30,6 +31,7 @@ from raftnet.machine.dedup import Dedup
 from raftnet.machine.groups import Groups, shared, was_delivered
 from raftnet.machine.leases import Lease, Leases
 from raftnet.machine.message import Message
+from raftnet.machine.paging.page import Body
 from raftnet.machine.settings import Settings
 from raftnet.machine.shardeddict import ShardedDict
 from raftnet.machine.sortedset import SortedSet
@@ -39,7 +41,7 @@ from raftnet.machine.waits import Wait
 # Counted against the room of a reply, so that a million empty messages do not count as nothing.
 MESSAGE_OVERHEAD_BYTES = 12
 
-Item = tuple[int, bytes | Message, int]         # place, plain or not, priority
+Item = tuple[int, Body | Message, int]          # place, plain or not, priority
 # A message in `Queue.by_id`: ready or behind, leased, or the item of `Queue.delayed`.
 Indexed = Message | Lease | tuple[int, int, Message]
 
@@ -198,7 +200,7 @@ class Queue(Level):
         """The message of an item, also of a plain one, which may have been taken just now."""
         place, what, priority = item
         return Message(place, place, what, priority, 0, 0, b"", (), self.sent_ms(place, priority)
-                       ) if type(what) is bytes else what
+                       ) if type(what) is not Message else what
 
     # --- plain messages of priority 0
 
@@ -302,7 +304,7 @@ class Queue(Level):
     def put_back(self, taken: list[Item]) -> None:
         """Take back a `take_mixed` or `take_oldest`: they are the next ones again."""
         for place, what, priority in reversed(taken):
-            if type(what) is bytes:
+            if type(what) is not Message:
                 level = self.level(priority)
                 level.ids.appendleft(place)
                 level.messages.appendleft(what)
@@ -324,7 +326,7 @@ class Queue(Level):
 
     def put(self, place: int, what: bytes | Message, priority: int) -> None:
         """Add one: a plain one at the end of its priority, else to where its place is."""
-        if type(what) is bytes:
+        if type(what) is not Message:
             level = self.level(priority)
             level.ids.append(place)
             level.messages.append(what)
@@ -374,7 +376,7 @@ class Queue(Level):
 
     def undo_put(self, what: bytes | Message, priority: int) -> None:
         """Take back a `put`."""
-        if type(what) is bytes:
+        if type(what) is not Message:
             level = self.level(priority)
             level.ids.pop()
             self.size_bytes -= len(level.messages.pop())
@@ -538,7 +540,7 @@ class Queue(Level):
     def _remove_first(self, item: Item) -> None:
         """The next one of its priority goes."""
         _, what, priority = item
-        if type(what) is bytes:
+        if type(what) is not Message:
             level = self.level(priority)
             level.ids.popleft()
             level.messages.popleft()
@@ -580,4 +582,4 @@ class Queue(Level):
 
 
 def _length(what: bytes | Message) -> int:
-    return len(what) if type(what) is bytes else len(what.body) + len(what.tags)
+    return len(what) if type(what) is not Message else len(what.body) + len(what.tags)

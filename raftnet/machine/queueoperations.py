@@ -368,7 +368,7 @@ class QueueOperations:
             if room < 0:
                 break
             row = (message.id, message.priority, message.deliveries, message.expires_ms,
-                   message.origin, message.history, message.body)
+                   message.origin, message.history, bytes(message.body))
             found.append((*row, message.sent_ms, message.tags) if tells_sent else row)
         if not found:
             return executor.no_room()

@@ -2,7 +2,7 @@
 Topics).
 
 The subscribers are stored in the topic's Queue. Only enqueues are forwarded, and only once, so
-there are no chains or cycles. All copies of a message share one bytes object.
+there are no chains or cycles. All copies of a message share one body, also if it is paged.
 """
 
 from typing import Any
@@ -20,6 +20,7 @@ from raftnet.machine.handlers import (
     handles,
 )
 from raftnet.machine.pages import prepare_page
+from raftnet.machine.paging.page import Body
 from raftnet.machine.queue import Queue
 from raftnet.machine.sortedset import SortedSet
 from raftnet.wire import topics
@@ -85,26 +86,28 @@ class Topics:
         return prepare_page(self._executor, self.by_queue if by_queue else self.by_topic, prefix,
                             after, limit, encode_row)
 
-    def publish(self, topic: Queue, messages: list[bytes], options: Options) -> Result | int:
+    def publish(self, name: bytes, topic: Queue, messages: list[bytes],
+                options: Options) -> Result | int:
         """Enqueue the messages to every subscriber. Returns the first id, or a refusal."""
         executor = self._executor
         copies = len(messages) * len(topic.subscribers)
         if copies > executor.copies:
             return executor.text(LIMIT, b"copies_per_request_max")
         executor.copies -= copies
-        queues = [(name, executor.queues.make(name)) for name in topic.subscribers]
-        for name, _ in queues:
-            executor.touched(name)
+        bodies = executor.enqueues.bodies_of(name, messages, options)
+        queues = [(each, executor.queues.make(each)) for each in topic.subscribers]
+        for subscriber in topic.subscribers:
+            executor.touched(subscriber)
         # Only a maximum can refuse a copy, so most topics need no journal.
         if executor.journal is not None or not any(
                 queue.settings.has_maximum for _, queue in queues if queue.settings is not None):
-            return self._copy(queues, messages, options)
+            return self._copy(queues, bodies, options)
         counters = transactions.begin(executor)
-        outcome = self._copy(queues, messages, options, is_alone=True)
+        outcome = self._copy(queues, bodies, options, is_alone=True)
         transactions.end(executor, counters, undo=not isinstance(outcome, int))
         return outcome
 
-    def _copy(self, queues: list[tuple[bytes, Queue]], messages: list[bytes],
+    def _copy(self, queues: list[tuple[bytes, Queue]], messages: list[Body],
               options: Options, is_alone: bool = False) -> Result | int:
         executor, first_id = self._executor, 0
         enqueues = executor.enqueues

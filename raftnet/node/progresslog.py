@@ -5,6 +5,7 @@ These texts are for the action log, and are built only if a line is written.
 
 import re
 
+from raftnet.node.actionlog import INFO, WARNING
 from raftnet.node.state import NodeState
 from raftnet.raft.core import Raft
 from raftnet.raft.entry import Entry, EntryKind
@@ -148,3 +149,17 @@ def log_silence(state: NodeState, told: frozenset[int]) -> frozenset[int]:
         elif member is not None:
             state.actions.say("reachability", "%s is reachable again", member.address)
     return silent
+
+
+def log_paging(state: NodeState, before: str) -> str:
+    """Log when a backlog is first paged, and when its pages cannot be written. `before` is what
+    the last call returned."""
+    pager = state.machine.executor.pager
+    if pager.store is None or not pager.has_pages:
+        return ""
+    failure = pager.store.failure
+    text = ("the queues hold a backlog: message bodies are paged to scratch files"
+            if failure is None else f"{failure}; new message bodies stay in memory")
+    if text != before:
+        state.actions.say("paging", "%s", text, level=INFO if failure is None else WARNING)
+    return text

@@ -2,8 +2,9 @@
 
 The server and the simulator drive this class in the same way: frames and greetings in, the clock as
 `elapse`, what the disk has done as `durable`; then `turn`, which does what follows from all that,
-through the ports `links`, `disk` and `background` (ports.py). Only six seams are ever replaced:
-these three, time (elapse), the wall clock with its zones (calendar) and chance (randint).
+through the ports `links`, `disk` and `background` (ports.py). Only seven seams are ever replaced:
+these three, time (elapse), the wall clock with its zones (calendar), chance (randint), and the
+scratch files for paging (scratch).
 
 What the parts share is in state.py. Each part is called here, in the order of a turn.
 """
@@ -12,6 +13,7 @@ from collections.abc import Callable
 
 from raftnet.config import Config
 from raftnet.errors import ErrorCode
+from raftnet.machine.paging.pagestore import Scratch
 from raftnet.node import messagecheck
 from raftnet.node.access import Access
 from raftnet.node.actionlog import ActionLog
@@ -23,7 +25,7 @@ from raftnet.node.membership.memberrequests import MembershipRequests
 from raftnet.node.memory import Measure, Memory
 from raftnet.node.ports import (
     AskServer, Background, Calendar, Disk, Foreground, Links, StoppedCalendar)
-from raftnet.node.progresslog import log_silence
+from raftnet.node.progresslog import log_paging, log_silence
 from raftnet.node.raftevents import log_received, log_sent, log_times
 from raftnet.node.serving.figures import Figures
 from raftnet.node.serving.gateway import Gateway
@@ -53,16 +55,17 @@ class Replica:
     """One node. `randint(low, high)` gives a whole number, both ends included. `clock` gives
     seconds of any origin, for how long a turn applies; where it stands still, nothing is left for
     the next one. `measure` tells what memory is in use (memory.py), `ask_server` what the server
-    has. Without a `background` nothing is done there, and without a `calendar` no schedule is
-    ever due."""
+    has. Without a `background` nothing is done there, without a `calendar` no schedule is ever
+    due, and without `scratch` no message is paged."""
 
     def __init__(self, config: Config, store: Store, start: Start,
                  randint: Callable[[int, int], int], actions: ActionLog, links: Links, disk: Disk,
                  clock: Callable[[], float] = lambda: 0.0, measure: Measure | None = None,
                  background: Background | None = None, ask_server: AskServer | None = None,
-                 calendar: Calendar | None = None):
+                 calendar: Calendar | None = None, scratch: Scratch | None = None):
         self.state = state = NodeState(config, store, start, randint, actions, links, disk,
-                                       background or Foreground(), calendar or StoppedCalendar())
+                                       background or Foreground(), calendar or StoppedCalendar(),
+                                       scratch)
         self.gateway = Gateway(config.gateway, config.wire, state.machine, state.answers)
         self.watches = Watches(config.gateway, state.machine, self.gateway, links.backlog)
         self.access = Access(state, self.gateway, self.watches)
@@ -82,6 +85,7 @@ class Replica:
         # Heartbeat interval and election timeout, as last told.
         self._times = (config.raft.heartbeat_ms, config.raft.election_timeout_ms)
         self._silent: frozenset[int] = frozenset()      # members (node ids), as last told
+        self._paging = ""                               # the last line about it
         self._look_ms = 0
         self._answers_max = config.gateway.answers_turn_max
         self._owes_answers = False      # a turn had more than that
@@ -247,6 +251,7 @@ class Replica:
                 self._look_ms = state.now_ms + self.memory.look()
                 self.figures.look()
                 self._silent = log_silence(state, self._silent)
+                self._paging = log_paging(state, self._paging)
 
     def next_deadline_ms(self) -> int:
         """When a deadline is reached, or now where something was left for the next turn."""

@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from raftnet.config import Config
 from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
+from raftnet.machine.paging.pager import Pager
+from raftnet.machine.paging.pagestore import Scratch
 from raftnet.node.actionlog import ActionLog
 from raftnet.node.membership.bootstrap import Founders
 from raftnet.node.membership.joining import Asking
@@ -56,12 +58,13 @@ class NodeState:
 
     def __init__(self, config: Config, store: Store, start: Start,
                  randint: Callable[[int, int], int], actions: ActionLog, links: Links, disk: Disk,
-                 background: Background, calendar: Calendar):
+                 background: Background, calendar: Calendar, scratch: Scratch | None = None):
         self.config = config
         self.links = links
         self.disk = disk
         self.background = background
         self.calendar = calendar
+        self.scratch = scratch
         self.store = store
         self.start = start
         self.randint = randint
@@ -86,8 +89,9 @@ class NodeState:
 
         self.raft: Raft | None = None   # while RUNNING
         self.time: ReplicatedTime | None = None     # likewise
-        self.machine = (Machine(config.machine, config.wire) if store.snapshot is None
-                        else load_machine(store.snapshot, config))
+        self.machine = (
+            Machine(config.machine, config.wire, self.new_pager()) if store.snapshot is None
+            else load_machine(store.snapshot, config, self.new_pager()))
         self.founded = False            # a membership that says so is committed
         self.removed = False            # a member said that this node was removed
         self.led_until_ms = 0           # this node's clock, when it ceased to lead
@@ -104,6 +108,10 @@ class NodeState:
 
         self.answers: list[Answer] = []                 # for clients
         self.refusals: Counter[int] = Counter()         # of these, by ErrorCode
+
+    def new_pager(self) -> Pager:
+        """Return the pager for a new machine of this node."""
+        return Pager(self.config.paging, self.scratch)
 
     # --- who this node is
 

@@ -86,6 +86,8 @@ def limit_memory(config: Config, wanted_bytes: int | None) -> None:
     raft.log_memory_bytes_max = min(raft.log_memory_bytes_max, most)
     raft.uncommitted_bytes_max = min(raft.uncommitted_bytes_max, most)
     gateway.waiting_bytes_max = min(gateway.waiting_bytes_max, most)
+    paging = config.paging
+    paging.share_bytes = min(paging.share_bytes, memory.limit_bytes // paging.limit_divisor)
     # Large frames may have half of it, and each that is allowed must find room.
     net.buffer_bytes_max = min(net.buffer_bytes_max, max(
         memory.limit_bytes // memory.clients_divisor, 2 * config.wire.frame_bytes_max))

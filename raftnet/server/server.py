@@ -33,6 +33,7 @@ from raftnet.server.snapshotprocess import SnapshotProcess
 from raftnet.server.sockets import listen, reachable_here
 from raftnet.server.systemcalendar import SystemCalendar
 from raftnet.storage.filecheck import FileCheck
+from raftnet.storage.scratch import ScratchFiles
 from raftnet.storage.store import Store
 from raftnet.storage.worker import DiskWorker, Progress
 
@@ -80,7 +81,7 @@ class Server:
                                memory.in_use if memory is not None else None, self._background,
                                lambda: self._listener.numbers(self._worker.free_bytes,
                                                               self._worker.syncs),
-                               SystemCalendar())
+                               SystemCalendar(), ScratchFiles(store.disk.directory))
         self._loop.before_callbacks = self._elapse
         actions.state = self.replica.state.in_words
         actions.live = lambda: heartbeat_text(self.replica.state)

@@ -16,17 +16,18 @@ import sys
 import threading
 from dataclasses import asdict
 
-from raftnet.config import Config, MachineConfig, WireConfig
+from raftnet.config import Config, MachineConfig, PagingConfig, WireConfig
 from raftnet.errors import CorruptFileError, RaftnetError
 from raftnet.node.snapshots.rebuild import SnapshotOrder, make_snapshot
 from raftnet.storage.disk import Disk
+from raftnet.storage.scratch import ScratchFiles
 
 
 def encode_order(directory: str, config: Config, order: SnapshotOrder) -> bytes:
     """The line that the child reads."""
     values = asdict(order) | {"cluster_id": order.cluster_id.hex()}
     return json.dumps({"directory": directory, "order": values, "machine": asdict(config.machine),
-                       "wire": asdict(config.wire)}).encode() + b"\n"
+                       "wire": asdict(config.wire), "paging": asdict(config.paging)}).encode() + b"\n"
 
 
 def main() -> None:
@@ -34,12 +35,13 @@ def main() -> None:
     gc.disable()                # no cycles are built, and collecting would walk all messages
     values = json.loads(sys.stdin.buffer.readline())
     threading.Thread(target=_end_with_parent, daemon=True).start()
-    config = Config(machine=MachineConfig(**values["machine"]), wire=WireConfig(**values["wire"]))
+    config = Config(machine=MachineConfig(**values["machine"]), wire=WireConfig(**values["wire"]),
+                    paging=PagingConfig(**values.get("paging", {})))    # earlier releases send none
     fields = values["order"]
     order = SnapshotOrder(**fields | {"cluster_id": bytes.fromhex(fields["cluster_id"])})
     disk = Disk(values["directory"])
     try:
-        make_snapshot(disk, config, order, _report)
+        make_snapshot(disk, config, order, _report, ScratchFiles(disk.directory, is_threaded=False))
     except RaftnetError as error:
         # What failed first is to be told; the node removes what stays here.
         with contextlib.suppress(RaftnetError):

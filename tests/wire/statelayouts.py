@@ -37,7 +37,8 @@ def _with_item(section: int, data: bytes) -> Machine:
         wait = Wait(data[:16], int.from_bytes(data[16:24], "big"), 5, 1, b"q", 1)
         machine.executor.waits.restore(wait)
         machine.executor.queues.make(b"q").add_waiter(wait)
-    (loader,) = [found.make_loader(machine, BodyReader(STATE_VERSION)) for found in SECTIONS
+    bodies = BodyReader(STATE_VERSION, machine.executor.pager)
+    (loader,) = [found.make_loader(machine, bodies) for found in SECTIONS
                  if found.number == section]
     assert loader.item(data, 0, True) == len(data)
     loader.end()

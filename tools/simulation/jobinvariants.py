@@ -148,7 +148,7 @@ class JobInvariants:
         """Check the new messages. Some may have been delivered, moved or removed already."""
         new = [one for one in held if one.message.id >= self._next_id]
         bodies = {number: body for _, number, body in given if number >= self._next_id}
-        bodies |= {one.message.id: one.message.body for one in new}
+        bodies |= {one.message.id: bytes(one.message.body) for one in new}
         found, wanted = Counter(bodies.values()), Counter(body for _, body in expected.elements())
         wrong = list(found - wanted)
         cancelled = sum(number >= self._next_id for number in self._messages.cancelled)
@@ -156,7 +156,8 @@ class JobInvariants:
                 one.did(Operation.PURGE, Operation.PURGE_WITH) for one in executed):
             wrong += wanted - found
         if not any(one.did(Operation.REDRIVE, Operation.REDRIVE_WITH) for one in executed):
-            placed = Counter((one.message.origin or one.queue, one.message.body) for one in new)
+            placed = Counter((one.message.origin or one.queue, bytes(one.message.body))
+                             for one in new)
             wrong += [body for _, body in placed - expected]
         if wrong:
             self._fail("each subscriber gets one copy of each accepted message",

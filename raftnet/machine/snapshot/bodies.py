@@ -1,11 +1,18 @@
 """Message bodies in a snapshot, where equal ones are stored once (files.md, Shared bodies).
 
-The copies that a topic makes share one bytes object, and must do so again after a restart. Large
-bodies are numbered in the order in which they are first written. A later equal body is written as
-that number, in the field of its length. Equality decides, so equal machines give equal snapshots.
+The copies that a topic makes share one body, and must do so again after a restart. Large bodies are
+numbered in the order in which they are first written. A later equal body is written as that number,
+in the field of its length. Bodies in memory are compared by their bytes. Paged bodies are compared
+by their place in a page, because remembering their bytes would bring them all back into memory.
 """
 
+from array import array
+from collections.abc import Sequence
+from itertools import accumulate, pairwise
+
 from raftnet.errors import MalformedError
+from raftnet.machine.paging.page import Body, Page
+from raftnet.machine.paging.pager import Pager
 
 SHARED_SINCE = 4            # the version of the replicated state
 SHARED_BYTES_MIN = 256
@@ -17,26 +24,38 @@ class BodyWriter:
 
     def __init__(self, state_version: int) -> None:
         self._shares = state_version >= SHARED_SINCE
-        self._references: dict[bytes, int] = {}
+        self._next = REFERENCE
+        self._in_memory: dict[bytes, int] = {}
+        self._paged: dict[Page, array[int]] = {}    # by the number in the page; 0: not written
 
-    def encode(self, body: bytes) -> tuple[int, bytes]:
+    def encode(self, body: Body) -> tuple[int, bytes]:
         """Return the length field and the bytes to write for the next body."""
-        if self._shares and len(body) >= SHARED_BYTES_MIN:
-            if reference := self._references.get(body):
+        length = len(body)
+        if self._shares and length >= SHARED_BYTES_MIN:
+            if isinstance(body, bytes):
+                reference = self._in_memory.setdefault(body, self._next)
+            else:
+                references = self._paged.get(body.page)
+                if references is None:
+                    references = self._paged[body.page] = array("I", [0]) * len(body.page.ends)
+                reference = references[body.number] = references[body.number] or self._next
+            if reference != self._next:
                 return reference, b""
-            self._references[body] = REFERENCE + len(self._references)
-        return len(body), body
+            self._next += 1
+        return length, bytes(body)
 
 
 class BodyReader:
-    """The large bodies that were loaded from one snapshot so far."""
+    """The large bodies that were loaded from one snapshot so far. It pages them as it goes."""
 
-    def __init__(self, state_version: int) -> None:
+    def __init__(self, state_version: int, pager: Pager) -> None:
         self._shares = state_version >= SHARED_SINCE
-        self._bodies: list[bytes] = []
+        self._pager = pager
+        self._bodies: list[Body] = []
 
-    def take(self, piece: bytes, offset: int, length: int) -> tuple[bytes, int]:
-        """Return the body that has this length field, and the offset after its bytes."""
+    def take(self, piece: bytes, offset: int, length: int, queue: bytes) -> tuple[Body, int]:
+        """Return the body that has this length field, and the offset after its bytes. Without the
+        name of a `queue`, a new body is not paged."""
         if length >= REFERENCE:
             if length - REFERENCE >= len(self._bodies):
                 raise MalformedError("invalid snapshot: a message refers to an unknown body")
@@ -44,7 +63,30 @@ class BodyReader:
         end = offset + length
         if end > len(piece):
             raise MalformedError("invalid snapshot: a message is truncated")
-        body = piece[offset:end]
+        data = piece[offset:end]
+        body = self._pager.page_out(queue, data) if self._pager.is_paging and queue else data
         if self._shares and length >= SHARED_BYTES_MIN:
             self._bodies.append(body)
         return body, end
+
+    def take_all(self, piece: bytes, offset: int, lengths: Sequence[int],
+                 queue: bytes) -> tuple[Sequence[Body], int]:
+        """Call `take` for consecutive bodies, but faster."""
+        shortest, longest = min(lengths, default=0), max(lengths, default=0)
+        ends = list(accumulate(lengths, initial=offset))
+        if ends[-1] > len(piece):       # some are references, or the piece is truncated
+            found = []
+            for length in lengths:
+                body, offset = self.take(piece, offset, length, queue)
+                found.append(body)
+            return found, offset
+        bodies: Sequence[Body]
+        if self._pager.pages_size(shortest):
+            bodies = self._pager.page_out_joined(queue, memoryview(piece)[offset:], lengths)
+        else:
+            loaded = [piece[start:end] for start, end in pairwise(ends)]
+            bodies = self._pager.page_out_all(queue, loaded) if self._pager.is_paging else loaded
+        if self._shares and longest >= SHARED_BYTES_MIN:
+            self._bodies += bodies if shortest >= SHARED_BYTES_MIN else [
+                body for body in bodies if len(body) >= SHARED_BYTES_MIN]
+        return bodies, ends[-1]

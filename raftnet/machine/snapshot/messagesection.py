@@ -111,7 +111,8 @@ class MessageLoader:
             history, offset = take_history(piece, offset)
             self._check_history(history)
             history = self._shared(history)
-        body, offset = self._bodies.take(piece, offset + _U32.size, *take(_U32, piece, offset))
+        body, offset = self._bodies.take(piece, offset + _U32.size, take(_U32, piece, offset)[0],
+                                         b"" if where == _BEHIND else name)
         if self._tells_sent:
             (sent_ms,) = take(_SENT, piece, offset)
             offset += _SENT.size

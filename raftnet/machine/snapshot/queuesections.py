@@ -138,7 +138,7 @@ class LevelLoader:
         executor = self._executor
         name, offset = take_name(piece, offset)
         priority = piece[offset] if offset < len(piece) else 0
-        ids, messages, offset = take_column(piece, offset + 1, self._bodies)
+        ids, messages, offset = take_column(piece, offset + 1, self._bodies, name)
         if not 1 <= priority < executor.config.priorities:
             raise MalformedError("invalid snapshot: messages have an invalid priority")
         if (name, priority) > self._last:

@@ -32,7 +32,7 @@ def columns(head: bytes, numbers: Iterable[int], values: Iterable[bytes],
     size = 0
     for value in values:
         length = len(value)
-        if length >= SHARED_BYTES_MIN and bodies is not None:
+        if bodies is not None and (length >= SHARED_BYTES_MIN or type(value) is not bytes):
             length, value = bodies.encode(value)
         size += _COLUMN_ROW_BYTES + len(value)
         if size > room and run:
@@ -51,9 +51,10 @@ def column(head: bytes, numbers: list[int], values: list[bytes],
     return b"".join((head, table, *values))
 
 
-def take_column(piece: bytes, offset: int,
-                bodies: BodyReader | None = None) -> tuple[tuple[int, ...], list[bytes], int]:
-    """Return the numbers, the values and the offset after them. Pass `bodies` for messages."""
+def take_column(piece: bytes, offset: int, bodies: BodyReader | None = None,
+                queue: bytes = b"") -> tuple[tuple[int, ...], list[bytes], int]:
+    """Return the numbers, the values and the offset after them. For messages, pass `bodies` and
+    the name of their `queue`."""
     start = offset + _U32.size
     count = _U32.unpack_from(piece, offset)[0] if start <= len(piece) else 0
     table = start
@@ -61,18 +62,16 @@ def take_column(piece: bytes, offset: int,
     if start > len(piece):
         raise MalformedError("invalid snapshot: an item is truncated")
     fields = struct.unpack_from(f">{count}Q{count}I", piece, table)
+    if bodies is not None:
+        return fields[:count], *bodies.take_all(piece, start, fields[count:], queue)
     values = []
     append = values.append
     for length in fields[count:]:
-        if length < SHARED_BYTES_MIN or bodies is None:
-            stop = start + length
-            append(piece[start:stop])
-            start = stop
-        else:
-            body, start = bodies.take(piece, start, length)
-            append(body)
+        stop = start + length
+        append(piece[start:stop])
+        start = stop
     if start > len(piece):      # then at least one of the slices was too short
-        raise MalformedError("invalid snapshot: a message or a reply is truncated")
+        raise MalformedError("invalid snapshot: a reply is truncated")
     return fields[:count], values, start
 
 

@@ -71,7 +71,7 @@ class _QueueLoader:
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Some messages, those of the queue before it where a piece begins; the offset behind."""
         name, offset = take_name(piece, offset)
-        ids, messages, offset = take_column(piece, offset, self._bodies)
+        ids, messages, offset = take_column(piece, offset, self._bodies, name)
         if name > self._name:
             self._name = name
             self._queue = self._queues.make(name)

@@ -2,9 +2,10 @@
 
 Rules: complete, so that a loaded machine answers and digests every later entry exactly as the
 original; and canonical, so that equal machines give equal pieces, whether they came by applying or
-by loading. The loader trusts nobody. The first piece is the head: versions, index, digest, time and
-counters; then come the sections in ascending order, and last the end, which counts their items. A
-piece holds items of one section.
+by loading, unless they page different ones of several equal bodies (bodies.py). The loader trusts
+nobody. The first piece is the head: versions, index, digest, time and counters; then come the
+sections in ascending order, and last the end, which counts their items. A piece holds items of one
+section.
 """
 
 import struct
@@ -13,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
+from raftnet.machine.paging.pager import Pager
 from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES, PIECE_HEAD_BYTES
 from raftnet.machine.snapshot.sections import Loader, SectionNumber, sections_of
@@ -46,8 +48,9 @@ def encode_state(machine: Machine) -> Iterator[bytes]:
 class StateLoader:
     """Builds a machine from the pieces of encode_state; of no use any more once it has raised."""
 
-    def __init__(self, machine_config: MachineConfig, wire_config: WireConfig):
-        self._machine = Machine(machine_config, wire_config)
+    def __init__(self, machine_config: MachineConfig, wire_config: WireConfig,
+                 pager: Pager | None = None):
+        self._machine = Machine(machine_config, wire_config, pager)
         self._number = 0            # section of the last piece; 0: none yet
         self._loaders: dict[int, Loader] = {}
         self._totals: dict[int, int] = {}       # items so far, by section
@@ -100,7 +103,7 @@ class StateLoader:
             raise MalformedError(
                 f"the snapshot has state version {machine.state_version}, but this "
                 f"raftnet only supports up to version {STATE_VERSION}: upgrade raftnet")
-        bodies = BodyReader(machine.state_version)
+        bodies = BodyReader(machine.state_version, machine.executor.pager)
         for section in sections_of(machine):
             self._loaders[section.number] = section.make_loader(machine, bodies)
             self._totals[section.number] = 0
@@ -111,6 +114,10 @@ class StateLoader:
                                  f"{self._number}")
         if not 1 <= count <= PIECE_ITEMS_MAX:
             raise MalformedError(f"invalid snapshot: a piece has an invalid item count ({count})")
+        executor = self._machine.executor
+        executor.pager.unchecked_bytes_left -= len(piece)
+        if executor.pager.unchecked_bytes_left < 0:
+            executor.pager.check(executor.queues.by_name.values())
         item, offset = self._loaders[number].item, _PIECE.size
         for place in range(count):
             offset = item(piece, offset, place == 0)

@@ -127,7 +127,7 @@ class Lifecycle:
         # emptied start after this one.
         state.known.forget()
         state.held_at_start = state.held()
-        self._applier.reset(Machine(state.config.machine, state.config.wire))
+        self._applier.reset(Machine(state.config.machine, state.config.wire, state.new_pager()))
         self._snapshots.reset()
         state.peers_changed = True
 

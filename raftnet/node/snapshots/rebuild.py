@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from raftnet.config import Config
 from raftnet.errors import CorruptFileError, MalformedError, StorageError
 from raftnet.machine.machine import Applied, Machine
+from raftnet.machine.paging.pager import Pager
+from raftnet.machine.paging.pagestore import Scratch
 from raftnet.machine.snapshot.state import StateLoader, encode_state
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.membership import NO_MEMBERSHIP, Membership, decode_membership
@@ -53,10 +55,10 @@ class SnapshotOrder:
     cluster_id: bytes   # 16 bytes
 
 
-def load_machine(snapshot: SnapshotFile, config: Config) -> Machine:
+def load_machine(snapshot: SnapshotFile, config: Config, pager: Pager | None = None) -> Machine:
     """The machine in a snapshot. Raises CorruptFileError where bytes are damaged, StorageError
     where a program of another version wrote them."""
-    loader = StateLoader(config.machine, config.wire)
+    loader = StateLoader(config.machine, config.wire, pager)
     try:
         for piece in snapshot.pieces():
             loader.feed(piece)
@@ -77,18 +79,20 @@ def check_machine(machine: Machine, snapshot: SnapshotFile) -> None:
 
 
 def rebuild(disk, config: Config, index: int | None = None, report: Report = lambda text: None,
-            watch: Watch | None = None, whole: bool = False, term: int = 0) -> Rebuilt:
+            watch: Watch | None = None, whole: bool = False, term: int = 0,
+            pager: Pager | None = None) -> Rebuilt:
     """The state of a data directory after the entry at `index` (None: the last in the log).
 
     It begins with the snapshot; with the log's first entry instead, where that is entry 1 and
     `index` lies below the snapshot or `whole` is wanted. `watch(rebuilt, entry, applied)` sees the
     state that it begins with (None, None), then each entry that is applied and what came of it.
     Where the `term` of that entry is given, what follows its record in the log is not read.
+    Without a `pager`, all message bodies are held in memory.
     Raises CorruptFileError, and StorageError where the files do not hold that index.
     """
     log = _open_log(disk, report, (index, term) if term else None)
     try:
-        rebuilt = _begin(disk, config, log, index, whole)
+        rebuilt = _begin(disk, config, log, index, whole, pager)
         last = log.last_index if index is None else index
         if not rebuilt.index <= last <= max(rebuilt.index, log.last_index):
             first = rebuilt.index if log.base_index else 1
@@ -111,11 +115,13 @@ def rebuild(disk, config: Config, index: int | None = None, report: Report = lam
 
 
 def make_snapshot(disk, config: Config, order: SnapshotOrder,
-                  report: Report = lambda text: None) -> SnapshotMeta:
+                  report: Report = lambda text: None,
+                  scratch: Scratch | None = None) -> SnapshotMeta:
     """Write the file, verified and synced. Raises StorageError (a part of the file may be there),
     DiskFullError, and CorruptFileError where the files do not give the state that the running node
     has."""
-    rebuilt = _rebuild_what_stays(disk, config, order, report)
+    pager = Pager(config.paging, scratch, must_write=True)
+    rebuilt = _rebuild_what_stays(disk, config, order, report, pager)
     write_snapshot(disk, order.name, rebuilt.index, rebuilt.term, rebuilt.membership_index,
                    rebuilt.membership, order.digest, order.cluster_id,
                    encode_state(rebuilt.machine))
@@ -127,7 +133,8 @@ def make_snapshot(disk, config: Config, order: SnapshotOrder,
         made.close()
 
 
-def _rebuild_what_stays(disk, config: Config, order: SnapshotOrder, report: Report) -> Rebuilt:
+def _rebuild_what_stays(disk, config: Config, order: SnapshotOrder, report: Report,
+                        pager: Pager) -> Rebuilt:
     """As `rebuild`, beside a node that runs: what looks like damage is none where the node put
     other files in the place of those that were read."""
     names = (LOG_NAME, SNAPSHOT_NAME)
@@ -135,7 +142,7 @@ def _rebuild_what_stays(disk, config: Config, order: SnapshotOrder, report: Repo
     held = {name: disk.open(name, make=False) for name in names if disk.exists(name)}
     try:
         try:
-            rebuilt = rebuild(disk, config, order.index, report, term=order.term)
+            rebuilt = rebuild(disk, config, order.index, report, term=order.term, pager=pager)
             if (rebuilt.term, rebuilt.machine.digest) != (order.term, order.digest):
                 raise CorruptFileError(disk.path(LOG_NAME), 0, "replaying the log up to entry "
                                        f"{order.index} does not produce the running node's state")
@@ -152,10 +159,11 @@ def _rebuild_what_stays(disk, config: Config, order: SnapshotOrder, report: Repo
             disk.close(handle)
 
 
-def _begin(disk, config: Config, log: LogFile, index: int | None, whole: bool) -> Rebuilt:
+def _begin(disk, config: Config, log: LogFile, index: int | None, whole: bool,
+           pager: Pager | None) -> Rebuilt:
     """The state that entries are to be applied to, and what is known of the files."""
     known = log.last_index, log.torn_bytes
-    nothing = Rebuilt(Machine(config.machine, config.wire), 0, 0, 0, NO_MEMBERSHIP, *known)
+    nothing = Rebuilt(Machine(config.machine, config.wire, pager), 0, 0, 0, NO_MEMBERSHIP, *known)
     if not disk.exists(SNAPSHOT_NAME):
         if log.base_index:
             raise StorageError(f"{disk.path(SNAPSHOT_NAME)}: the file is missing, but the log "
@@ -176,7 +184,7 @@ def _begin(disk, config: Config, log: LogFile, index: int | None, whole: bool) -
         if fits and not log.base_index and (whole or below):
             nothing.snapshot_index = meta.index
             return nothing
-        return Rebuilt(load_machine(snapshot, config), meta.index, meta.term,
+        return Rebuilt(load_machine(snapshot, config, pager), meta.index, meta.term,
                        meta.membership_index, meta.membership, *known, meta.index)
     finally:
         snapshot.close()

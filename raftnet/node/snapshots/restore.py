@@ -11,12 +11,14 @@ from collections.abc import Callable
 from raftnet.config import Config
 from raftnet.errors import StorageError
 from raftnet.machine.machine import Machine
+from raftnet.machine.paging.pager import Pager
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.snapshots.rebuild import load_machine, rebuild
 from raftnet.raft.membership import cluster_id_of
 from raftnet.storage.disk import Disk
 from raftnet.storage.logfile import LOG_NAME
 from raftnet.storage.numbering import Numbering, choose_numbering
+from raftnet.storage.scratch import ScratchFiles
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 from raftnet.storage.store import Image, Report, Store
 
@@ -33,13 +35,14 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
     if the source is damaged.
     """
     path = os.path.abspath(path)
+    pager = Pager(config.paging, ScratchFiles(disk.directory, is_threaded=False))
     source = Disk(path if os.path.isdir(path) else os.path.dirname(path))
     if os.path.isdir(path):
         if not source.exists(LOG_NAME):     # and nothing is made in it
             raise StorageError(f"{path}: not a node's data directory: it has no log file")
         source.lock()       # a node that runs there must be stopped first
         try:
-            rebuilt = rebuild(source, config, report=report)
+            rebuilt = rebuild(source, config, report=report, pager=pager)
         finally:
             source.close_all()
         machine, term, membership = rebuilt.machine, rebuilt.term, rebuilt.membership
@@ -51,7 +54,7 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
             raise StorageError(f"{path}: no such file or directory to restore from")
         file = SnapshotFile.open(source, os.path.basename(path))
         try:
-            machine = load_machine(file, config)    # before anything is made of it
+            machine = load_machine(file, config, pager)     # before anything is made of it
             term, membership = file.meta.term, file.meta.membership
         finally:
             source.close_all()

@@ -384,7 +384,7 @@ class Snapshots:
     def _build(self, identity: SnapshotId) -> Iterator[int]:
         """Gives the bytes of each piece that was done."""
         state = self._state
-        loader = StateLoader(state.config.machine, state.config.wire)
+        loader = StateLoader(state.config.machine, state.config.wire, state.new_pager())
         file = None
         try:
             file = SnapshotFile.open(state.store.disk, RECEIVED_NAME)

@@ -1,0 +1,148 @@
+"""Pager: decides when new message bodies are paged, and collects them into pages.
+
+While all queues together hold less than their share of the memory budget, nothing is paged. Above
+it, each new body goes into its queue's open page, and the queue holds a PagedBody instead. So the
+oldest messages of a backlog are in memory, and the rest are read back in the order of writing.
+
+The budget has four equal shares: bodies that are not paged, open pages, pages that wait to be
+written, and pages that were read back.
+"""
+
+from collections.abc import Collection, Sequence
+from itertools import accumulate, repeat
+from operator import attrgetter
+from weakref import ref
+
+from raftnet.config import PagingConfig
+from raftnet.machine.paging.page import Body, Page, PagedBody
+from raftnet.machine.paging.pagestore import PageStore, Scratch
+
+_BODIES_MAX = 256           # per page, so that their numbers are integers that Python shares
+_BYTES_PER_QUEUE = 256      # more input between two checks, because a check visits every queue
+_SHARED_PAGE = b""          # takes the place of a queue's name, if too many pages are open
+_SHARED_PAGE_DIVISOR = 8    # that page is smaller, because a reader wants only a part of it
+_NEVER_BYTES = 1 << 62
+
+
+class Pager:
+    """The paging of one machine. Without `scratch`, all bodies stay in memory. With `must_write`, a
+    failed write raises StorageError instead of leaving its pages in memory."""
+
+    __slots__ = ("_config", "_must_write", "_open", "_open_bytes", "has_pages", "is_paging",
+                 "store", "unchecked_bytes_left")
+
+    def __init__(self, config: PagingConfig | None = None, scratch: Scratch | None = None,
+                 must_write: bool = False) -> None:
+        self._config = config or PagingConfig()
+        self._must_write = must_write
+        self.store = None if scratch is None else PageStore(self._config, scratch)
+        self.is_paging = False      # whether callers should pass new bodies to `page_out`
+        self.has_pages = False      # False: every body is bytes
+        # Callers subtract the size of their input, and call `check` when this falls below 0.
+        self.unchecked_bytes_left = _NEVER_BYTES if scratch is None else self._config.check_bytes
+        self._open: dict[bytes, Page] = {}      # by queue
+        self._open_bytes = 0                    # added since all open pages were last closed
+
+    def check(self, queues: Collection[object]) -> None:
+        """Start or stop paging, depending on the bytes that the queues hold."""
+        assert self.store is not None
+        config = self._config
+        self.unchecked_bytes_left = config.check_bytes + _BYTES_PER_QUEUE * len(queues)
+        self.is_paging = (sum(map(attrgetter("size_bytes"), queues))
+                          + sum(map(attrgetter("away_bytes"), queues)) > config.share_bytes)
+        if self.is_paging:
+            self.has_pages = True
+        else:
+            self._close_all()
+        self.store.flush()
+        if self._must_write and self.store.failure is not None:
+            raise self.store.failure
+
+    def page_out(self, name: bytes, body: bytes) -> Body:
+        """Return what the queue with this name should hold for a new body."""
+        size = len(body)
+        if size < self._config.body_bytes_min:
+            return body
+        page = self._open.get(name)
+        if page is None:
+            name, page = self._open_page(name)
+        assert isinstance(page.data, bytearray)
+        page.data += body
+        number = len(page.ends) - 1
+        page.ends.append(len(page.data))
+        self._added(name, page, size)
+        return PagedBody(page, number)
+
+    def page_out_all(self, name: bytes, bodies: Sequence[bytes]) -> list[Body]:
+        """Call `page_out` for each body, but faster."""
+        sizes = list(map(len, bodies))
+        if len(sizes) > 1 and self.pages_size(min(sizes)):
+            return self.page_out_joined(name, memoryview(b"".join(bodies)), sizes)
+        if sizes and self.pages_size(max(sizes)):
+            return [self.page_out(name, body) for body in bodies]
+        return list(bodies)
+
+    def pages_size(self, size: int) -> bool:
+        """Return whether a body of this size is paged now."""
+        return self.is_paging and size >= self._config.body_bytes_min
+
+    def page_out_joined(self, name: bytes, data: memoryview, sizes: Sequence[int]) -> list[Body]:
+        """Page the consecutive bodies in `data`. `pages_size` must be true for each size."""
+        largest = max(sizes)
+        paged: list[Body] = []
+        while (first := len(paged)) < len(sizes):
+            key, page = self._open_page(name)
+            assert isinstance(page.data, bytearray)
+            number, before = len(page.ends) - 1, page.ends.pop()
+            count = min(_BODIES_MAX - number, (self._page_bytes(key) - before) // largest + 1)
+            page.ends.extend(accumulate(sizes[first:first + count], initial=before))
+            size = page.ends[-1] - before
+            page.data += data[:size]
+            data = data[size:]
+            paged += map(PagedBody, repeat(page), range(number, len(page.ends) - 1))
+            self._added(key, page, size)
+        return paged
+
+    def page_again(self, name: bytes, body: Body) -> Body:
+        """Return what to hold for a body that outlives its neighbours, such as a dead letter. It
+        is copied, so that it does not keep a mostly unused page alive."""
+        if isinstance(body, PagedBody) and 2 * len(body) > body.page.ends[-1]:
+            return body
+        return self.page_out(name, bytes(body)) if self.is_paging else bytes(body)
+
+    def _page_bytes(self, name: bytes) -> int:
+        return self._config.page_bytes // (1 if name else _SHARED_PAGE_DIVISOR)
+
+    def _open_page(self, name: bytes) -> tuple[bytes, Page]:
+        """Return the key and the open page for the queue's next body."""
+        assert self.store is not None
+        if name not in self._open and len(self._open) >= self._config.open_pages_max:
+            name = _SHARED_PAGE
+        if name not in self._open:
+            self._open[name] = Page(self.store.load)
+        return name, self._open[name]
+
+    def _added(self, name: bytes, page: Page, size: int) -> None:
+        """Close the page if it is full, and all pages if they may have used up their share."""
+        self._open_bytes += size
+        if page.ends[-1] >= self._page_bytes(name) or len(page.ends) > _BODIES_MAX:
+            self._close(name)
+        if self._open_bytes > self._config.share_bytes:
+            self._close_all()
+
+    def _close(self, name: bytes) -> None:
+        """Pass the queue's open page to the store, and open the next one."""
+        assert self.store is not None
+        page = self._open[name]
+        self._open[name] = following = Page(self.store.load)
+        page.following = ref(following)
+        self.store.add(page)
+
+    def _close_all(self) -> None:
+        """Close all pages, and forget the queues that got no body since the last time."""
+        for name, page in list(self._open.items()):
+            if page.data:
+                self._close(name)
+            else:
+                del self._open[name]
+        self._open_bytes = 0
