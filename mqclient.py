@@ -15,7 +15,9 @@ if __name__ == "__main__":
     loading = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if loading:
         signal.signal(signal.SIGINT, lambda number, frame: os._exit(INTERRUPTED))
-    from raftnet.cli.commandline import main
+    from raftnet.loading import permanent_objects
+    with permanent_objects():
+        from raftnet.cli.commandline import main
     try:
         if loading:
             signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -6,6 +6,8 @@ import signal
 import sys
 from typing import NoReturn
 
+from raftnet.loading import permanent_objects
+
 
 def _end_quietly() -> None:
     """At a signal, until the program listens to them: even the imports take a moment."""
@@ -16,7 +18,8 @@ def _end_quietly() -> None:
 def _run_node(words: list[str]) -> NoReturn:
     _end_quietly()
     try:
-        from raftnet.server.command import main
+        with permanent_objects():
+            from raftnet.server.command import main
     except ModuleNotFoundError as error:
         if error.name not in ("fcntl", "resource", "termios"):
             raise
@@ -31,13 +34,16 @@ def main() -> None:
     if words[:1] == ["node"]:
         _run_node(words[1:])
     if words[:1] == ["cluster"]:
-        from raftnet.localcluster.command import main as run_cluster
+        with permanent_objects():
+            from raftnet.localcluster.command import main as run_cluster
         sys.exit(run_cluster(words[1:]))
     if words[:1] == ["web"]:
         _end_quietly()
-        from raftnet.web.command import main as run_web
+        with permanent_objects():
+            from raftnet.web.command import main as run_web
         sys.exit(run_web(words[1:]))
-    from raftnet.cli.commandline import main as run_client
+    with permanent_objects():
+        from raftnet.cli.commandline import main as run_client
     sys.exit(run_client(words))
 
 
