@@ -2,9 +2,7 @@
 
 import contextlib
 import os
-import traceback
 from collections.abc import Iterator
-from pathlib import PurePath
 from typing import Literal, NamedTuple
 
 from raftnet.client.values.checks import (
@@ -139,6 +137,7 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
 
 def _reason_with_place(error: BaseException) -> str:
     """Name the line that raised. If it is in another file than the job, also name the job's."""
+    import traceback  # slow to load; only workers get here, and worker.py has loaded it
     frames = [(frame.f_code.co_filename, line)
               for frame, line in traceback.walk_tb(error.__traceback__)]
     if not frames:
@@ -151,6 +150,7 @@ def _reason_with_place(error: BaseException) -> str:
 
 def _short_path(name: str) -> str:
     """Return the path relative to the current directory, or else its last two components."""
+    from pathlib import PurePath  # like traceback
     path = PurePath(name)
     short = PurePath(*path.relative_to(path.anchor).parts[-2:])
     with contextlib.suppress(OSError, ValueError):      # no current directory, or outside it

@@ -6,6 +6,7 @@ spawning.py starts it. A plain function runs in the main thread, one job at a ti
 import contextlib
 import inspect
 import os
+import pathlib  # noqa: F401  # for ending_after, as a failed job may leave no file descriptor
 import socket
 import sys
 import traceback
