@@ -46,6 +46,13 @@ class CommandParser(RepeatWarningParser):
 
     _words: list[str] = []
     _warnings: tuple[str, ...] = ()
+    introduction = ""       # if set, the description is this text and the overview of the commands
+
+    def format_help(self) -> str:
+        """Return the help. The overview is built only now, because it loads every command."""
+        if self.introduction:
+            self.description = f"{self.introduction}\n\n{catalog.overview(commands_of(self))}"
+        return super().format_help()
 
     def warn(self, text: str) -> None:
         """Keep a warning for `take_warnings`."""
@@ -79,7 +86,7 @@ class CommandParser(RepeatWarningParser):
                  and (word in message if "unrecognized" in message
                       else word not in self._option_string_actions)]
         like = self._like_an_option(message) if "unrecognized" in message else ""
-        if taken and typos.TAKE_TEXT.intersection((*self.prog.split(), *words)) and (
+        if taken and typos.takes_text([*self.prog.split(), *words]) and (
                 "required: " in message or "unrecognized" in message):
             message += f"{like} (to pass text that starts with -, put it after --: -- {taken[0]})"
         else:
@@ -125,9 +132,9 @@ class _UnnamedParser:
         return lambda *_, **__: self
 
 
-def build_parser(words: list[str] | None = None) -> CommandParser:
-    """The whole command line. With `words`, only these can be parsed: the arguments of the commands
-    that they do not name are left out, which would take longer than all else."""
+def build_parser(words: list[str] | None = None, listed: bool = False) -> CommandParser:
+    """The whole command line. With `words`, only these can be parsed: the parser knows just the
+    names of the other commands, and with `listed` their help lines, which completion needs."""
     parser = CommandParser(
         prog=CLIENT_COMMAND, formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog=("" if IS_CHECKOUT else _PROGRAMS) + _EPILOG)
@@ -135,12 +142,11 @@ def build_parser(words: list[str] | None = None) -> CommandParser:
     parser.add_argument("--version", action="version", version=f"raftnet {VERSION}")
     parser.set_defaults(action=None, servers=None, timeout=None, json=False,
                         no_redirect=False, build_parser=build_parser)   # the last for `completion`
-    add_commands(parser, general=True, words=words)
+    add_commands(parser, general=True, words=words, listed=listed)
     parser.usage = "%(prog)s [OPTION...] COMMAND ..."      # not before: commands would repeat it
-    parser.description = (
+    parser.introduction = (
         "Command-line client for a raftnet cluster. Without a command, it opens an\n"
-        f"interactive prompt. For details, run `{PROGRAM} help COMMAND`.\n\n"
-        f"{catalog.overview(commands_of(parser))}")
+        f"interactive prompt. For details, run `{PROGRAM} help COMMAND`.")
     return parser
 
 
@@ -191,8 +197,9 @@ def build_prompt_parser() -> CommandParser:
 
 
 def add_commands(parser: argparse.ArgumentParser, required: bool = False, general: bool = False,
-                 words: list[str] | None = None, with_secret: bool = False) -> None:
-    """Every command with its arguments; the parsed `action` performs it. `words`: see
+                 words: list[str] | None = None, with_secret: bool = False,
+                 listed: bool = True) -> None:
+    """Every command with its arguments; the parsed `action` performs it. `words`, `listed`: see
     `build_parser`. `with_secret` adds --secret, but no other general option."""
     def make_parser(prog: str, **options) -> argparse.ArgumentParser | _UnnamedParser:
         named = words is None or prog.split()[-1] in words
@@ -204,15 +211,21 @@ def add_commands(parser: argparse.ArgumentParser, required: bool = False, genera
 
     within = {"": commands}
     program = PROGRAM if general else "" if with_secret else None       # in the examples
-    for command in catalog.COMMANDS.values():
+    loaded = catalog.load(None if listed else words)
+    for whole_name in catalog.NAMES:
+        parent, _, name = whole_name.rpartition(" ")
+        command = loaded.get(whole_name)
+        if command is None:
+            if not parent:
+                commands.add_parser(name)
+            continue
         if not general and not command.at_prompt:
             continue
-        parent, _, name = command.name.rpartition(" ")
-        listed = {"help": helpformat.first_sentence(command)} if command.summary or parent else {}
+        line = {"help": helpformat.first_sentence(command)} if command.summary or parent else {}
         added = within[parent].add_parser(
             name, description=command.description, epilog=helpformat.epilog(command, program),
             usage="%(prog)s [OPTION...] NAME -- COMMAND..." if command.takes_command else None,
-            formatter_class=helpformat.HelpFormatter, **listed)
+            formatter_class=helpformat.HelpFormatter, **line)
         added.set_defaults(command=command, action=command.action)
         if general:
             _add_general(added)

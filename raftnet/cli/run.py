@@ -6,7 +6,6 @@ import shlex
 from collections.abc import Iterator
 
 from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND
-from raftnet.cli.commands.messages import dequeue
 from raftnet.cli.display import deadletterhint
 from raftnet.cli.editing import typos
 from raftnet.cli.exitstatus import (DONE, INTERRUPTED, NO_ANSWER, NOTHING_THERE, PIPE_CLOSED,
@@ -133,7 +132,7 @@ def _forbidden_text(client: Client, command: str, error: RefusedError) -> str:
 def _interrupted(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Ctrl-C broke off a request that may have been executed."""
     output.interrupted()
-    if arguments.action is dequeue and not arguments.follow and not output.resumed_with:
+    if arguments.command.name == "dequeue" and not arguments.follow and not output.resumed_with:
         # a message may have been on its way
         again = argparse.Namespace(**vars(arguments) | {"wait": MOMENT_S})
         if ask_again(client, lambda own: arguments.action(own, again, output)) is not None:

@@ -148,7 +148,7 @@ class Prompt(cmd.Cmd):
 
     def _parse(self, words: list[str]) -> argparse.Namespace | None:
         """None where it was said what is wrong."""
-        if words[0] not in self._commands and words[0] in catalog.COMMANDS:
+        if words[0] not in self._commands and words[0] in catalog.NAMES:
             self._output.say(f"{words[0]} does not work at the prompt; run it from your shell")
             return None
         if words[0] not in self._commands and not words[0].startswith("--sec"):

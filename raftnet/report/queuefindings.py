@@ -5,11 +5,11 @@ queues (node/serving/queuenotes.py). Older nodes do not, and a token with a pref
 statistics.
 """
 
-import shlex
 from collections import Counter
 from collections.abc import Iterator
 
 from raftnet.report.clusterview import ClusterView, Finding
+from raftnet.report.shellwords import queue_option
 from raftnet.report.statusview import duration
 from raftnet.wire.queuenotes import NoteKind, QueueNote, notes_in
 from raftnet.wire.queueresults import Reason
@@ -69,25 +69,6 @@ def _advice(note: QueueNote) -> str:
                                      if option else "")
     return "If the consumer is stuck, stop it, and the job is retried when its lease expires" + (
         f". Show the job with `inspect {option} --id {note.message_id}`" if option else "")
-
-
-def queue_option(name: bytes) -> str:
-    """Return the option that selects a queue, quoted for a shell; "" if no argument can hold the
-    name."""
-    if b"\0" in name:
-        return ""
-    text = name.decode("utf-8", "surrogateescape")
-    word = shell_word(text)
-    return f"--queue={word}" if text.startswith("-") else f"-q {word}"
-
-
-def shell_word(text: str) -> str:
-    """Quote a word for a shell, using only printable characters."""
-    if text.isprintable() and "`" not in text:
-        return shlex.quote(text)
-    return "$'" + "".join(chr(byte) if 32 <= byte < 127 and byte not in b"'\\`!"
-                          else f"\\{byte:03o}"
-                          for byte in text.encode("utf-8", "surrogateescape")) + "'"
 
 
 def counted(count: int, noun: str) -> str:

@@ -129,7 +129,7 @@ class OutOfTheCluster(CommandLineCase):
 
 class Helping(CommandLineCase):
     def test_every_command_has_a_place_and_all_fit_on_a_screen(self):
-        placed = {name: each.summary for name, each in catalog.COMMANDS.items() if each.summary}
+        placed = {name: each.summary for name, each in catalog.load().items() if each.summary}
         self.assertEqual(len({summary[:2] for summary in placed.values()}), len(placed))
         self.assertEqual(set(placed), set(parsers.commands_of(PARSER)) - UNLISTED)
         lines = self.run_in_process("help")[1].splitlines()

@@ -19,7 +19,7 @@ class Help(CommandLineCase):
         self.enterContext(mock.patch.dict(os.environ, COLUMNS="80"))
 
     def test_every_screen_fits_80_columns(self):
-        for topic in ("", "all", "compat", *catalog.COMMANDS):
+        for topic in ("", "all", "compat", *catalog.load()):
             with self.subTest(topic):
                 status, out, _ = self.run_words("help", *topic.split())
                 self.assertEqual(status, 0)
@@ -27,13 +27,13 @@ class Help(CommandLineCase):
                     self.assertLessEqual(width(line), 80, line)
 
     def test_every_description_starts_with_a_sentence(self):
-        for name, command in catalog.COMMANDS.items():
+        for name, command in catalog.load().items():
             with self.subTest(name):
                 self.assertRegex(command.description, r"^[A-Z].*?\.(\s|$)")
 
     def test_every_example_is_shown_and_parses(self):
         parser = parsers.build_parser()
-        for name, command in catalog.COMMANDS.items():
+        for name, command in catalog.load().items():
             self.assertEqual(not command.examples, name in WITHOUT_EXAMPLES, name)
             for example in command.examples:
                 with self.subTest(example):

@@ -1,4 +1,5 @@
-"""The commands, in one file per group. To add one, decorate its action with `@COMMANDS.add(...)`.
+"""The commands, in one file per group. To add one, decorate its action with `@COMMANDS.add(...)`,
+and list its name in catalog.py.
 
 The parsers, the help, completion, typo hints and the prompt all follow from that declaration. An
 action prints its result and returns the exit status. It lets errors propagate: run.py turns them

@@ -1,37 +1,74 @@
-"""All commands by name, and their overview for --help and for `help` at the prompt."""
+"""All commands by name, and their overview for --help and for `help` at the prompt.
 
+A file of commands is imported only when it is needed, so that a short command starts quickly. That
+happens while the command line is parsed or the prompt opens, never while a command runs.
+"""
+
+import importlib
 from collections.abc import Container
+from typing import TYPE_CHECKING
 
-from raftnet.cli.commands import (
-    Section,
-    cluster,
-    completion,
-    execute,
-    helptopics,
-    keys,
-    lock,
-    log,
-    messages,
-    queues,
-    results,
-    schedules,
-    security,
-    singlemessages,
-    topics,
-    watch,
-    work,
-    zatt,
-)
+from raftnet.cli.commands import Command, Section
 
-_FILES = (messages, singlemessages, queues, results, topics, schedules, execute, keys, log, watch,
-          lock, cluster, security, work, zatt, helptopics, completion)
-COMMANDS = {command.name: command for file in _FILES for command in file.COMMANDS}
+if TYPE_CHECKING:       # for the check of import cycles, and for tools like PyInstaller
+    from raftnet.cli.commands import (  # noqa: F401
+        cluster,
+        completion,
+        execute,
+        helptopics,
+        keys,
+        lock,
+        log,
+        messages,
+        queues,
+        results,
+        schedules,
+        security,
+        singlemessages,
+        topics,
+        watch,
+        work,
+        zatt,
+    )
+
+# The commands that each file declares, in that order.
+FILES = {
+    "messages": ("enqueue", "dequeue", "peek", "ack", "nack", "reject", "extend"),
+    "singlemessages": ("cancel", "promote"),
+    "queues": ("size", "queues", "describe", "leases", "inspect", "configure", "purge", "delete",
+               "redrive"),
+    "results": ("result",),
+    "topics": ("subscribe", "unsubscribe", "subscriptions"),
+    "schedules": ("schedule", "unschedule", "schedules"),
+    "execute": ("execute",),
+    "keys": ("kv", "kv get", "kv put", "kv delete", "kv list", "kv cas"),
+    "log": ("log", "request_log"),
+    "watch": ("watch",),
+    "lock": ("lock",),
+    "cluster": ("status", "stats", "members", "add", "remove", "remove_server_from_list",
+                "transfer", "snapshot", "backup", "why"),
+    "security": ("secret", "secret new", "token", "token create", "token list", "token url",
+                 "token revoke", "pipe"),
+    "work": ("work",),
+    "zatt": ("zatt", "zatt import"),
+    "helptopics": ("help",),
+    "completion": ("completion",),
+}
+NAMES = tuple(name for names in FILES.values() for name in names)
 _COLUMNS = 79
+
+
+def load(words: Container[str] | None = None) -> dict[str, Command]:
+    """Return the commands by name: all of them, or those of the files that these words need."""
+    files = (file for file, names in FILES.items()
+             if words is None or any(name.split()[-1] in words for name in names))
+    return {command.name: command for file in files
+            for command in importlib.import_module(f"{__package__}.{file}").COMMANDS}
 
 
 def _sections(names: Container[str]) -> list[tuple[str, list[tuple[str, str]]]]:
     """Return each heading that has any of these commands, with their names and summaries."""
-    summaries = [(*each.summary, name) for name, each in COMMANDS.items()
+    summaries = [(*each.summary, name) for name, each in load().items()
                  if each.summary and name in names]
     summaries.sort(key=lambda summary: summary[1])
     found = [(f"{heading.value}:", [(name, text) for section, _, text, name in summaries

@@ -116,14 +116,14 @@ def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 def answer(count: int, breaks: str, line: str,
-           build_parser: Callable[[list[str]], argparse.ArgumentParser]) -> list[str]:
+           build_parser: Callable[..., argparse.ArgumentParser]) -> list[str]:
     """Return the completions, without the part that the shell keeps before one of `breaks`."""
     typed = typedline.read(line)
     typed = typed._replace(words=typed.words[count:])
     topics = (COMPAT,) if typed.words == ["help"] else ()
     if typed.words[:1] == ["help"]:
         typed = typed._replace(words=typed.words[1:])
-    parser = build_parser(typed.words)
+    parser = build_parser(typed.words, listed=True)
     names = _names(completion.find_place(parser, typed.words))
     found = completion.complete(parser, typed, names)
     if names is not None:

@@ -16,7 +16,7 @@ from raftnet.client.values.messages import IdOutcomes
 from raftnet.config import MachineConfig
 from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
 from raftnet.report.jsonforms import id_outcome_objects
-from raftnet.report.queuefindings import queue_option
+from raftnet.report.shellwords import queue_option
 from raftnet.wire.messagecommands import encode_cancel_messages, encode_promote
 
 COMMANDS = Commands()

@@ -12,7 +12,7 @@ from raftnet.client.client import Client
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RaftnetError
 from raftnet.report.jsonforms import default_dead_letter
-from raftnet.report.queuefindings import queue_option
+from raftnet.report.shellwords import queue_option
 from raftnet.wire.queuecommands import Setting
 
 

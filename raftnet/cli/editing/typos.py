@@ -12,14 +12,13 @@ import re
 from collections.abc import Callable
 
 from raftnet.cli.arguments import Literal
-from raftnet.cli.commands.catalog import COMMANDS
+from raftnet.cli.commands import catalog
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import is_address
 from raftnet.input.names import QUOTES, describe_name, is_padded
 from raftnet.input.quantities import TIME_UNITS
 from raftnet.input.words import meant_words, names_of
 
-TAKE_TEXT = {name.split()[-1] for name, command in COMMANDS.items() if command.takes_text}
 _QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})      # cmd.exe has only double quotes
 _PLAIN_QUOTES = 'the shell recognises only plain quotes, "like these"'
 _NAMES = {"queue": "queue", "key": "key", "dead_letter": "queue", "to": "queue",
@@ -35,7 +34,7 @@ def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> li
     end = words.index("--") if "--" in words else len(words)
     words, literal = words[:end], words[end:]
     try:
-        found = meant_words(words, lambda: names_of(parser()), not TAKE_TEXT.isdisjoint(words))
+        found = meant_words(words, lambda: names_of(parser()), takes_text(words))
         if "--resume" in found:
             found = _with_whole_token(found, found.index("--resume") + 1)
         if "enqueue" in found or "schedule" in found:
@@ -43,6 +42,12 @@ def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> li
     except MalformedError as error:
         raise ValueError(str(error)) from error
     return found + literal
+
+
+def takes_text(words: list[str]) -> bool:
+    """Return whether one of the words names a command whose arguments may be any text."""
+    return any(command.takes_text and name.split()[-1] in words
+               for name, command in catalog.load(words).items())
 
 
 def _with_whole_token(words: list[str], place: int) -> list[str]:
@@ -119,7 +124,7 @@ def hint(message: str, words: list[str]) -> str:
     if not named.isprintable():
         return ""
     if reason == "unrecognized arguments" and first[:1] not in ("", "-"):
-        stray = COMMANDS[command].stray_word if command in COMMANDS else ""
+        stray = catalog.load([command])[command].stray_word if command in catalog.NAMES else ""
         if any(word[:1] in _QUOTES for word in words):
             text = _PLAIN_QUOTES
         elif first.lower() in TIME_UNITS:
