@@ -1,20 +1,28 @@
 """How long random and exhaustive tests go on: briefly in the suite, and long where this is run.
 
-`python3 -m tests.thorough` runs the modules that call `runs`, and the tests marked `only_thorough`.
+`python3 -m tests.thorough` runs the tests that call `runs`, and those marked `only_thorough`.
+A call at import, in setUp or in a helper class selects all tests of its module. Call `runs` in the
+module of the test or of a base class; a call elsewhere does not select the test.
 Its arguments are those of unittest.
 `--only FOLDER...` and `--without FOLDER...` choose among the folders of tests/.
 `--longest` runs only the modules that give `runs` a third number, and uses that number.
 """
 
 import argparse
+import ast
+import functools
+import inspect
 import os
 import re
 import sys
 import unittest
+from collections.abc import Iterator
 from pathlib import Path
 
 _VARIABLE = "RAFTNET_THOROUGH_TESTS"
 _LONGEST = "longest"
+_EVERY_TEST = "*"
+_CALLED_BY_UNITTEST = re.compile(r"(async)?(setUp|tearDown)|(run|load_tests|__\w+)$", re.IGNORECASE)
 
 
 def runs(in_suite: int, thorough: int, *, longest: int | None = None) -> int:
@@ -35,10 +43,40 @@ class _Loader(unittest.TestLoader):
 
     def getTestCaseNames(self, case):
         names = super().getTestCaseNames(case)
-        if hasattr(case, "is_thorough") or any(
-                hasattr(sys.modules[each.__module__], "runs") for each in case.__mro__):
+        modules = [sys.modules[each.__module__] for each in case.__mro__
+                   if each not in unittest.IsolatedAsyncioTestCase.__mro__]
+        longer = (_depending_on_runs(frozenset(map(inspect.getsource, modules)))
+                  if any(hasattr(module, "runs") for module in modules) else set())
+        if hasattr(case, "is_thorough") or longer is None:
             return names
-        return [name for name in names if hasattr(getattr(case, name), "is_thorough")]
+        return [name for name in names
+                if name in longer or hasattr(getattr(case, name), "is_thorough")]
+
+
+@functools.cache
+def _depending_on_runs(sources: frozenset[str]) -> set[str] | None:
+    """Return the names of the functions in these modules that call `runs`, directly or through
+    others. Return None if any test may depend on it, as when it is called at import or in setUp."""
+    mentions = [(owner, {getattr(node, "id", None) or getattr(node, "attr", None)
+                         for node in ast.walk(part)})
+                for source in sources for owner, part in _parts(ast.parse(source))]
+    found = {"runs"}
+    while more := {owner for owner, names in mentions if names & found} - found:
+        found |= more
+    return None if _EVERY_TEST in found else found
+
+
+def _parts(scope: ast.Module | ast.ClassDef) -> Iterator[tuple[str, ast.AST]]:
+    """Yield the parts of a module or class, each with the name that is needed to run it."""
+    for part in ast.iter_child_nodes(scope):
+        if isinstance(part, ast.ClassDef) and any(
+                getattr(member, "name", "").startswith("test") for member in part.body):
+            yield from _parts(part)
+        elif (isinstance(part, ast.FunctionDef | ast.AsyncFunctionDef)
+              and not _CALLED_BY_UNITTEST.match(part.name)):
+            yield part.name, part
+        else:
+            yield _EVERY_TEST, part
 
 
 def _modules(pattern: str = r"^from tests\.thorough import") -> list[str]:
