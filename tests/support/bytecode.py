@@ -7,6 +7,7 @@ size or its time of modification differs from those that the bytecode records.
 """
 
 import os
+import shutil
 import sys
 from pathlib import Path
 
@@ -23,5 +24,7 @@ def share(folder: str | Path, original: str | Path) -> None:
                         for each in (folder, original))
         target.mkdir(parents=True, exist_ok=True)
         link.parent.mkdir(parents=True, exist_ok=True)
+        if link.is_dir() and not link.is_symlink():     # the copy has run already
+            shutil.rmtree(link)
         link.unlink(missing_ok=True)
         link.symlink_to(target)

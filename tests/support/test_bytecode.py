@@ -49,7 +49,8 @@ class SharingTest(unittest.TestCase):
 
     def test_a_folder_with_other_source_runs_that_source(self):
         self.write("copy", "another")
-        for _ in range(2):
+        self.start("copy")
+        for _ in range(2):      # it replaces the copy's own bytecode, and then the link
             bytecode.share(self.top / "copy", self.top / "original")
         self.assertEqual(self.start("copy"), ["compiled copy", "another copy"])
         self.assertEqual(self.start("original"), ["compiled original", "first original"])

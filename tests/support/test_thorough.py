@@ -31,8 +31,8 @@ class SelectionTest(unittest.TestCase):
                      "    async def test_it(self): return lambda: runs(1, 2)",
                      "    @only_thorough\n    def test_it(self): pass",
                      "    @unittest.skipUnless(runs(0, 1), '')\n    def test_it(self): pass",
-                     "    def test_it(self): self.helper()\n    def helper(self): count()\n"
-                     "def count(): return runs(1, 2)"):
+                     ("    def test_it(self): self.helper()\n    def helper(self): count()\n"
+                      "def count(): return runs(1, 2)")):
             with self.subTest(rest):
                 self.assertEqual(self.selected(CASE + rest), ["test_it"])
 
