@@ -3,8 +3,8 @@
 # `check NAME COMMAND...` runs the command in the background, at most $slots at once. It passes with
 # exit status 0. `require NAME COMMAND...` also waits for it, and ends the script if it fails.
 # `when_idle NAME COMMAND...` starts a check at once, at the lowest priority and without a slot; it
-# must have no deadlines. `finish` waits for all checks, and prints their times, the end of each
-# failure, and `N passed, N failed`.
+# must have no deadlines, and a failed `require` cancels it. `finish` waits for all checks, and
+# prints their times, the end of each failure, and `N passed, N failed`.
 
 LIMIT_S=1200            # a guard against a check that hangs
 IDLE_LIMIT_S=3600       # the same for `when_idle`, whose checks wait for all others
@@ -12,7 +12,7 @@ SCHEMATHESIS=schemathesis==4.32.5
 BOTO3=(boto3==1.45.8 botocore==1.45.8)
 slots=1
 started=0
-idle_pids=()
+idle_pids=()            # indexed by the number of the check
 work=$(mktemp -d)       # logs, and installed checkers
 venv=$work/venv
 trap 'jobs -pr | xargs -r kill 2>/dev/null; wait; rm -rf "$work"' EXIT
@@ -29,7 +29,7 @@ check() {
 
 when_idle() {
     LIMIT_S=$IDLE_LIMIT_S start_check "$1" nice -n 19 "${@:2}"
-    idle_pids+=("$!")
+    idle_pids[started]=$!
 }
 
 used_slots() {
@@ -43,7 +43,20 @@ start_check() {
 
 require() {
     check "$@"
-    wait "$!" || finish
+    wait "$!" && return
+    cancel_idle
+    finish
+}
+
+# End the checks of `when_idle`. They count neither as passed nor as failed.
+cancel_idle() {
+    local number
+    for number in "${!idle_pids[@]}"; do
+        jobs -pr | grep -xF "${idle_pids[number]}" | xargs -r kill 2>/dev/null
+        wait "${idle_pids[number]}"
+        rm -f "$work/$number.result"
+        started=$((started - 1))
+    done
 }
 
 # Run a check. Write its output to PREFIX.log, and "passed failed seconds CPU-seconds name" to
