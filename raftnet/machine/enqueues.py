@@ -242,6 +242,9 @@ class Enqueues:
         sent_ms = executor.sent_ms
         ready_ms = later(executor.now_ms, delay_ms)
         expires_ms = later(ready_ms, ttl_ms) if ttl_ms else 0
+        if executor.pager.is_paging and ttl_ms and not (delay_ms or tags):
+            self._add_expiring(name, queue, messages, priority, expires_ms)
+            return
         for body in messages:
             place = deliveries.place()
             if tags:
@@ -260,3 +263,16 @@ class Enqueues:
                 if executor.journal is not None:
                     executor.journal.append((queue.undo_put, body, priority))
                 executor.touched(name)
+
+    def _add_expiring(self, name: bytes, queue: Queue, messages: list[Body], priority: int,
+                      expires_ms: int) -> None:
+        """Add messages that have only a time to live to a backlog."""
+        executor = self._executor
+        places = range(executor.next_message_id, executor.next_message_id + len(messages))
+        executor.next_message_id = places.stop
+        for place, body in zip(places, messages):
+            queue.put_expiring(place, body, priority, expires_ms, executor.sent_ms)
+        self._deliveries.expiries.note(name, expires_ms, places.start)
+        if executor.journal is not None:
+            executor.journal.append((queue.undo_put_expiring, places))
+        executor.touched(name)

@@ -10,9 +10,11 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from raftnet.machine.queue import Level, Queue
+from raftnet.machine.level import Level
+from raftnet.machine.paging.page import Body
+from raftnet.machine.queue import Queue
 
-PlainItem = tuple[int, bytes, int]      # place, the message, priority
+PlainItem = tuple[int, Body, int]       # place, the message, priority
 _STEP = 2_048                           # a search rotates by so many, and bisects only among these
 
 
@@ -28,7 +30,7 @@ def present(queue: Queue, ids: list[int]) -> list[int]:
     return [place for _, level in _levels(queue) for _, place in _found(level.ids, ids)]
 
 
-def starting_at(level: Level, place: int, count: int) -> Iterator[tuple[int, bytes]]:
+def starting_at(level: Level, place: int, count: int) -> Iterator[tuple[int, Body]]:
     """Return (place, body) of up to `count` plain messages, from that place on."""
     ids, bodies = level.ids, level.messages
     if not ids or place > ids[-1]:
@@ -59,7 +61,7 @@ def take_out(queue: Queue, ids: list[int]) -> list[PlainItem]:
 
 def put_back(queue: Queue, taken: list[PlainItem]) -> None:
     """Take back a `take_out`."""
-    bodies: dict[int, dict[int, bytes]] = {}
+    bodies: dict[int, dict[int, Body]] = {}
     for place, body, priority in taken:
         bodies.setdefault(priority, {})[place] = body
         queue.size_bytes += len(body)

@@ -12,7 +12,8 @@ executor.py then use the deques directly. `take` and `head` require plain messag
 `take_mixed` and `head_mixed` work on any queue.
 
 `by_id` finds each message that is not plain, in any state. Plain messages need no index, because
-their ids ascend (middle.py).
+their ids ascend (middle.py). Nor do the messages of a backlog that have only a time to live
+(expiring.py).
 
 What an `undo_` method or `put_back` takes back is the last thing that was done and not yet taken
 back. Nothing here knows limits, commands or sessions, nor what the time is. Any body may be a
@@ -22,14 +23,15 @@ PagedBody instead of bytes (paging/); only its length is used here.
 from array import array
 from collections import OrderedDict, deque
 from collections.abc import Iterator
-from heapq import merge
 from itertools import islice
 
 from raftnet.machine import senttimes
 from raftnet.machine.deadlines import Deadlines
 from raftnet.machine.dedup import Dedup
+from raftnet.machine.expiring import ExpiringSet
 from raftnet.machine.groups import Groups, shared, was_delivered
 from raftnet.machine.leases import Lease, Leases
+from raftnet.machine.level import Level
 from raftnet.machine.message import Message
 from raftnet.machine.paging.page import Body
 from raftnet.machine.settings import Settings
@@ -44,35 +46,6 @@ MESSAGE_OVERHEAD_BYTES = 12
 Item = tuple[int, Body | Message, int]          # place, plain or not, priority
 # A message in `Queue.by_id`: ready or behind, leased, or the item of `Queue.delayed`.
 Indexed = Message | Lease | tuple[int, int, Message]
-
-
-class Level:
-    """The ready messages of one priority. Invariants: len(ids) == len(messages); ids ascend;
-    `special` is None or has some."""
-
-    __slots__ = ("ids", "messages", "special")
-
-    def __init__(self):
-        self.ids: deque[int] = deque()                  # of plain messages; their places too
-        self.messages: deque[bytes] = deque()
-        self.special: SortedSet | None = None         # of (place, Message)
-
-    def count(self) -> int:
-        """Messages."""
-        return len(self.messages) + (0 if self.special is None else len(self.special))
-
-    def first(self) -> tuple[int, bytes | Message] | None:
-        """(place, message) of the next one; None: there is none."""
-        ids = self.ids
-        if self.special is not None:
-            first = self.special.first()
-            if not ids or first[0] < ids[0]:
-                return first
-        return (ids[0], self.messages[0]) if ids else None
-
-    def in_order(self) -> Iterator[tuple[int, bytes | Message]]:
-        """(place, message) of each, in the order of delivery, as they are asked for."""
-        return merge(zip(self.ids, self.messages), self.special or ())
 
 
 class Queue(Level):
@@ -137,7 +110,11 @@ class Queue(Level):
 
     def indexed(self, message_id: int) -> Indexed | None:
         """Return the message with this id, or None if it is plain or not in the queue."""
-        return None if self.by_id is None else self.by_id.get(message_id)
+        found = None if self.by_id is None else self.by_id.get(message_id)
+        for level in (self, *(self.levels or {}).values()):
+            if found is None and type(level.special) is ExpiringSet:
+                found = level.special.find(message_id)
+        return found
 
     def plain(self) -> bool:
         """It is ordinary, and there is nothing to tidy: where it is vacant, it is as a new one."""
@@ -273,7 +250,16 @@ class Queue(Level):
         taken = []
         while len(taken) < count:
             priority = max(self.levels) if self.levels else 0
-            first = (self.levels[priority] if priority else self).first()
+            level = self.levels[priority] if priority else self
+            if type(level.special) is ExpiringSet:
+                items, size = level.special.take(count - len(taken), room, overhead, level.ids,
+                                                 self.expiries)
+                if items:
+                    taken += items
+                    room -= size + overhead * len(items)
+                    self._left_special(level, priority, size)
+                    continue
+            first = level.first()
             if first is None:
                 break
             size = _length(first[1]) + overhead
@@ -350,6 +336,23 @@ class Queue(Level):
                 level.special = SortedSet()
             level.special.add_rising(items)
         self.update_ordinary()
+
+    def put_expiring(self, place: int, body: Body, priority: int, expires_ms: int,
+                     sent_ms: int) -> None:
+        """Add a new message that has only a time to live, in the compact form."""
+        level = self.level(priority) if priority else self
+        if type(level.special) is not ExpiringSet:
+            level.special = ExpiringSet(priority, level.special)
+        if self.expiries is None:
+            self.expiries = Deadlines()
+        level.special.append(place, body, expires_ms, sent_ms, self.expiries)
+        self.size_bytes += len(body)
+        self.ordinary = False
+
+    def undo_put_expiring(self, places: range) -> None:
+        """Take back the `put_expiring` calls for these places."""
+        for place in reversed(places):
+            self.remove(self.indexed(place))
 
     def undo_put_all(self, messages: list[Message]) -> None:
         """Take back a `put_all`."""
@@ -571,14 +574,19 @@ class Queue(Level):
 
     def _remove_special(self, message: Message) -> None:
         level = self.level(message.priority)
-        level.special.discard((message.place, message))
-        self.by_id.discard(message.id)
+        special = level.special
+        if type(special) is not ExpiringSet or not special.remove(message.place, self.expiries):
+            special.discard((message.place, message))
+            self.by_id.discard(message.id)
+            if message.expires_ms:
+                self.expiries.discard((message.expires_ms, message.place, message))
+        self._left_special(level, message.priority, len(message.body))
+
+    def _left_special(self, level: Level, priority: int, size: int) -> None:
+        self.size_bytes -= size
         if not level.special:
             level.special = None
-            self.settle_level(level, message.priority)
-        self.size_bytes -= len(message.body)
-        if message.expires_ms:
-            self.expiries.discard((message.expires_ms, message.place, message))
+            self.settle_level(level, priority)
 
 
 def _length(what: bytes | Message) -> int:

@@ -27,7 +27,8 @@ def encode_order(directory: str, config: Config, order: SnapshotOrder) -> bytes:
     """The line that the child reads."""
     values = asdict(order) | {"cluster_id": order.cluster_id.hex()}
     return json.dumps({"directory": directory, "order": values, "machine": asdict(config.machine),
-                       "wire": asdict(config.wire), "paging": asdict(config.paging)}).encode() + b"\n"
+                       "wire": asdict(config.wire), "paging": asdict(config.paging)}
+                      ).encode() + b"\n"
 
 
 def main() -> None:

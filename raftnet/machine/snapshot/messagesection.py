@@ -18,7 +18,7 @@ from raftnet.machine.leases import Lease
 from raftnet.machine.machine import Machine
 from raftnet.machine.message import Message, later
 from raftnet.machine.queue import Level, Queue
-from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
+from raftnet.machine.snapshot.bodies import REFERENCE, BodyReader, BodyWriter
 from raftnet.machine.snapshot.queuesections import JOBS_SINCE, check_may_hold_back
 from raftnet.machine.snapshot.sectionitems import name_item, take, take_name, take_text
 from raftnet.machine.sortedset import SortedSet
@@ -29,6 +29,10 @@ from raftnet.wire.queueresults import Event, Reason, encode_history, take_histor
 # Where it is, place, id, priority, deliveries, expiry, due or deadline, delivery, taken; then
 # consumer, origin, history and the bytes.
 _MESSAGE = struct.Struct(">BQQBIQQQQ")
+# The same for a ready message that has only a time to live, after "where": place, id, priority,
+# deliveries, expiry; the fields that must be zero; the length of the bytes.
+_EXPIRING = struct.Struct(">QQBIQ27sI")
+_ZEROS = bytes(27)
 _U32 = struct.Struct(">I")
 _SENT = _KEEP = struct.Struct(">Q")
 SENT_SINCE = 3          # the version of the replicated state
@@ -86,6 +90,7 @@ class MessageLoader:
                          else _REASONS - {Reason.REJECTED})
         self._sent_ms = 0               # of the last message: mostly the same object serves
         self._name = b""                # of the queue of the last item
+        self._ready_head = b"\0"        # how its ready items begin; no name is empty
         self._queue: Queue | None = None
         self._order = (0, 0, 0)         # of the last item in its queue
         self._consumer = b""            # of the last lease: mostly the same object serves
@@ -99,6 +104,8 @@ class MessageLoader:
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
         """One message; the offset behind it."""
+        if self._executor.pager.is_paging and (end := self._expiring_item(piece, offset)):
+            return end
         name, offset = take_name(piece, offset)
         (where, place, message_id, priority, deliveries, expires_ms, until_ms, delivery,
          taken_ms) = take(_MESSAGE, piece, offset)
@@ -141,6 +148,8 @@ class MessageLoader:
                 and (delivery or taken_ms or consumer or where != _DELAYED and until_ms)):
             raise MalformedError("invalid snapshot: messages are out of order, or a message has "
                                  "invalid fields")
+        if self._executor.pager.has_pages and self._queue.indexed(message_id) is not None:
+            raise MalformedError("invalid snapshot: two messages have the same id")
         if where == _LEASED:
             self._lend(message, until_ms, delivery, taken_ms, consumer)
         elif where == _DELAYED:
@@ -157,6 +166,31 @@ class MessageLoader:
                 self._count_inside(message.group)
         self._order = order
         return offset
+
+    def _expiring_item(self, piece: bytes, offset: int) -> int:
+        """Load a valid message that has only a time to live in the compact form (expiring.py), if
+        the last item was ready in the same priority. Returns the offset after it, or else 0."""
+        start = offset + len(self._ready_head) + _EXPIRING.size
+        if start > len(piece) or not piece.startswith(self._ready_head, offset):
+            return 0
+        place, message_id, priority, deliveries, expires_ms, zeros, length = _EXPIRING.unpack_from(
+            piece, start - _EXPIRING.size)
+        sent_at = start + (length if length < REFERENCE else 0)
+        tags_at = sent_at + _SENT.size * self._tells_sent
+        end, sent_ms = tags_at + self._has_tags, int.from_bytes(piece[sent_at:tags_at])
+        where, last_priority, last_place = self._order
+        if (where != _READY or priority != last_priority or deliveries or zeros != _ZEROS
+                or not expires_ms or end > len(piece) or self._has_tags and piece[tags_at]
+                or not last_place < place == message_id < self._executor.next_message_id
+                or sent_ms > self._machine.time_ms or place < self._highest.get(priority, 0)
+                or self._queue.by_id.get(place) or self._places.first_after(place - 1) == place):
+            return 0
+        if self._run:
+            self._pass_plain(place)
+        body, _ = self._bodies.take(piece, start, length, self._name)
+        self._queue.put_expiring(place, body, priority, expires_ms, sent_ms)
+        self._order = _READY, priority, place
+        return end
 
     def end(self) -> None:
         """The last queue is whole."""
@@ -285,7 +319,7 @@ class MessageLoader:
             raise MalformedError("invalid snapshot: the queues in the message section are out of "
                                  "order")
         self._finish()
-        self._name = name
+        self._name, self._ready_head = name, name_item(name) + bytes((_READY,))
         self._queue = self._executor.queues.make(name)
         self._order = (0, 0, 0)
         self._places = SortedSet()
