@@ -6,6 +6,7 @@ Imports point down only (raftnet/README.md). A new file must be given its place 
 
 import ast
 import functools
+import gc
 import graphlib
 import os
 import re
@@ -298,6 +299,8 @@ class TestLayers(unittest.TestCase):
         cls.addClassCleanup(cls.trees.clear)        # they would slow down later forks
         cls.greeting: list[str] = []                # the modules that make a client's HELLO
         cls.import_faults, cls.text_faults, cls.node_faults = [], [], []
+        gc.disable()        # syntax trees have no cycles, and collections would walk them all
+        cls.addClassCleanup(gc.enable)
         for path in _files():
             module = _module(path)
             with open(os.path.join(ROOT, path), encoding="utf-8") as file:

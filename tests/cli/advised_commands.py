@@ -40,7 +40,7 @@ from raftnet.web.page.events import Events
 from raftnet.web.page.moment import moment_object
 from raftnet.web.page.rings import Rings
 from raftnet.web.page.sentences import finding_object
-from tests.support import forks
+from tests.support import bytecode, forks
 
 setUpModule = forks.instead_of_starts
 
@@ -98,6 +98,7 @@ class PastingCase(unittest.TestCase):
             (self.home / script).parent.mkdir(exist_ok=True)
             shutil.copy(Path(ROOT, script), self.home / script)
         (self.home / "raftnet").symlink_to(PACKAGE)
+        bytecode.share(self.home, ROOT)
         (self.home / "python3").symlink_to(sys.executable)
         # A command that does not name its cluster reaches no node.
         self.environment = os.environ | {"PATH": f"{self.home}{os.pathsep}{os.environ['PATH']}",

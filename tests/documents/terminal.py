@@ -26,6 +26,7 @@ from raftnet.client import Client
 from raftnet.errors import RaftnetError
 from tests.documents import addresses, blocks, system
 from tests.documents.blocks import Block, Step
+from tests.support import bytecode
 from tests.systems.installed import free_row_of_ports
 from tools.processes import HOST, ROOT, LocalCluster, port_is_taken, wait_until
 
@@ -104,6 +105,7 @@ class Terminal(contextlib.ExitStack):
         self._environment = dict(self._of_services)
         for name in _FILES:
             os.symlink(os.path.join(root, name), os.path.join(self.folder, name))
+        bytecode.share(self.folder, root)
         with open(os.path.join(self.folder, ".curlrc"), "w", encoding="utf-8") as file:
             file.write("silent\nshow-error\n")     # as where somebody reads what comes
         if shutil.which("nc") is None:

@@ -205,7 +205,7 @@ class LoadTest(MixedCase):
 
     def test_a_rolling_restart(self):
         folder = self.folder("running")
-        shutil.copytree(self.folder(OLD), folder)
+        programs.unpack(self.release, folder)
         history, stop, steps = History(), threading.Event(), []
         with programs.nodes_of(folder), LocalCluster(3, status_s=WAIT_S) as cluster:
             cluster.start()

@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 import unittest
 import zipfile
 from contextlib import AbstractContextManager
@@ -13,6 +14,7 @@ from unittest import mock
 
 from raftnet.localcluster import processes
 from tests.membership import patient_node
+from tests.support import bytecode
 from tools.processes import ROOT
 
 
@@ -59,7 +61,10 @@ def unpack(release: Release, folder: str) -> None:
     if done.returncode:
         raise unittest.SkipTest(f"commit {commit} is needed: {done.stderr.decode().strip()}")
     with zipfile.ZipFile(io.BytesIO(done.stdout)) as file:
-        file.extractall(folder)
+        for member in file.infolist():
+            committed = time.mktime((*member.date_time, 0, 0, -1))
+            os.utime(file.extract(member, folder), (committed, committed))
+    bytecode.share(folder, os.path.join(ROOT, commit))
 
 
 def put_todays(folder: str) -> None:
@@ -71,6 +76,7 @@ def put_todays(folder: str) -> None:
             shutil.copytree(source, target, ignore=shutil.ignore_patterns("__pycache__"))
         else:
             shutil.copy(source, target)
+    bytecode.share(folder, ROOT)
 
 
 def nodes_of(folder: str) -> AbstractContextManager:

@@ -4,7 +4,6 @@ enqueues. No token or secret may be found afterwards. This is a long form; `.ci/
     python3 -m unittest tests.upgrade.securing
 """
 
-import shutil
 import signal
 import tempfile
 import unittest
@@ -62,7 +61,7 @@ class SecuringTest(UserCase):
         top = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
         old, self.installed = top / "old", str(top / "installed")
         programs.unpack(RELEASE, str(old))
-        shutil.copytree(old, self.installed)
+        programs.unpack(RELEASE, self.installed)
         self.enterContext(programs.nodes_of(self.installed))
         self.cluster = self.enterContext(
             LocalCluster(3, data=str(self.folder / "nodes"), arguments=LOG_ALL, status_s=WAIT_S))

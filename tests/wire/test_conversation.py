@@ -12,7 +12,7 @@ import unittest
 
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind, encode_frame
-from tests.support import forks
+from tests.support import bytecode, forks
 from tests.wire.document import ROOT
 from tools.processes import LocalCluster
 
@@ -52,6 +52,7 @@ class Conversation(unittest.TestCase):
         self.folder = tempfile.mkdtemp(dir=self.cluster.directory)
         for name in ("mqclient.py", "raftnet", "tools"):
             os.symlink(ROOT / name, os.path.join(self.folder, name))
+        bytecode.share(self.folder, ROOT)
         os.symlink(sys.executable, os.path.join(self.folder, "python3"))
 
     def type_in(self, command: str, text: str = "") -> str:
