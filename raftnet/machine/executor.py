@@ -40,7 +40,7 @@ from raftnet.machine.listing import Listing
 from raftnet.machine.message import Message, later
 from raftnet.machine.messageoperations import MessageOperations
 from raftnet.machine.moves import Moves
-from raftnet.machine.paging.page import Body
+from raftnet.machine.paging.page import Body, read_all
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES, Item, Queue
 from raftnet.machine.queueoperations import QueueOperations
@@ -448,9 +448,7 @@ class Executor:
         return (OK, self._encode(found)) if found else (REPLY_FULL, b"")
 
     def _encode(self, messages: list[tuple[int, Body]]) -> bytes:
-        if self.pager.has_pages:
-            messages = [(message_id, bytes(body)) for message_id, body in messages]
-        return commands.encode_messages(messages)
+        return commands.encode_messages(read_all(messages) if self.pager.has_pages else messages)
 
     def _size(self, name: bytes, _: None) -> Result:
         if self.room < 16:

@@ -42,7 +42,7 @@ class BodyWriter:
             if reference != self._next:
                 return reference, b""
             self._next += 1
-        return length, bytes(body)
+        return length, body.__bytes__()     # faster than bytes()
 
 
 class BodyReader:

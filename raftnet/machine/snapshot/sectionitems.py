@@ -12,6 +12,7 @@ from operator import lt
 
 from raftnet.config import KIB
 from raftnet.errors import MalformedError
+from raftnet.machine.paging.page import PagedBody
 from raftnet.machine.snapshot.bodies import SHARED_BYTES_MIN, BodyReader, BodyWriter
 
 PIECE_BYTES = 64 * KIB          # about; one large message or reply may make a piece larger
@@ -31,8 +32,7 @@ def columns(head: bytes, numbers: Iterable[int], values: Iterable[bytes],
     lengths: list[int] = []
     size = 0
     for value in values:
-        length = len(value)
-        if bodies is not None and (length >= SHARED_BYTES_MIN or type(value) is not bytes):
+        if type(value) is PagedBody or (length := len(value)) >= SHARED_BYTES_MIN and bodies:
             length, value = bodies.encode(value)
         size += _COLUMN_ROW_BYTES + len(value)
         if size > room and run:
