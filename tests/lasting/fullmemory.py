@@ -4,6 +4,8 @@ Each has `ulimit -v`. Messages come until they are refused; one node is down mea
 back by snapshot. Then all are killed and started full: first from their logs, then from snapshots.
 No start may need more memory than running did. All that was acknowledged is there and can be taken,
 and then messages are welcome again. The same holds beside hundreds of clients that stand still.
+
+Most of the larger messages wait in one group, so they are not paged, not even after a restart.
 """
 
 import os
@@ -13,6 +15,7 @@ from collections.abc import Callable
 from zlib import crc32
 
 from raftnet.client import Client
+from raftnet.config import PagingConfig
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError
 from raftnet.storage.snapshot import RECEIVED_NAME
 from tests.lasting import stalled
@@ -24,6 +27,8 @@ ULIMIT_BYTES = 300 * MIB
 # Short logs: a node that was down needs a snapshot.
 ARGUMENTS = ["--snapshot-after", "16M", "--keep-log", "1M"]
 SIZES = (10, 1_000, 30_000, 1_000_000)      # of messages
+_PAGED_BYTES_MIN = PagingConfig().body_bytes_min
+_PLAIN_BYTES = 4 * MIB                      # come first, so that a peek has a reply of full size
 _TOGETHER_BYTES = 500_000                   # sent at once, where they are small
 _PEAK_MAX = 1.1                             # of a start, in parts of what running took
 _TAKEN = 1_000                              # messages at a time
@@ -112,8 +117,9 @@ class FullMemoryRun:
                 size = self._chance.choice(SIZES)
                 messages = [self._chance.randbytes(size)
                             for _ in range(min(_TAKEN, max(1, _TOGETHER_BYTES // size)))]
+                group = "all" if size >= _PAGED_BYTES_MIN and sent_bytes > _PLAIN_BYTES else None
                 try:
-                    ids = client.queue().enqueue_batch(messages)
+                    ids = client.queue().enqueue_batch(messages, group=group)
                 except RefusedError as error:
                     if error.code != ErrorCode.FULL or most_bytes:
                         raise
@@ -121,6 +127,8 @@ class FullMemoryRun:
                     break
                 self._sent |= dict(zip(ids, map(crc32, messages), strict=True))
                 sent_bytes += sum(map(len, messages))
+                if sent_bytes > ULIMIT_BYTES:
+                    raise FullMemoryFailure(f"{sent_bytes} bytes did not fill the memory")
         self._say(f"{sent_bytes / MIB:.0f} MiB more in {time.monotonic() - began_s:.1f} s, "
                   f"{len(self._sent)} messages in all")
 

@@ -3,7 +3,9 @@
 Of processes only on Linux, from /proc; `AVAILABLE` says whether that is there. Nothing here judges.
 """
 
+import contextlib
 import os
+import re
 import stat
 import time
 from dataclasses import dataclass, field
@@ -85,6 +87,18 @@ def nameless_bytes(pid: int) -> int:
         if stat.S_ISREG(status.st_mode) and not status.st_nlink:
             total += status.st_size
     return total
+
+
+def scratch_files(pid: int) -> list[str]:
+    """Return a path under /proc for each of the process's scratch files. Linux shows "#" and the
+    inode number as their name, or a temporary name on file systems without O_TMPFILE."""
+    found = []
+    for number in os.listdir(f"/proc/{pid}/fd"):
+        path = f"/proc/{pid}/fd/{number}"
+        with contextlib.suppress(FileNotFoundError):        # closed meanwhile
+            if re.search(r"/(#\d+|tmp\w{8}) \(deleted\)$", os.readlink(path)):
+                found.append(path)
+    return found
 
 
 @dataclass(slots=True)

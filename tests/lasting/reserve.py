@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from raftnet.client import Client
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.clocks import clock
+from raftnet.config import PagingConfig
 from raftnet.errors import ErrorCode, RefusedError
 from raftnet.wire.frames import Kind
 from raftnet.wire.memory import MemoryUse, decode_memory_reply
@@ -19,7 +20,7 @@ from tests.lasting.measures import MIB
 from tools.processes import LocalCluster
 
 _MEMORY_BYTES = 64 * MIB        # of the small follower
-_JOB = bytes(200)
+_JOB = bytes(PagingConfig().body_bytes_min - 1)     # too small to be paged
 _JOBS = 1_000                   # under each leader
 _LIMIT_S = 60.0
 
@@ -47,7 +48,7 @@ class ReserveRun:
     def _fill(self, client: Client) -> None:
         with _until_full():
             while True:
-                client.queue("jobs").enqueue_batch([_JOB] * 100)
+                client.queue("jobs").enqueue_batch([_JOB] * 150)
         self._say(f"{client.queue('jobs').size().messages} small messages fill the memory")
 
     def _work(self, client: Client) -> None:
