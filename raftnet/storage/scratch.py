@@ -9,6 +9,7 @@ Only one thread writes and frees space. Any thread may read.
 
 import contextlib
 import errno
+import functools
 import os
 import queue
 import signal
@@ -20,7 +21,11 @@ from typing import IO
 
 from raftnet.errors import DiskFullError, StorageError
 
-_FILE_BYTES = 256 << 20     # then the next piece starts a new file
+# A file takes no more pieces from this size on. The size doubles with each older file that is still
+# open, so that even a backlog of terabytes fits into the descriptors that a node reserves.
+_FILE_BYTES = 256 << 20
+_FILE_BYTES_MAX = 1 << 40
+_PARTS_MAX = 1_024          # of one pwritev (IOV_MAX)
 _BLOCK_BYTES = 4_096        # each piece takes whole blocks, so that it can be freed alone
 _PADDING = memoryview(bytes(_BLOCK_BYTES))
 _PUNCH_HOLE = 3             # FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE
@@ -67,7 +72,8 @@ class ScratchFiles:
         if not pieces:
             return []
         try:
-            if not self._files or self._files[-1].size >= _FILE_BYTES:
+            if not self._files or self._files[-1].size >= min(
+                    _FILE_BYTES << len(self._files) - 1, _FILE_BYTES_MAX):
                 self._files.append(self._create())
             file = self._files[-1]
             _append(file, [part for piece in pieces
@@ -83,9 +89,10 @@ class ScratchFiles:
         return extents
 
     def _create(self) -> _File:
-        directory = self.directory
+        directory = os.path.abspath(self.directory)
         while not os.path.isdir(directory):     # a restore creates it only after loading the state
             directory = os.path.dirname(directory)
+        _load_fallocate()       # now: when space is to be freed, no descriptor may be left for it
         return _File(tempfile.TemporaryFile(buffering=0, dir=directory))
 
     def read(self, extent: Extent) -> bytes:
@@ -128,6 +135,13 @@ class ScratchFiles:
             self._tasks.join()
         self._raise_error()
 
+    def close(self) -> None:
+        """Free all space at once. No extent may be read after this."""
+        self.wait()
+        while self._files:
+            with contextlib.suppress(OSError):
+                self._files.pop().handle.close()
+
     def _raise_error(self) -> None:
         if self._error is not None:
             raise self._error
@@ -135,7 +149,7 @@ class ScratchFiles:
     def _work(self, tasks: queue.Queue[Callable[[], None]]) -> None:
         while True:
             try:
-                work = tasks.get(timeout=_FREE_EVERY_S)
+                work = tasks.get(timeout=_FREE_EVERY_S if self._files else None)
             except queue.Empty:
                 tasks.put(self._free_unused)
                 continue
@@ -165,11 +179,16 @@ def _whole_blocks(size: int) -> int:
 
 def _append(file: _File, parts: list[bytes | bytearray | memoryview]) -> None:
     """Write after the file's last piece. After an error, return the space that was taken."""
-    descriptor = file.handle.fileno()
+    descriptor, offset, first = file.handle.fileno(), file.size, 0
     try:
-        written = os.pwritev(descriptor, parts, file.size)
-        while written < sum(map(len, parts)):       # the next call says why
-            written += os.pwrite(descriptor, b"".join(parts)[written:], file.size + written)
+        while first < len(parts):
+            written = os.pwritev(descriptor, parts[first:first + _PARTS_MAX], offset)
+            offset += written
+            while first < len(parts) and written >= len(parts[first]):
+                written -= len(parts[first])
+                first += 1
+            if written:     # a short write; the next call continues it, or says why it cannot
+                parts[first] = parts[first][written:]
     except OSError:
         with contextlib.suppress(OSError):
             os.ftruncate(descriptor, file.size)
@@ -183,10 +202,20 @@ def _punch_holes(file: _File, unused: list[tuple[int, int]]) -> None:
         if not holes or holes[-1][1] != offset:
             holes.append([offset, offset])
         holes[-1][1] += _whole_blocks(size)
-    with contextlib.suppress(ImportError, OSError, AttributeError):
-        import ctypes  # slow to load, and most nodes never need it
-        library = ctypes.CDLL(None)
-        fallocate = getattr(library, "fallocate64", None) or library.fallocate
+    if (fallocate := _load_fallocate()) is not None:
         for start, end in holes:
-            fallocate(file.handle.fileno(), _PUNCH_HOLE, ctypes.c_int64(start),
-                      ctypes.c_int64(end - start))
+            fallocate(file.handle.fileno(), _PUNCH_HOLE, start, end - start)
+
+
+@functools.cache    # each CDLL is a reference cycle, and nodes run without the cyclic collector
+def _load_fallocate() -> Callable[[int, int, int, int], int] | None:
+    """Return the C library's fallocate, or None if it has none. Raises OSError."""
+    try:
+        import ctypes  # slow to load, and most nodes never need it
+    except ImportError:
+        return None
+    library = ctypes.CDLL(None)
+    fallocate = getattr(library, "fallocate64", None) or getattr(library, "fallocate", None)
+    if fallocate is not None:
+        fallocate.argtypes = ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64
+    return fallocate

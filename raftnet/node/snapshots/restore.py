@@ -5,6 +5,7 @@ taken for it. From a backup it holds what that held; from a directory all of its
 never committed. Its counters and its log index jump ahead, so that no number is given out twice.
 """
 
+import contextlib
 import os
 from collections.abc import Callable
 
@@ -34,8 +35,13 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
     Raises StorageError if the directory is not empty or the clock cannot be right, CorruptFileError
     if the source is damaged.
     """
-    path = os.path.abspath(path)
-    pager = Pager(config.paging, ScratchFiles(disk.directory, is_threaded=False))
+    with contextlib.closing(ScratchFiles(disk.directory, is_threaded=False)) as scratch:
+        _restore(disk, os.path.abspath(path), address, make_node_id, config, report, warn,
+                 Pager(config.paging, scratch, must_write=True))
+
+
+def _restore(disk, path: str, address: str, make_node_id: Callable[[], int], config: Config,
+             report: Report, warn: Report | None, pager: Pager) -> None:
     source = Disk(path if os.path.isdir(path) else os.path.dirname(path))
     if os.path.isdir(path):
         if not source.exists(LOG_NAME):     # and nothing is made in it
