@@ -9,6 +9,7 @@ from raftnet.client.calls import leases
 from raftnet.client.values.endings import ACK
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers.cluster import Cluster
+from raftnet.client.workers.intake import Intake
 from raftnet.client.workers.process import Job
 from raftnet.client.workers.settling import Settling
 from raftnet.wire.queueresults import Outcome
@@ -76,8 +77,9 @@ class Sending(PoolCase):
         """Settle three jobs. Return their outcomes, states, and the number of requests."""
         async def work(connection):
             tasks = []
+            intake = Intake(connection, ["jobs"], 1, 60, False, None, lambda: 0, None)
             settling = Settling(connection, mock.Mock(),
-                                lambda each: tasks.append(asyncio.create_task(each)), lambda: None)
+                                lambda each: tasks.append(asyncio.create_task(each)), intake)
             for job in jobs:
                 settling.add(job)
             await asyncio.gather(*tasks)

@@ -7,6 +7,7 @@ The pool's own process runs none of the user's code, so that code cannot delay l
     intake.py       leases messages from the queues in turn
     settling.py     acknowledges, retries or rejects the messages of finished jobs
     cluster.py      sends requests in the background, and retries them
+    combined.py     sends an acknowledgement and the leases that follow it in one request
     process.py      the handle on one worker process; enforces the time limit
     spawning.py     starts that process, and kills its process group
     log.py          the log, with one line per job

@@ -20,7 +20,13 @@ from typing import Any
 
 from raftnet.client.values.endings import Ending
 from raftnet.client.values.receipts import LeasedMessage
-from raftnet.client.workers.channel import PROBE, TIME_LIMIT, Blocker, Channel, Started
+from raftnet.client.workers.channel import (
+    PROBE,
+    STARTED_ASYNC,
+    TIME_LIMIT,
+    Blocker,
+    Channel,
+)
 from raftnet.client.workers.functions import Function
 from raftnet.client.workers.isolation import start_thread
 from raftnet.client.workers.spawning import session_members
@@ -117,7 +123,7 @@ class AsyncJobs:
         value = None
         _current.set(job)
         self._owners[asyncio.current_task()] = job.delivery
-        self._channel.send(Started(job.delivery, True))
+        self._channel.send((STARTED_ASYNC, job.delivery))
         with contextlib.suppress(TimeoutError):
             async with limit:
                 try:

@@ -1,12 +1,16 @@
 """The values that a pool and a worker process exchange over their socket, as pickles with a length.
 
-The pool sends a Startup, then a LeasedMessage for each job. The process answers with Loaded, then
-with reports about jobs, which it names by the delivery number of their message.
+The pool sends a Startup, then a message for each job. The process answers with Loaded, then with
+reports about jobs, which it names by the delivery number of their message.
+
+The values that every job needs are plain tuples, because pickling a class takes many times as long:
+the fields of a message, and the reports (STARTED, delivery) and (SUCCEEDED, delivery).
 """
 
 import contextlib
 import os
 import pickle
+import select
 import socket
 import struct
 import threading
@@ -15,11 +19,15 @@ from typing import Any, NamedTuple
 
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.endings import Ending
+from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
 from raftnet.wire.queueresults import Outcome
 
 TIME_LIMIT = Ending("nack", None, "time limit")
 PROBE = "probe"             # asks a process with async jobs for a Blocker
+STARTED = 0                 # the function is being called
+STARTED_ASYNC = 1           # the same, for a job that can be cancelled
+SUCCEEDED = 2               # short for Finished with ACK and without a result
 _LENGTH = struct.Struct(">Q")
 
 
@@ -48,13 +56,6 @@ class Loaded(NamedTuple):
     error: str = ""
 
 
-class Started(NamedTuple):
-    """The function is being called. An async job can be cancelled."""
-
-    delivery: int
-    is_async: bool
-
-
 class Settled(NamedTuple):
     """The function has settled its message itself."""
 
@@ -76,6 +77,19 @@ class Blocker(NamedTuple):
     """The job that blocks the event loop; 0 if none does."""
 
     delivery: int
+
+
+def fields_of(message: LeasedMessage) -> tuple[Any, ...]:
+    """Return the plain tuple that stands for a message."""
+    return (message.id, message.data, message.delivery, message.deliveries, message.sent,
+            message.lease_s, message.queue, message.group, message._keep_ms)
+
+
+def message_of(fields: tuple[Any, ...]) -> LeasedMessage:
+    """Return the message that `fields_of` was called with."""
+    message = LeasedMessage(*fields[:5])
+    message.lease_s, message.queue, message.group, message._keep_ms = fields[5:]
+    return message
 
 
 def encode(value: object) -> bytes:
@@ -105,6 +119,10 @@ class Channel:
         self._received = bytearray()
         self._sending = threading.Lock()
         self._pid = os.getpid()
+        # Linux wakes a blocked recv, but not a poll, each time the pool reads one of our reports.
+        self._poll = select.poll() if hasattr(select, "poll") else None
+        if self._poll is not None:
+            self._poll.register(self._socket, select.POLLIN)
 
     @property
     def is_forked(self) -> bool:
@@ -116,6 +134,8 @@ class Channel:
         while True:
             yield from decode(self._received)
             try:
+                if self._poll is not None:
+                    self._poll.poll()
                 more = self._socket.recv(1 << 16)
             except OSError:
                 return

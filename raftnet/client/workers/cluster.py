@@ -14,6 +14,7 @@ from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.resume import Resumed
+from raftnet.client.workers.combined import Combined
 from raftnet.client.workers.log import PoolLog
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 
@@ -26,7 +27,7 @@ _TRANSIENT_CODES = {ErrorCode.DISK_FULL, ErrorCode.FULL, ErrorCode.SESSION_LIMIT
                     ErrorCode.NOT_LEADER, ErrorCode.LEADERSHIP_LOST, ErrorCode.OUT_OF_ORDER}
 _TRANSIENT_LIMITS = {"leases_max", "waiters_max"}
 
-Request = Callable[[CallerState], Operation[Any]]
+Request = Callable[[CallerState], Operation[Any] | Combined]
 
 
 class Cluster:
@@ -37,6 +38,7 @@ class Cluster:
         self._nodes = copy.copy(client._nodes)      # bound to the same cluster id
         self._runner = AsyncRunner(self._nodes, self.timeout_s, None)
         self._runner._client_state.resumes_only_own = True
+        self.client_state = self._runner._client_state
         self._log = log
         self._reported = ("", 0.0)                  # the last problem, and when
 
@@ -53,7 +55,10 @@ class Cluster:
 
     async def try_once(self, request: Request) -> Any:
         """Return the result of a request, or raise its error."""
-        return await self._runner._perform(request(self._runner._caller))
+        operation = request(self._runner._caller)
+        if isinstance(operation, Combined):
+            return await operation.send(self._runner)
+        return await self._runner._perform(operation)
 
     async def perform(self, request: Request, waits_for_memory: bool = True) -> Any:
         """Return the result of a request, however long an outage lasts. Raises RefusedError if the

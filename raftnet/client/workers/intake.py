@@ -6,6 +6,10 @@ a job at once. Waiting requests of different queues count on the same room. If s
 together, the surplus runs next, or else goes back to its queue without using up an attempt. It
 stays if its queue has a rate, because a delivery that is released still counts against that.
 
+The room of jobs that are being acknowledged is refilled by leases in the same request
+(Replacement). The cluster executes the acknowledgement first, so the pool never has more leases
+than room.
+
 A burst waits only at a queue whose limits hold ready messages back.
 """
 
@@ -23,18 +27,21 @@ from raftnet.client.calls.consuming import EXTENDS
 from raftnet.client.calls.dequeues import WAIT_PIECE_S
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.queues import describe
-from raftnet.client.values.checks import queue_name
-from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.values.checks import milliseconds, queue_name
+from raftnet.client.values.receipts import LeasedMessage, default_consumer, read_leased
 from raftnet.client.values.statuses import is_too_old
 from raftnet.client.workers.cluster import Cluster
+from raftnet.client.workers.combined import Result
 from raftnet.config import MachineConfig
 from raftnet.errors import RaftnetError, RefusedError
-from raftnet.wire.queuecommands import Setting
+from raftnet.wire.commands import Status
+from raftnet.wire.queuecommands import Setting, encode_lease, newest_form
 
 Spawn = Callable[[Coroutine[Any, Any, None]], "asyncio.Task[None]"]
 SURPLUS_S = 0.2             # how long a message that the pool has no room for is kept
 _HELD_BACK_S = 0.5          # how long a burst waits before it checks that messages are still ready
 _COUNT_MAX = MachineConfig().dequeue_count_max
+_REPLACING_MAX = 16         # queues that one acknowledgement leases from
 
 
 @dataclass(slots=True, eq=False)
@@ -50,21 +57,35 @@ class _Source:
     has_rate: bool = False          # found out since its last lease, because of a surplus
 
 
+@dataclass(slots=True)
+class Replacement:
+    """The leases that follow an acknowledgement in its request, and the messages that they take."""
+
+    queues: list[str]
+    commands: list[bytes]
+    found: list[LeasedMessage]
+
+
 class Intake:
     """The leased messages of a pool. The caller takes them from `ready`, and reports each one to
-    `finished` or puts it back. `spawn` starts a task, and calls `refill` when that has ended."""
+    `finished` or puts it back. `spawn` starts a task, and calls `refill` when that has ended.
+    `capacity` returns how many messages the pool has room for in all."""
 
     def __init__(self, cluster: Cluster, queues: list[str], processes: int, lease_s: float,
-                 burst: bool, spawn: Spawn, warn: Callable[[str], None]) -> None:
+                 burst: bool, spawn: Spawn, capacity: Callable[[], int],
+                 warn: Callable[[str], None]) -> None:
         self.ready: deque[LeasedMessage] = deque()
         self.leases = HeldLeases(lease_s, warn)
         self._cluster = cluster
         self._sources = {queue: _Source(queue_name(queue)) for queue in queues}     # in turn order
         self._processes = processes
         self._lease_s = lease_s
+        self._lease_ms = milliseconds(lease_s, "lease_s")
+        self._consumer = default_consumer().encode()
         self._burst = burst
         self._spawn = spawn
-        self._capacity = 0
+        self._find_capacity = capacity
+        self._capacity = 0          # at the last refill
         self._held = 0              # messages that are ready, running or being settled
         self._reserved = 0          # by leases that do not wait, and by releases
         self._finished = 0
@@ -98,9 +119,9 @@ class Intake:
 
     # --- leasing
 
-    def refill(self, capacity: int) -> None:
-        """Send lease requests until the pool would hold `capacity` messages."""
-        self._capacity = capacity
+    def refill(self) -> None:
+        """Send lease requests until the pool would be full."""
+        capacity = self._capacity = self._find_capacity()
         self._watch_surplus()
         if self._burst and not self._held and not self._reserved and not self._active():
             for source in self._sources.values():
@@ -112,17 +133,26 @@ class Intake:
     def _active(self) -> int:
         return sum(source.empty_after is None for source in self._sources.values())
 
+    def _waits(self, source: _Source) -> bool:
+        if self._burst:
+            return source.is_held_back
+        return source.empty_after is not None or len(self._sources) == 1
+
+    def _lanes(self, rivals: int) -> int:
+        """Return how many requests one of so many queues may have in flight."""
+        return max(1, self._processes // rivals)
+
     def _ask_each(self) -> bool:
         """Give each queue one turn, and return whether any request was sent."""
         has_asked, active = False, self._active()
         for queue, source in list(self._sources.items()):
             is_empty = source.empty_after is not None
-            waits = source.is_held_back if self._burst else is_empty or len(self._sources) == 1
+            waits = self._waits(source)
             rivals = len(self._sources) if waits else active
             room = self._capacity - self._held - self._reserved - source.awaited
             if room <= 0 or is_empty and not waits:
                 continue
-            lanes = max(1, self._processes // rivals)       # requests in flight for this queue
+            lanes = self._lanes(rivals)
             if source.requests < lanes:
                 share = math.ceil(self._capacity / (rivals * lanes))
                 self._ask(source, min(room, share, _COUNT_MAX), waits)
@@ -158,6 +188,53 @@ class Intake:
         request = self._spawn(lease())
         self._requests.add(request)
         request.add_done_callback(self._requests.discard)
+
+    # --- leasing together with an acknowledgement
+
+    def replace(self, count: int) -> Replacement:
+        """Return the leases for the room of `count` jobs that are about to be acknowledged. Those
+        jobs keep the room until the reply arrives, so a replacement need not be sent."""
+        replacement = Replacement([], [], [])
+        room = self._find_capacity() - self._held - self._reserved + count
+        share = min(math.ceil(count / max(1, self._active())), _COUNT_MAX)
+        for queue, source in self._sources.items():
+            asked = min(room - source.awaited, count, share)
+            if asked <= 0:
+                continue
+            if source.empty_after is not None:
+                if self._waits(source) and source.requests < self._lanes(len(self._sources)):
+                    break       # its turn needs a waiting request, which `refill` sends
+                continue
+            command = encode_lease(source.name, self._lease_ms, asked, 0, self._consumer)
+            replacement.queues.append(queue)
+            replacement.commands.append(
+                newest_form(command) if self._cluster.client_state.takes_newest else command)
+            room, count = room - asked, count - asked
+            if not count or len(replacement.queues) == _REPLACING_MAX:
+                break
+        for queue in replacement.queues:
+            self._sources[queue] = self._sources.pop(queue)
+        return replacement
+
+    def note_results(self, replacement: Replacement, results: list[Result]) -> None:
+        """Hold the messages that a replacement has taken. If a lease was refused, its queue keeps
+        its turn: `refill` repeats the lease alone, and handles the error."""
+        for queue, (status, payload) in zip(replacement.queues, results, strict=True):
+            source = self._sources[queue]
+            if status == Status.OK:
+                source.empty_after, source.has_rate = None, False
+                for message in read_leased(status, payload, None, self._lease_s, queue):
+                    self.leases.add(message)
+                    replacement.found.append(message)
+            elif status == Status.EMPTY and not self._burst:    # a burst must also ask why
+                source.empty_after = self._finished
+            else:
+                self._sources = {queue: source} | self._sources
+
+    def admit(self, replacement: Replacement) -> None:
+        """Make a replacement's messages ready, once the jobs before them are settled."""
+        self._held += len(replacement.found)
+        self.ready += replacement.found
 
     # --- messages that the pool has no room for
 

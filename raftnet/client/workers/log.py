@@ -42,6 +42,9 @@ class PoolLog:
         assert job.ending is not None, "the job has ended"
         message, (verb, _, reason) = job.message, job.ending
         outcome = text = _outcome(job)
+        if outcome == "done" and not (job.result or job.trace
+                                      or self._logger.isEnabledFor(logging.INFO)):
+            return
         if job.result is not None and job.result.failed and outcome == "done":
             outcome = text = "failed"
             reason = job.result.data.decode("utf-8", "replace")

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from raftnet.client.values.endings import Ending
+from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers import channel, spawning
@@ -25,6 +25,7 @@ from raftnet.wire.queueresults import Outcome
 CANCEL_S = 1.0              # how long a cancelled async job gets to clean up
 _PROBE_S = 2.0              # how long a process gets to say which job blocks its event loop
 _EXIT_S = 3.0               # how long a process without jobs gets to exit by itself
+_READ_BYTES = 1 << 14
 _BYSTANDER = Ending("release", 0.0, "its process was killed because of another job's time limit")
 
 
@@ -51,7 +52,7 @@ class Job:
     timer: asyncio.TimerHandle | None = None
 
 
-class WorkerProcess(asyncio.Protocol):
+class WorkerProcess(asyncio.BufferedProtocol):
     """One worker process, which takes at most `jobs_max` jobs. `on_done` is called with each job
     that has ended, and also with each job that the process never started."""
 
@@ -66,6 +67,7 @@ class WorkerProcess(asyncio.Protocol):
         self._socket: socket.socket
         self._popen: spawning.Spawned | None = None
         self._transport: Any = None
+        self._buffer = memoryview(bytearray(_READ_BYTES))
         self._received = bytearray()
         self._loaded: asyncio.Future[channel.Loaded | None] = self._loop.create_future()
         self._closed = asyncio.Event()
@@ -159,15 +161,26 @@ class WorkerProcess(asyncio.Protocol):
         self._is_retired = True
         self._closed.set()
         with contextlib.suppress(OSError):      # after a failed write, asyncio reads no more
-            while data := self._socket.recv(1 << 16):
-                self.data_received(data)
+            while count := self._socket.recv_into(self._buffer):
+                self.buffer_updated(count)
         if not self._loaded.done():
             self._loaded.set_result(None)
 
-    def data_received(self, data: bytes) -> None:
-        self._received += data
+    def get_buffer(self, _: int) -> memoryview:
+        return self._buffer     # else asyncio allocates 256 KiB for each read: three system calls
+
+    def buffer_updated(self, count: int) -> None:
+        self._received += self._buffer[:count]
         for report in channel.decode(self._received):
             match report:
+                case (kind, delivery) if type(report) is tuple:
+                    if (job := self.jobs.get(delivery)) is None:
+                        pass
+                    elif kind == channel.SUCCEEDED:
+                        self._note_finished(job, ACK, "", None)
+                    else:
+                        job.started = self._loop.time()
+                        self._set_timer(job, CANCEL_S if kind == channel.STARTED_ASYNC else 0.0)
                 case channel.Loaded():
                     self._loaded.set_result(report)
                 case channel.Blocker(delivery):
@@ -181,27 +194,28 @@ class WorkerProcess(asyncio.Protocol):
         """Start a job."""
         job = self.jobs[message.delivery] = Job(message)
         self.jobs_taken += 1
-        self._transport.write(channel.encode(message))
+        self._transport.write(channel.encode(channel.fields_of(message)))
         self._is_retired |= self._transport.is_closing()        # the process has died
         self._set_timer(job, CANCEL_S)
 
     def _note(self, job: Job, report: object) -> None:
         match report:
-            case channel.Started(_, is_async):
-                job.started = self._loop.time()
-                self._set_timer(job, CANCEL_S if is_async else 0.0)
             case channel.Settled(_, ending, outcome):
                 job.ending, job.outcome = ending, outcome
                 job.message.note_end()
             case channel.Finished(_, ending, trace, result):
-                job.trace = trace
-                job.is_requested = not trace and ending != TIME_LIMIT and ending.verb != "release"
-                if self._is_retired or not self.jobs_left:
-                    self._loop.call_soon(self.retire)
-                if job.outcome is None:
-                    job.ending = None       # it has finished before the process was killed
-                    job.result = result
-                self._end(job, ending)
+                self._note_finished(job, ending, trace, result)
+
+    def _note_finished(self, job: Job, ending: Ending, trace: str,
+                       result: JobResult | None) -> None:
+        job.trace = trace
+        job.is_requested = not trace and ending != TIME_LIMIT and ending.verb != "release"
+        if not self.jobs_left:
+            self._loop.call_soon(self.retire)
+        if job.outcome is None:
+            job.ending = None       # it has finished before the process was killed
+            job.result = result
+        self._end(job, ending)
 
     def _end(self, job: Job, ending: Ending) -> None:
         del self.jobs[job.message.delivery]

@@ -1,21 +1,23 @@
 """Settling: sends the endings of finished jobs to the cluster, and logs each job.
 
-Jobs that end in the same way at the same time share one request. If a request with several
-results is refused, each is sent alone. A result that cannot be stored fails its job, which is not
-repeated.
+An ending is sent at once, without waiting for the replies to earlier ones. Jobs that end in the
+same way at the same time share one request, and an acknowledgement also leases the messages that
+replace its jobs. If a request with several results is refused, each is sent alone. A result that
+cannot be stored fails its job, which is not repeated.
 """
 
 import asyncio
 import contextlib
-from collections.abc import Callable
 
 from raftnet.client.calls import leases, queues
+from raftnet.client.calls.steps import OPERATION_AT, Command
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.results import JobResult
-from raftnet.client.values.statuses import is_too_old
+from raftnet.client.values.statuses import check_status, is_too_old
 from raftnet.client.workers.cluster import Cluster
-from raftnet.client.workers.intake import Spawn
+from raftnet.client.workers.combined import Combined
+from raftnet.client.workers.intake import Intake, Replacement, Spawn
 from raftnet.client.workers.log import PoolLog
 from raftnet.client.workers.process import Job
 from raftnet.config import MachineConfig
@@ -31,15 +33,14 @@ _FULL = JobResult.failure("the result was not stored, because the nodes have no 
 
 
 class Settling:
-    """The jobs whose messages are not settled yet. `finished` is called for each, afterwards."""
+    """The jobs whose messages are not settled yet. They take up room in `intake`."""
 
-    def __init__(self, cluster: Cluster, log: PoolLog, spawn: Spawn,
-                 finished: Callable[[], None]) -> None:
+    def __init__(self, cluster: Cluster, log: PoolLog, spawn: Spawn, intake: Intake) -> None:
         self.completed = 0          # jobs whose messages were acknowledged
         self._cluster = cluster
         self._log = log
         self._spawn = spawn
-        self._finished = finished
+        self._intake = intake
         self._pending: dict[tuple[Ending, bool], list[Job]] = {}    # True: they have results
         self._unlogged: set[Job] = set()
         self._turns = asyncio.Semaphore(_REQUESTS_MAX)
@@ -68,8 +69,35 @@ class Settling:
         async with self._turns:
             if self._pending.get(key) is jobs:
                 del self._pending[key]
-            await (self._send_results(jobs) if has_results else self._send(ending, jobs))
+            if ending.verb == "ack":
+                await self._acknowledge(jobs, has_results)
+            else:
+                await self._send(ending, jobs)
         await self._conclude(jobs)
+
+    async def _acknowledge(self, jobs: list[Job], has_results: bool) -> None:
+        replacement = self._intake.replace(len(jobs))
+        try:
+            if has_results:
+                await self._send_results(jobs, replacement)
+            else:
+                command = leases.ack([job.message for job in jobs])
+                for job, outcome in zip(jobs, await self._ack(command, replacement), strict=True):
+                    job.outcome = outcome
+        finally:
+            self._intake.admit(replacement)
+
+    async def _ack(self, command: Command[list[Outcome]], replacement: Replacement | None,
+                   waits_for_memory: bool = True) -> list[Outcome]:
+        """Send an acknowledgement, with the leases of the replacement if they fit."""
+        combined = Combined([command.command, *(replacement.commands if replacement else ())])
+        if not (replacement and replacement.commands and combined.fits):
+            return await self._cluster.perform(lambda _: command, waits_for_memory)
+        (status, payload), *leased = await self._cluster.perform(lambda _: combined,
+                                                                 waits_for_memory)
+        self._intake.note_results(replacement, leased)
+        check_status(status, payload, command.command[OPERATION_AT])
+        return command.read(status, payload)
 
     async def _send(self, ending: Ending, jobs: list[Job]) -> None:
         messages = [job.message for job in jobs]
@@ -86,12 +114,12 @@ class Settling:
             # The message knows the request that was executed: a nack, if a release was refused.
             job.ending, job.outcome = job.message._ending or ending, outcome
 
-    async def _send_results(self, jobs: list[Job]) -> None:
+    async def _send_results(self, jobs: list[Job], replacement: Replacement | None = None) -> None:
         messages = [job.message for job in jobs]
         results = [job.result for job in jobs if job.result is not None]
         try:
-            outcomes = await self._cluster.perform(lambda _: leases.ack_results(messages, results),
-                                                   waits_for_memory=results == [_FULL])
+            outcomes = await self._ack(leases.ack_results(messages, results), replacement,
+                                       waits_for_memory=results == [_FULL])
         except RefusedError as error:
             if is_too_old(error):       # so the cluster has no jobs
                 for job in jobs:
@@ -124,7 +152,7 @@ class Settling:
             self.completed += verb == "ack" and job.outcome == Outcome.DONE
             self._unlogged.remove(job)
             self._log_job(job, delay_s)
-            self._finished()
+            self._intake.finished()
 
     async def _backoff(self, queue: str) -> tuple[int, int] | None:
         """Return a queue's first and longest backoff in ms, which only the log needs."""

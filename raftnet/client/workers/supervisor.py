@@ -1,7 +1,8 @@
 """Supervisor: keeps a pool's processes running, hands them jobs, and shuts them down in order.
 
-Rules: everything here runs in one event loop. `_advance` is called after every event, and decides
-what to start next. A message counts as an attempt only if the function was called with it.
+Rules: everything here runs in one event loop. `_advance` is called after every event that can make
+room or bring messages, and decides what to start next. A message counts as an attempt only if the
+function was called with it.
 """
 
 import asyncio
@@ -58,8 +59,8 @@ class Supervisor:
         self._cluster = cluster
         self._log = log
         self._intake = Intake(cluster, options.queues, options.processes, options.lease_s,
-                              options.burst, self._spawn, log.warn)
-        self._settling = Settling(cluster, log, self._spawn, self._intake.finished)
+                              options.burst, self._spawn, self._capacity, log.warn)
+        self._settling = Settling(cluster, log, self._spawn, self._intake)
         self._processes: list[WorkerProcess] = []
         self._orphans = Orphans()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -126,35 +127,49 @@ class Supervisor:
             while intake.ready:
                 self._settling.add(Job(intake.ready.popleft(), ending=_UNTOUCHED))
             return
+        self._start_jobs()
+        if options.burst and intake.is_exhausted:
+            self.stop()
+        else:
+            intake.refill()
+
+    def _start_jobs(self) -> None:
+        intake = self._intake
         while intake.ready and (process := self._free_process()) is not None:
             message = intake.ready.popleft()
             if message.lost:
                 intake.finished()
             else:
                 process.send(message)
-        if options.burst and intake.is_exhausted:
-            self.stop()
-        else:
-            intake.refill(sum(map(self._capacity_of, self._processes)))
 
     def _free_process(self) -> WorkerProcess | None:
-        found = min((process for process in self._processes if process.jobs_left),
-                    key=lambda process: len(process.jobs), default=None)
-        return found if found and len(found.jobs) < self._options.concurrency else None
+        """Return the process with the fewest jobs, if it has room for another."""
+        found, fewest = None, self._options.concurrency
+        for process in self._processes:
+            if len(process.jobs) < fewest and process.jobs_left:
+                found, fewest = process, len(process.jobs)
+                if not fewest:
+                    break
+        return found
 
-    def _capacity_of(self, process: WorkerProcess) -> int:
-        """Return how many messages to hold for a process. Prefetching grows with the jobs that are
-        done, so that a message that crashes the whole machine affects few others."""
-        prefetch = min(self._options.prefetch, 1 + self._settling.completed)
-        return int(min(max(self._options.concurrency, prefetch),
-                       len(process.jobs) + process.jobs_left))
+    def _capacity(self) -> int:
+        """Return how many messages to hold. Prefetching grows with the jobs that are done, so that
+        a message that crashes the whole machine affects few others."""
+        if self._stopping.is_set():
+            return 0
+        options = self._options
+        most = max(options.concurrency, min(options.prefetch, 1 + self._settling.completed))
+        return int(sum([min(most, len(process.jobs) + process.jobs_left)
+                        for process in self._processes]))
 
     def _on_job_done(self, job: Job) -> None:
         if job.started is None:
             self._intake.ready.appendleft(job.message)
-        else:
-            self._settling.add(job)
-        self._advance()
+            self._advance()
+            return
+        self._settling.add(job)     # its room is refilled when it is settled
+        if not self._stopping.is_set():
+            self._start_jobs()
 
     # --- processes
 

@@ -19,12 +19,14 @@ from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
 from raftnet.client.workers import functions, isolation
 from raftnet.client.workers.channel import (
+    STARTED,
+    SUCCEEDED,
     Channel,
     Finished,
     Loaded,
     Settled,
-    Started,
     Startup,
+    message_of,
 )
 from raftnet.client.workers.functions import Function
 from raftnet.errors import MalformedError
@@ -131,13 +133,17 @@ class _Worker:
 
     def _receive(self) -> Iterator[Any]:
         for value in self._channel:
-            if isinstance(value, LeasedMessage):
-                self._client._client_state.handed_over[value.id, value.delivery] = value
-                value.client, value._in_pool, value._on_settled = self._client, True, self._settled
-            yield value
+            if type(value) is not tuple:
+                yield value
+                continue
+            message = message_of(value)
+            self._client._client_state.handed_over[message.id, message.delivery] = message
+            message.client, message._on_settled = self._client, self._settled
+            message._in_pool = True
+            yield message
 
     def _call(self, message: LeasedMessage) -> None:
-        self._channel.send(Started(message.delivery, False))
+        self._channel.send((STARTED, message.delivery))
         try:
             found = self._function(message)
         except BaseException as error:  # noqa: BLE001  # sys.exit() must not end the process
@@ -159,12 +165,15 @@ class _Worker:
         if self._channel.is_forked:     # the job's child ends as it would without a pool
             raise error or SystemExit
         isolation.flush_output()
+        # If the lease's reply did not say whether it is a job, the cluster decides.
+        has_result = value is not None and message._keep_ms != 0
+        if error is None and ending is None and not has_result:
+            self._channel.send((SUCCEEDED, message.delivery))
+            return
         if error is not None:           # drop our own frame; the exception may be immutable
             BaseException.with_traceback(error, error.__traceback__ and error.__traceback__.tb_next)
         ending = ending or ending_after(error, with_place=True)
         is_failure = error is not None and not is_request(error) and ending.verb != "release"
         trace = "".join(traceback.format_exception(error)) if is_failure else ""
-        # If the lease's reply did not say whether it is a job, the cluster decides.
-        has_result = value is not None and ending == ACK and message._keep_ms != 0
         self._channel.send(Finished(message.delivery, ending, trace,
-                                    JobResult.of(value) if has_result else None))
+                                    JobResult.of(value) if has_result and ending == ACK else None))

@@ -1,0 +1,207 @@
+"""An acknowledgement and the leases that replace its jobs travel in one request."""
+
+import asyncio
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
+
+from raftnet.client import ErrorCode
+from raftnet.client.values.endings import ACK
+from raftnet.client.values.results import JobResult
+from raftnet.client.workers.cluster import Cluster
+from raftnet.client.workers.intake import Intake
+from raftnet.client.workers.process import Job
+from raftnet.client.workers.settling import Settling
+from raftnet.wire.commands import split_commands
+from raftnet.wire.frames import Kind
+from raftnet.wire.operations import Operation
+from raftnet.wire.queueresults import Outcome
+from raftnet.wire.requests import REQUEST_HEAD_BYTES
+from tests.client.fakenode import (
+    DROP_AFTER,
+    DROP_BEFORE,
+    SILENT_AFTER,
+    SILENT_BEFORE,
+    Refuse,
+)
+from tests.workers.pools import LIMIT_S, PoolCase
+
+DONE, STALE = Outcome.DONE, Outcome.STALE
+
+
+class ReplacingCase(PoolCase):
+    def requests(self):
+        """Return the names of the operations in each request that the nodes have received."""
+        return [" ".join(Operation(command[0]).name
+                         for command in split_commands(body, REQUEST_HEAD_BYTES))
+                for body in list(self.cluster.bodies)]
+
+
+class WithoutProcesses(ReplacingCase):
+    """The test finishes the jobs. Only it calls `refill`, so it sees every request."""
+
+    def setUp(self):
+        super().setUp()
+        self.runner = self.enterContext(asyncio.Runner())
+
+    def fill(self, capacity, queues=("jobs",), burst=False):
+        """Let a new intake lease `capacity` messages."""
+        connection = Cluster(self.client, mock.Mock())
+        self.addCleanup(lambda: self.runner.run(connection.close()))
+        self.tasks, self.capacity = [], capacity
+        self.intake = Intake(connection, list(queues), 1, 60, burst, self.spawn,
+                             lambda: self.capacity, self.fail)
+        self.settling = Settling(connection, mock.Mock(), self.spawn, self.intake)
+        while len(self.intake.ready) < capacity:
+            self.intake.refill()
+            self.wait()
+        self.cluster.bodies.clear()
+
+    def spawn(self, work):
+        self.tasks.append(self.runner.get_loop().create_task(work))
+        return self.tasks[-1]
+
+    def wait(self):
+        while self.tasks:
+            self.runner.run(asyncio.wait_for(self.tasks.pop(), LIMIT_S))
+
+    def finish(self, count, result=None):
+        """Finish the first ready jobs together, and return their outcomes."""
+        jobs = [Job(self.intake.ready.popleft(), ending=ACK, result=result) for _ in range(count)]
+        for job in jobs:
+            self.settling.add(job)
+        self.wait()
+        return [job.outcome for job in jobs]
+
+    def ready(self):
+        return "".join(message.text for message in self.intake.ready)
+
+    def test_jobs_that_finish_together_share_the_request(self):
+        self.queue.enqueue_batch(list("abcdefgh"))
+        self.fill(4)
+        self.assertEqual((self.finish(3), self.ready()), ([DONE] * 3, "defg"))
+        self.assertEqual(self.requests(), ["ACK LEASE_WITH"])
+        self.assertEqual([message.text for message in self.intake.leases.messages()], list("defg"))
+
+    def test_a_stale_receipt_undoes_nothing_else(self):
+        for result in (None, JobResult(b"1")):
+            with self.subTest(result):
+                self.queue.enqueue_batch(list("abcdef"), keep_s=60)
+                self.fill(3)
+                self.client.ack(self.intake.ready[1].receipt)
+                self.assertEqual(self.finish(3, result), [DONE, STALE, DONE])
+                self.assertEqual((self.ready(), self.queue.describe().leased), ("def", 3))
+                self.finish(3)
+
+    def test_a_request_without_an_answer_is_executed_once(self):
+        self.queue.enqueue_batch(list("abcdefg"), keep_s=60)
+        self.client.timeout_s = 0.1
+        self.fill(1)
+        for fault, following in zip((DROP_BEFORE, DROP_AFTER, SILENT_BEFORE, SILENT_AFTER,
+                                     Refuse(ErrorCode.LEADERSHIP_LOST)), "bcdef", strict=True):
+            with self.subTest(fault):
+                self.leader.script.append(fault)
+                self.assertEqual((self.finish(1), self.ready()), ([DONE], following))
+                self.assertEqual(self.intake.ready[0]._keep_ms, 60_000)
+        self.assertEqual(self.cluster.messages(b"jobs"), [b"g"])
+
+    def test_only_free_room_is_refilled(self):
+        self.queue.enqueue_batch(list("abcdefgh"))
+        self.fill(4)
+        self.capacity = 3
+        self.finish(2)
+        self.assertEqual(self.ready(), "cde")
+        self.capacity = 0
+        self.finish(3)
+        self.assertEqual((self.ready(), self.requests()), ("", ["ACK LEASE_WITH", "ACK"]))
+
+    def test_queues_share_the_room_and_take_turns(self):
+        self.queue.enqueue_batch(["j"] * 9)
+        self.client.queue("other").enqueue_batch(["o"] * 9)
+        self.fill(4, ("jobs", "other"))
+        self.finish(4)
+        self.assertEqual((self.ready(), self.requests()), ("jjoo", ["ACK LEASE_WITH LEASE_WITH"]))
+        for _ in range(4):
+            self.finish(1)
+        self.assertEqual(self.ready(), "jojo")
+
+    def test_a_backlog_leaves_room_for_the_waiting_request_of_an_empty_queue(self):
+        self.queue.enqueue_batch(["j"] * 9)
+        self.client.queue("other").enqueue("o")
+        self.fill(2, ("jobs", "other"))
+        self.finish(2)                          # finds the other queue empty
+        self.client.queue("other").enqueue("o")
+        self.finish(1)
+        self.finish(1)
+        self.assertEqual(self.ready(), "")
+        self.intake.refill()
+        self.wait()
+        self.assertIn("o", self.ready())
+
+    def test_a_burst_stops_asking_an_empty_queue(self):
+        self.queue.enqueue_batch(["j"] * 9)
+        self.client.queue("other").enqueue("o")
+        self.fill(1, ("other", "jobs"), burst=True)
+        self.finish(1)
+        self.finish(1)                          # finds the other queue empty
+        while not self.intake.ready:
+            self.intake.refill()
+            self.wait()
+        for _ in range(3):
+            self.assertEqual((self.finish(1), self.ready()), ([DONE], "j"))
+
+    def test_a_consumer_that_waits_gets_the_room_of_a_limited_queue_first(self):
+        self.queue.configure(max_leased=1)
+        self.queue.enqueue_batch(list("ab"))
+        self.fill(1)
+        other = self.enterContext(ThreadPoolExecutor()).submit(self.queue.lease, 60, wait_s=LIMIT_S)
+        self.until(self.cluster.waits, "the other consumer waits")
+        self.finish(1)
+        self.assertEqual((self.ready(), other.result(LIMIT_S)[0].text), ("", "b"))
+
+    def test_a_large_result_travels_alone(self):
+        job = self.queue.submit("a")
+        self.queue.enqueue("b")
+        self.fill(1)
+        self.assertEqual(self.finish(1, JobResult(b"x" * 300_000)), [DONE])
+        self.assertEqual((self.requests(), len(job.outcome(0).data)), (["ACK_WITH"], 300_000))
+
+    def test_a_refused_lease_does_not_affect_the_acknowledgement(self):
+        self.queue.enqueue_batch(list("abc"))
+        self.fill(1)
+        self.cluster.machine.state_version = 2      # it does not know LEASE_WITH
+        self.assertEqual((self.finish(1), self.ready()), ([DONE], ""))
+        self.intake.refill()
+        self.wait()
+        self.assertEqual((self.finish(1), self.ready()), ([DONE], "c"))
+        self.assertEqual(self.requests(), ["ACK LEASE_WITH", "LEASE_WITH", "LEASE", "ACK LEASE"])
+
+
+class WithProcesses(ReplacingCase):
+    def test_a_job_costs_one_request_and_a_stop_waits_for_the_last_one(self):
+        self.queue.enqueue_batch(["nothing"] * 10 + ["wait", "next"])
+        self.cluster.bodies.clear()
+        pool = self.start_pool()
+        self.next_seen()
+        self.until(self.cluster.waits, "the job waits")
+        self.assertEqual([names for names in self.requests() if "QUEUE" not in names],
+                         ["LEASE_WITH"] + ["ACK LEASE_WITH"] * 10)
+
+        def hold_reply(_kind, request_id, body, _how):
+            held.append((Kind.REPLY, request_id, self.cluster.apply(body)))
+
+        held, connection = [], self.leader.connections[1]
+        with mock.patch.object(connection, "_execute", hold_reply):
+            self.client.queue("go").enqueue("")
+            self.until(lambda: held, "the acknowledgement is executed")
+        pool.stop()
+        self.until(lambda: "stopping" in self.records[-1].getMessage(), "the pool stops")
+        connection.answer(*held[0])
+        pool.ended.result(LIMIT_S)
+        self.assertEqual([job["outcome"] for job in self.logged()], ["done"] * 11)
+        self.assertEqual([(message.text, message.deliveries) for message in self.queue.lease(9, 9)],
+                         [("next", 1)])
+
+
+if __name__ == "__main__":
+    unittest.main()
