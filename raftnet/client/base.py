@@ -1,6 +1,7 @@
 """The properties that the blocking and the asyncio client share. None sends a request."""
 
 import weakref
+from typing import TYPE_CHECKING
 
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.core import timeouts
@@ -9,6 +10,9 @@ from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume, Resumed, Token
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.wire.requests import NodeStatus
+
+if TYPE_CHECKING:
+    from raftnet.client.calls.acks import AckPipeline
 
 
 class ClientBase:
@@ -22,6 +26,7 @@ class ClientBase:
         self._nodes = nodes
         self._client_state = ClientState(nodes, None if resume is None else Resumed(*resume))
         self._client_state.client = weakref.ref(self)
+        self._pipelines: set[AckPipeline] = set()       # those with unconfirmed acknowledgements
         self.timeout_s = timeout_s
 
     @property

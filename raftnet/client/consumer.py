@@ -3,24 +3,26 @@
 Rules: calls/consuming.py decides which requests are sent. A separate thread extends the leases. A
 loop that ends gives back the messages that the program does not have to settle; if no node answers,
 they return when their leases end. The thread continues until the others are settled or the client
-is closed. A forked child leaves the parent's messages alone.
+is closed. Before all that, the loop waits for its unconfirmed acknowledgements. A forked child
+leaves the parent's messages alone.
 """
 
 import contextlib
-from collections.abc import Callable, Iterator
+import math
+from collections.abc import Iterator
 from typing import Any
 
+from raftnet.client.blocking.acks import BlockingAcks
 from raftnet.client.blocking.repeating import RepeatingThread, Wakeup
 from raftnet.client.blocking.stopping import END_S, Stop
-from raftnet.client.calls import leases
+from raftnet.client.calls.acks import Confirm
 from raftnet.client.calls.consuming import FULL_WAIT_S, ConsumeLoop
-from raftnet.client.calls.steps import Operation
+from raftnet.client.calls.steps import Items
 from raftnet.client.core import forks
 from raftnet.client.core.logs import warn
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.errors import RaftnetError
-from raftnet.wire.queueresults import Outcome
 
 
 class Consumer:
@@ -28,13 +30,13 @@ class Consumer:
 
     def __init__(self, client: Any, queue: bytes, lease_s: Time, prefetch: int,
                  wait_s: Time | None, consumer: str | None, stop: Stop | None = None,
-                 ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
                  auto_ack: bool = True) -> None:
         self._client = client
+        self._auto_ack = auto_ack
         self._stop = Stop() if stop is None else stop
         self._new_loop = lambda: ConsumeLoop(
             client._caller, queue, lease_s, prefetch, wait_s, consumer, lambda: self._stop.asked,
-            warn, ending, auto_ack)
+            warn, auto_ack)
         self._new_loop()                   # raises for invalid arguments now
 
     def stop(self) -> None:
@@ -44,16 +46,39 @@ class Consumer:
 
     def __iter__(self) -> Iterator[LeasedMessage]:
         loop, changed = self._new_loop(), Wakeup()
-        loop.held.on_change = changed.set
-        keeper = _LeaseKeeper(self._client, loop)
+        if not self._auto_ack:
+            loop.held.on_change = changed.set
+        acks = BlockingAcks(self._client, loop.held, warn)
+        keeper, steps = _LeaseKeeper(self._client, loop), loop.steps(acks)
+        limit_s = END_S                     # after Ctrl-C, or if the loop has just waited in vain
         try:
-            for message in self._client._iterate(loop.steps(), self._stop):
-                if message is None:
-                    changed.wait(FULL_WAIT_S)
+            request: Any = next(steps)
+            while True:
+                if type(request) is Items:
+                    (message,) = request.items
+                    if message is None:
+                        changed.wait(FULL_WAIT_S)
+                    else:
+                        yield message
+                    request = next(steps)
+                    continue
+                try:
+                    found = (acks.confirm(request.lease) if type(request) is Confirm
+                             else self._client._send(request, self._stop))
+                except RaftnetError as error:
+                    request = steps.throw(error)
                 else:
-                    yield message
+                    request = steps.send(found)
+        except StopIteration:
+            return
+        except GeneratorExit:
+            limit_s = math.inf
+            raise
         finally:
-            keeper.leave()
+            try:
+                acks.finish(limit_s)
+            finally:
+                keeper.leave()
 
 
 class _LeaseKeeper:
@@ -61,6 +86,7 @@ class _LeaseKeeper:
 
     def __init__(self, client: Any, loop: ConsumeLoop) -> None:
         self._client = client
+        self._loop = loop
         self._held = loop.held
         self._pool = client._pool           # closing the client replaces it
         self._forks = forks.count
@@ -71,7 +97,7 @@ class _LeaseKeeper:
         """Give back what the loop still holds, and end once the program has settled the rest."""
         if self._forks != forks.count:
             return
-        operation = self._held.leave()
+        operation = self._loop.leave()
         self._has_left, self._held.on_change = True, self._end_if_done
         self._end_if_done()
         if operation is not None:

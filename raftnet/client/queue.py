@@ -179,6 +179,9 @@ class Queue:
         and sends it. Or call the message's own ack, nack and extend. A message whose `with` block
         is open is settled by that block alone.
 
+        After a quick job, the loop and `with message:` send the acknowledgement without waiting for
+        the reply. This thread's next call, the end of the loop and closing the client wait for it.
+
         To hand messages to other threads, give `auto_ack=False`. The loop then acknowledges
         nothing, and waits while `prefetch` messages are unsettled. Their leases are extended until
         they are settled, also after the loop has ended.

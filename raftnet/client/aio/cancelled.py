@@ -19,7 +19,14 @@ from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.slots import CallSlot
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls import returns
-from raftnet.client.calls.steps import OPERATION_AT, Command, Steps, follow, result_of
+from raftnet.client.calls.steps import (
+    OPERATION_AT,
+    Command,
+    Result,
+    Steps,
+    follow,
+    result_of,
+)
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import RESEND_S
@@ -45,8 +52,8 @@ class CancelledCalls:
         self._give_up_s = give_up_s
         self.parked: dict[int, _Parked] = {}        # by slot number, oldest first
         self._timer: asyncio.TimerHandle | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._internal: set[int] = set()        # slot numbers of internal commands
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self.internal: set[int] = set()        # slot numbers of internal commands
         self._park_s = PARK_S
 
     # --- cancelling a call
@@ -142,19 +149,20 @@ class CancelledCalls:
                 continue
             if not slot.session.unanswered:
                 del self.parked[slot.number]
-                self._start(self._put_back(slot))
+                self.start(self._put_back(slot))
             elif slot.waits or slot.number not in self.link.in_flight:
                 del self.parked[slot.number]
                 waiting.append(slot)
             else:                               # its answer is on the way
                 self.parked[slot.number] = _Parked(slot, now + PARK_S)
         if waiting:
-            self._start(self._end_waits(waiting))
+            self.start(self._end_waits(waiting))
         if self.parked:
             until = min([parked.until for parked in self.parked.values()])
             self._timer = self.link.loop.call_later(max(0.0, until - now), self._on_timer)
 
-    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def start(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
+        """Start a task that closing the client waits for."""
         task = self.link.loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -202,7 +210,7 @@ class CancelledCalls:
         """Run a command and return its result. `end_calls` does not interrupt it."""
         link = self.link
         slot = link.take()
-        self._internal.add(slot.number)
+        self.internal.add(slot.number)
         try:
             slot.session.submit(command.command)
             await link.begin(slot, slot.session, self._give_up_s if limit_s is None else limit_s)
@@ -211,16 +219,17 @@ class CancelledCalls:
             link.discard(slot)
             raise
         finally:
-            self._internal.discard(slot.number)
+            self.internal.discard(slot.number)
         link.give_back(slot)
         return found
 
     def run_in_background(self, operation: Command | Steps) -> asyncio.Task[None]:
         """Run commands in their own task, each for at most END_S, even if the caller is
         cancelled."""
-        return self._start(self._run_quietly(operation))
+        return self.start(self.run_quietly(operation))
 
-    async def _run_quietly(self, operation: Command | Steps) -> None:
+    async def run_quietly(self, operation: Command | Steps) -> None:
+        """Run commands, each for at most END_S, and ignore their errors."""
         with contextlib.suppress(RaftnetError):
             await follow(operation, lambda command: self.run_internal(command, END_S))
 
@@ -246,7 +255,7 @@ class CancelledCalls:
         """Fail the program's calls in flight. Dequeues and leases among them are parked."""
         for slot in list(self.link.in_flight.values()):
             future, exchange = slot.future, slot.exchange
-            if future is None or future.done() or slot.number in self._internal:
+            if future is None or future.done() or slot.number in self.internal:
                 continue
             if exchange.known:
                 error = NoAnswerError("the client was closed during the call", True)

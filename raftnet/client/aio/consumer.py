@@ -12,8 +12,10 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import Any, Self, cast
 
+from raftnet.client.aio.acks import AsyncAcks
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.calls import leases
+from raftnet.client.calls.acks import Confirm
 from raftnet.client.calls.consuming import FULL_WAIT_S, ConsumeLoop
 from raftnet.client.calls.steps import Command, Items, Steps
 from raftnet.client.core import forks
@@ -74,9 +76,10 @@ class _MessageIterator:
         self._consumer = consumer
         self._client = consumer._client
         self._consuming = consumer._begin()
-        self._steps = self._consuming.steps()
+        self._acks = AsyncAcks(self._client, self._consuming.held, warn)
+        self._steps = self._consuming.steps(self._acks)
         self._current: Any = None           # the message of this iteration
-        self._keeper = _LeaseKeeper(self._client, self._consuming)
+        self._keeper = _LeaseKeeper(self._client, self._consuming, self._acks)
 
     def __aiter__(self) -> Self:
         return self
@@ -87,7 +90,7 @@ class _MessageIterator:
             message = self._current = await self._next()
         except BaseException:           # the traceback may keep this object alive for long
             self._keeper.leave()
-            self._steps = self._consuming.steps()
+            self._steps = self._consuming.steps(self._acks)
             raise
         if message is None:
             raise StopAsyncIteration
@@ -96,9 +99,9 @@ class _MessageIterator:
 
     async def _end_turn(self) -> None:
         """Let a task that was just given the message enter its block before the loop decides
-        whether to acknowledge it."""
+        whether to acknowledge it. Other tasks get their turn too, even if jobs never await."""
         message, self._current = self._current, None
-        if message is None or message.settled or message._handed_over:
+        if message is None or message._handed_over:
             return
         try:
             await asyncio.sleep(0)
@@ -109,13 +112,15 @@ class _MessageIterator:
             raise
 
     async def _next(self) -> AsyncLeasedMessage | None:
-        steps = self._steps
+        steps, has_waited = self._steps, False
         try:
             request = next(steps)
             while True:
                 if type(request) is Items:
                     (message,) = request.items
                     if message is not None:
+                        if has_waited:
+                            self._check()
                         return message
                     await self._keeper.wait_for_change()
                     self._check()
@@ -123,7 +128,9 @@ class _MessageIterator:
                     continue
                 self._check()
                 try:
-                    found = await self._consumer._perform(cast(Command, request))
+                    has_waited = type(request) is Confirm
+                    found = await (self._acks.confirm(request.lease) if type(request) is Confirm
+                                   else self._consumer._perform(cast(Command, request)))
                 except RaftnetError as error:
                     self._check()
                     request = steps.throw(error)
@@ -156,10 +163,12 @@ class _MessageIterator:
 class _LeaseKeeper:
     """The task that extends the leases of one loop. It does not keep the loop's iterator alive."""
 
-    def __init__(self, client: AsyncRunner, consuming: ConsumeLoop) -> None:
+    def __init__(self, client: AsyncRunner, consuming: ConsumeLoop, acks: AsyncAcks) -> None:
         self.cancelled = client._for_this_loop
         self.link = self.cancelled.link
         self._client = client
+        self._consuming = consuming
+        self._acks = acks
         self._held = consuming.held
         self._every_s = consuming.extend_every_s
         self._task: asyncio.Task[None] | None = None
@@ -178,6 +187,7 @@ class _LeaseKeeper:
             await asyncio.sleep(self._every_s)
             if self._client._cancelled is not self.cancelled:   # the client was closed
                 return
+            self._acks.post()           # those whose session has failed during a long job
             for command in self._held.extensions():
                 try:
                     await self.cancelled.run_internal(command)
@@ -209,7 +219,10 @@ class _LeaseKeeper:
 
     def leave(self) -> None:
         """Return the loop's messages, and stop once the program has settled those it was handed."""
-        operation = self._held.leave()
+        operation = self._consuming.leave()
+        if self._acks and self._client._cancelled is self.cancelled:    # else `close` waits
+            self._acks.post()
+            self._client._precede_next_call(self.cancelled.start(self._acks.finish()))
         self._has_left = True
         self._notice_change()
         if operation is not None:
@@ -217,11 +230,4 @@ class _LeaseKeeper:
 
     def finish(self, operation: Command | Steps) -> None:
         """Run an operation in the background; the next call of this task waits for it."""
-        task = self.cancelled.run_in_background(operation)
-        unsettled = self._client._caller.unsettled
-
-        async def settle() -> None:
-            await asyncio.wait([task])
-
-        unsettled.append(settle)
-        task.add_done_callback(lambda _: unsettled.remove(settle))
+        self._client._precede_next_call(self.cancelled.run_in_background(operation))

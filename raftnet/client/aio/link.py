@@ -133,10 +133,19 @@ class AsyncLink(LoopOwner, SlotPool):
             self._connection.write(data)
             return
         if not self._outgoing:
-            self.loop.call_soon(self._flush)
+            self.loop.call_soon(self.flush)
         self._outgoing.append(data)
 
-    def _flush(self) -> None:
+    def has_written(self, slot: CallSlot) -> bool:
+        """Return whether the slot's requests are answered, or written to the socket."""
+        if not slot.session.unanswered:
+            return True
+        return (self._is_ready and self._connection is not None and slot.number in self.in_flight
+                and not (slot.session.has_unsent or self._outgoing
+                         or self._connection.unsent_bytes))
+
+    def flush(self) -> None:
+        """Write the batched frames now."""
         outgoing, self._outgoing = self._outgoing, []
         if outgoing and self._connection is not None:
             self._connection.write(b"".join(outgoing))
@@ -189,6 +198,8 @@ class AsyncLink(LoopOwner, SlotPool):
                 search.answered()
             if slot.streaming or not slot.exchange.unanswered:
                 self._answered(slot)
+            elif kind != _ERROR and slot.session.has_unsent:    # the reply has made room
+                self.send(slot)
         if is_answer:
             self._liveness.hurry()
         if refused is not None:
@@ -286,7 +297,7 @@ class AsyncLink(LoopOwner, SlotPool):
         if self.in_flight:
             self._schedule_check(now)
         if self._half_close:
-            self._flush()
+            self.flush()
             connection.write_end()
 
     async def _connect(self) -> None:
@@ -379,7 +390,7 @@ class AsyncLink(LoopOwner, SlotPool):
             self._timer.cancel()
         self._timer = None
         if self._connection is not None:
-            self._flush()
+            self.flush()
             self._connection.close()
             self._connection, self._is_ready = None, False
         self._end_all()
@@ -432,7 +443,7 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def _probe(self, now: float) -> None:
         assert self._connection is not None
-        self._flush()                   # the probe follows all that was sent
+        self.flush()                   # the probe follows all that was sent
         self._connection.write(PROBE)
         self._liveness.probed(now, session_clock())
 

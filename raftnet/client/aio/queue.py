@@ -102,6 +102,9 @@ class AsyncQueue:
         message:` in the loop knows the exception, and sends it. Or await the message's own ack,
         nack and extend. A message whose `async with` block is open is settled by that block alone.
 
+        After a quick job, the loop and `async with message:` send the acknowledgement without
+        waiting for the reply. This task's next call and closing the client wait for it.
+
         To hand messages to other tasks, give `auto_ack=False`. The loop then acknowledges nothing,
         and waits while `prefetch` messages are unsettled. Their leases are extended until they are
         settled, also after the loop has ended.

@@ -17,6 +17,7 @@ from raftnet.client.aio.connection import IdleConnections, ask_node
 from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.slots import CallSlot
 from raftnet.client.base import ClientBase
+from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import (
     Command,
@@ -45,7 +46,7 @@ class _TaskState(CallerState):
 
     def __init__(self, client_state: ClientState) -> None:
         super().__init__(client_state)
-        # Awaited before the task's next call: running streams, and messages being returned.
+        # Awaited before the task's next call: streams, acknowledgements, returned messages.
         self.unsettled: list[Callable[[], Awaitable[object]]] = []
 
 
@@ -71,12 +72,20 @@ class AsyncRunner(ClientBase):
         cancelled.end_calls()
         with contextlib.suppress(TimeoutError):
             try:
+                await self._finish_pipelines()
                 async with asyncio.timeout(min(limit_s, self._timeout_s)):
                     await cancelled.settle()
                     await _end_sessions(cancelled.link, limit_s)
             finally:
                 cancelled.close()
                 await cancelled.wait_closed()
+
+    async def _finish_pipelines(self) -> None:
+        """Wait for the acknowledgements of consume() loops; only briefly after a cancellation."""
+        if self._pipelines:
+            task = asyncio.current_task()
+            limit_s = END_S if task is not None and task.cancelling() else math.inf
+            await asyncio.gather(*[acks.finish(limit_s) for acks in self._pipelines])
 
     # --- the current event loop and task
 
@@ -95,6 +104,7 @@ class AsyncRunner(ClientBase):
                                  "client per loop, or close the other loop first")
         cancelled = self._cancelled = CancelledCalls(self._nodes, self._timeout_s)
         self._nodes.awaited = cancelled.link.awaited
+        self._pipelines.clear()         # they belong to the old loop
         return cancelled
 
     @property
@@ -116,6 +126,16 @@ class AsyncRunner(ClientBase):
         """Wait for this task's unfinished work, which must precede its next call."""
         for settle in list(self._caller.unsettled):
             await settle()
+
+    def _precede_next_call(self, task: "asyncio.Task[None]") -> None:
+        """Make the current task's next call wait for a background task."""
+        unsettled = self._caller.unsettled
+
+        async def settle() -> None:
+            await asyncio.wait([task])
+
+        unsettled.append(settle)
+        task.add_done_callback(lambda _: unsettled.remove(settle))
 
     # --- running operations (calls/)
 

@@ -37,7 +37,8 @@ class _ThreadState(CallerState):
 
     def __init__(self, client_state: ClientState) -> None:
         super().__init__(client_state)
-        self.unsettled: list[Callable[[], None]] = []       # waits for each running stream
+        # Called before the thread's next request: for running streams, and for acknowledgements.
+        self.unsettled: list[Callable[[], None]] = []
 
 
 @functools.cache
@@ -59,6 +60,8 @@ class Runner(ClientBase):
         self._caller = _thread_local(threading.local)(self._client_state)
 
     def _close_pool(self, limit_s: float) -> None:
+        for acks in list(self._pipelines):
+            acks.finish()
         pool, self._pool = self._pool, Pool(self._template, self._request_ids)
         pool.close(clock() + limit_s)
 
@@ -110,7 +113,7 @@ class Runner(ClientBase):
         """Send a command in the session of a channel, and return its result."""
         caller, client_state, pool = self._caller, self._client_state, self._pool
         if caller.unsettled:
-            self._settle_streams()
+            self._settle()
         command, _, wait_s, marked = request
         if marked is None:
             marked = command
@@ -154,8 +157,8 @@ class Runner(ClientBase):
         pool.give_back(channel)
         return found
 
-    def _settle_streams(self) -> None:
-        """Enqueue the pending messages of this thread's streams before its next request."""
+    def _settle(self) -> None:
+        """Wait for this thread's unfinished work, which must precede its next request."""
         for settle in list(self._caller.unsettled):
             settle()
 
@@ -204,7 +207,7 @@ class Runner(ClientBase):
     def _exchange(self, exchange: Any, deadline: float) -> None:
         """Run an exchange that needs no session."""
         if self._caller.unsettled:
-            self._settle_streams()
+            self._settle()
         pool = self._pool
         channel = pool.take()
         try:

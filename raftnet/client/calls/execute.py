@@ -8,7 +8,7 @@ from raftnet.client.calls.steps import Command, Steps, in_newest_form
 from raftnet.client.calls.transactions import Reader, decode_outcomes, encode_list
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import Verb, checked_ending
-from raftnet.client.values.receipts import as_messages, note_outcomes
+from raftnet.client.values.receipts import note_outcomes
 from raftnet.client.values.settings import normalized
 from raftnet.client.values.times import to_seconds
 
@@ -51,5 +51,5 @@ def _note_settled(caller: CallerState, operation: dict, outcome: Any) -> None:
             delay = operation.get("delay", 0.0)
             ending = None if verb == "extend" else checked_ending(
                 verb, None if delay == "backoff" else delay, operation.get("reason", ""))
-            messages = as_messages(operation[verb], caller.client_state.handed_over)
+            messages = leases.messages_of(caller, operation[verb])
             note_outcomes(messages, outcome, ending)

@@ -4,7 +4,6 @@ No I/O. The loop, the thread or task that extends leases, and the threads that s
 it at once, without a lock: each change is one operation on a dict or one assignment.
 """
 
-import contextlib
 import weakref
 from collections.abc import Callable
 
@@ -49,15 +48,14 @@ class HeldLeases:
         """Stop extending a message's lease."""
         key = message.id, message.delivery
         self._of_loop.pop(key, None)
-        with contextlib.suppress(KeyError):
-            del self._held[key]
+        self._held.pop(key, None)
         self.on_change()
 
     def leave(self) -> Steps[None] | None:
         """End the loop. Return the operation that gives back all messages but those that the
-        program has to settle, or None if there are none."""
+        program has to settle or that are being acknowledged, or None if there are none."""
         found = [message for message in self.messages()
-                 if not message._in_block and not message._handed_over]
+                 if not (message._in_block or message._handed_over or message.settled)]
         for message in found:
             message._auto_acked = False
             self.drop(message)
@@ -101,13 +99,18 @@ class HeldLeases:
         return Command(extend.command, read)
 
     def _note_lost(self, receipts: set[str]) -> None:
-        lost = [message for message in self.messages() if message.receipt in receipts]
+        lost = [message for message in self.messages()
+                if message.receipt in receipts and not message.settled]
         for message in reversed(lost):      # a loop that sees one lost must not start the next
             message.note_end(lost=True)
         for message in lost:
-            self._say(f"the lease of message {message.id} expired before the job finished, so the "
-                      "message may be redelivered; this process or the network may have stalled "
-                      f"for more than {self._lease_s:g} s")
+            self.report_lost(message)
+
+    def report_lost(self, message: LeasedMessage) -> None:
+        """Say that a message's receipt is stale."""
+        self._say(f"the lease of message {message.id} expired before the job finished, so the "
+                  "message may be redelivered; this process or the network may have stalled "
+                  f"for more than {self._lease_s:g} s")
 
 
 def _give_back(messages: list[LeasedMessage]) -> Steps[None]:

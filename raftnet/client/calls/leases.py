@@ -2,6 +2,7 @@
 
 import functools
 from collections.abc import Callable
+from typing import Any
 
 from raftnet.client.calls import dequeues
 from raftnet.client.calls.state import CallerState
@@ -27,6 +28,7 @@ from raftnet.client.values.receipts import (
     Receipts,
     as_messages,
     default_consumer,
+    has_plain_receipt,
     note_outcomes,
     note_settling,
     parse_receipts,
@@ -57,13 +59,14 @@ def lease_one(caller: CallerState, queue: bytes, lease_s: Time,
 
 
 def lease_once(caller: CallerState, queue: bytes, lease_s: float, count: int, wait_s: float,
-               consumer: str | None) -> Steps[list[LeasedMessage]]:
+               consumer: str | None, wrap: Callable[[Command], Any] = lambda command: command
+               ) -> Steps[list[LeasedMessage]]:
     """Lease with a single wait of at most WAIT_PIECE_S, for a loop that retries by itself. Returns
-    [] if the wait ends without a message, for any reason."""
+    [] if the wait ends without a message, for any reason. `wrap` makes the step for a command."""
     name, lease_ms = _consumer(consumer), milliseconds(lease_s, "lease_s")
     command = queuecommands.encode_lease(queue, lease_ms, count, round(wait_s * 1000), name)
     read = reader(caller, queue, lease_s)
-    return in_newest_form(caller, command, lambda form: Command(form, read, wait_s, command))
+    return in_newest_form(caller, command, lambda form: wrap(Command(form, read, wait_s, command)))
 
 
 def lease_pieces(caller: CallerState, queue: bytes, lease_s: Time, count: int | None, wait_s: Time,
@@ -101,10 +104,17 @@ def _consumer(name: str | None) -> bytes:
     return default_consumer().encode() if name is None else short_text(name, "consumer")
 
 
+def messages_of(caller: CallerState, receipts: Receipts) -> Receipts:
+    """Replace each receipt by its message, if a loop with auto_ack=False has yielded that."""
+    receipts = as_messages(receipts, caller.client_state.handed_over)
+    caller.used_receipt |= has_plain_receipt(receipts)
+    return receipts
+
+
 def ack_of_program(caller: CallerState, receipts: Receipts,
                    result: object = None) -> Command[list[Outcome]]:
     """Acknowledge messages at the program's request, and notify their consume() loops."""
-    receipts = as_messages(receipts, caller.client_state.handed_over)
+    receipts = messages_of(caller, receipts)
     command = (ack(receipts) if result is None
                else _command(encode_ack_with(receipts, result), receipts, ACK))
     note_settling(receipts, "ack")
@@ -114,7 +124,7 @@ def ack_of_program(caller: CallerState, receipts: Receipts,
 def settle_of_program(caller: CallerState, receipts: Receipts,
                       ending: Ending) -> Operation[list[Outcome]]:
     """Settle messages at the program's request, and notify their consume() loops."""
-    receipts = as_messages(receipts, caller.client_state.handed_over)
+    receipts = messages_of(caller, receipts)
     operation = settle(caller, receipts, ending)
     note_settling(receipts, ending.verb)
     return operation

@@ -17,6 +17,7 @@ from raftnet.errors import RefusedError
 from raftnet.wire import commands, queuecommands, queueresults
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation, select
+from raftnet.wire.requests import Reply
 
 _TAKING = select(lambda row: row.takes)
 _FIRST = MachineConfig().priorities - 1
@@ -68,6 +69,13 @@ def give_back(taken: Command, payload: bytes) -> Steps[None]:
         piece.append(message)
         size += len(message)
     yield put_first(queue, piece)
+
+
+def give_back_reply(taken: Command, reply: Reply) -> Steps[None]:
+    """Return the messages of a reply to their queue, if it has any."""
+    for status, payload in reply.results or ():
+        if status == Status.OK:
+            yield from give_back(taken, payload)
 
 
 def _is_topic(queue: bytes) -> Steps[bool]:

@@ -75,5 +75,7 @@ class CallerState:
         self.client_state = client_state
         self.read_index: int | None = None      # the newest read saw the log up to this entry
         self.known_members: list[str] = []      # addresses, as last reported by the leader
+        # A message was settled by its receipt, of which its consume() loop knows nothing.
+        self.used_receipt = False
         # The newest request that can be resumed, as the fields of a Token.
         self.newest: tuple[bytes, int, bytes, float] | None = None

@@ -131,6 +131,11 @@ class ClientSession:
         return bool(self._frames or self._waiting)
 
     @property
+    def has_unsent(self) -> bool:
+        """Whether a command still has to be sent, or sent again."""
+        return bool(self._waiting or self._resend and self._frames)
+
+    @property
     def in_flight(self) -> int:
         """How many frames are packed and not yet given out as answers."""
         return len(self._frames)
@@ -165,7 +170,9 @@ class ClientSession:
         `now` in seconds, of a clock that counts suspension. Sets `overdue` where something ought
         to be sent again and may not.
         """
-        if len(self._waiting) == 1 and not (self._frames or self._late or self.overdue):
+        if len(self._waiting) == 1 and not (self._late or self.overdue or self._frames and (
+                self._resend or len(self._frames) >= IN_FLIGHT_FRAMES_MAX
+                or self._frames_bytes >= IN_FLIGHT_BYTES_MAX)):
             return self._output_alone(now)
         parts: list[bytes] = []
         if self._resend:
@@ -182,8 +189,8 @@ class ClientSession:
         return b"".join(parts) if len(parts) != 1 else parts[0]
 
     def _output_alone(self, now: float) -> bytes:
-        """The frame of a single command with nothing before it, as calls send it one by one: what
-        _pack and _send do, in one step."""
+        """Return the frame of a single command, when nothing else has to be sent. This does the
+        work of _pack and _send in one step."""
         waiting, sequence = self._waiting, self.next_sequence - 1
         self._waiting, self._waiting_bytes = [], 0
         body = requests.encode_request(self.session, sequence, self.acknowledged, waiting)

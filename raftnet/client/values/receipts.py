@@ -34,7 +34,7 @@ class _Taken(Message):
 
     __slots__ = ("client", "lease_s", "settled", "lost", "queue", "_in_block", "_settled_by",
                  "_auto_acked", "_yielded", "_handed_over", "_in_pool", "_ending", "_outcome",
-                 "_on_settled", "group", "_keep_ms", "__weakref__")
+                 "_on_settled", "_ack_in_loop", "group", "_keep_ms", "__weakref__")
 
     def note_end(self, lost: bool = False) -> None:
         """It is settled; `lost`: others have settled it."""
@@ -68,6 +68,8 @@ class _Leased(_Taken):
         self._ending: Ending | None = None      # the request that settled it
         self._outcome: Outcome | None = None    # the answer to that request
         self._on_settled: Callable[[Any], None] | None = None
+        # During its turn in a consume() loop: sends its ack without waiting, or returns False.
+        self._ack_in_loop: Callable[[Any], bool] | None = None
 
     def __reduce__(self) -> tuple:
         fields = self.id, self.data, self.delivery, self.deliveries, self.sent
@@ -149,10 +151,10 @@ class LeasedMessage(_Leased):
     def __exit__(self, _: object, error: BaseException | None, __: object) -> bool:
         try:
             if self._needs_settling(error):
-                if error is None:
-                    self.ack()
-                else:
+                if error is not None:
                     self._settle_after(error)
+                elif self._ack_in_loop is None or not self._ack_in_loop(self):
+                    self.ack()
         finally:
             self._in_block = False
         return is_request(error)
@@ -201,10 +203,10 @@ class AsyncLeasedMessage(_Leased):
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> bool:
         try:
             if self._needs_settling(error):
-                if error is None:
-                    await self.ack()
-                else:
+                if error is not None:
                     await self._settle_after(error)
+                elif self._ack_in_loop is None or not self._ack_in_loop(self):
+                    await self.ack()
         finally:
             self._in_block = False
         return is_request(error)
@@ -239,6 +241,12 @@ def as_messages(receipts: Receipts, known: Mapping[tuple[int, int], _Leased]) ->
     if not known or not isinstance(found, list):
         return receipts
     return [known.get(parse_receipt(receipt), receipt) for receipt in found]
+
+
+def has_plain_receipt(receipts: Receipts) -> bool:
+    """Return whether any of them is a text or a tuple, rather than a message."""
+    found = receipt_list(receipts)
+    return isinstance(found, list) and not all(isinstance(each, _Leased) for each in found)
 
 
 def note_settling(receipts: Receipts, verb: str) -> None:

@@ -1,0 +1,141 @@
+"""AsyncAcks: the I/O of an AckPipeline for an AsyncClient.
+
+Rules: a task holds the slot while replies are missing, so cancelling the loop affects nothing that
+was sent. Frames are written at once, because the next job may block the event loop.
+"""
+
+import asyncio
+import contextlib
+import math
+from collections.abc import Callable
+from typing import Any
+
+from raftnet.client.aio.runner import AsyncRunner
+from raftnet.client.aio.slots import CallSlot
+from raftnet.client.calls import returns
+from raftnet.client.calls.acks import AckPipeline, fail_next_call
+from raftnet.client.calls.heldleases import HeldLeases
+from raftnet.client.calls.steps import Command, result_of
+from raftnet.client.core.clocks import clock, session_clock
+from raftnet.errors import NoAnswerError, RaftnetError
+from raftnet.wire.requests import Reply
+
+_Reading = asyncio.Task[RaftnetError | None]        # its result is the error that ended the session
+
+
+class AsyncAcks(AckPipeline):
+    """The unconfirmed acknowledgements of one AsyncConsumer's loop."""
+
+    def __init__(self, client: AsyncRunner, held: HeldLeases, say: Callable[[str], None]) -> None:
+        super().__init__(client, held, say)
+        self._cancelled = client._for_this_loop
+        self._link = self._cancelled.link
+        self._taken: tuple[CallSlot, _Reading] | None = None
+
+    def is_usable(self) -> bool:
+        """Return whether the caller may use the pipeline; never after the client was closed."""
+        return (super().is_usable() and self._client._cancelled is self._cancelled
+                and self._link.loop is asyncio.get_running_loop())
+
+    def post(self) -> bool:
+        """Send the new acknowledgements. Return whether all of them are written to the socket."""
+        if self._unsent:
+            self._send()
+        return self._taken is None or self._link.has_written(self._taken[0])
+
+    async def confirm(self, lease: Command[Any] | None = None) -> Any:
+        """Wait for all acknowledgements, and return the result of `lease`."""
+        if not self and lease is None:
+            return None
+        replies: list[Reply] = []
+        reading = self._send(lease, replies)
+        try:
+            await asyncio.wait([reading])
+            if reading.cancelled():
+                raise NoAnswerError("the client was closed", False)
+            if error := reading.result():
+                raise error
+        except BaseException:
+            if lease is not None and not self._link.loop.is_closed():
+                self._client._precede_next_call(
+                    self._cancelled.start(self._give_back(reading, lease, replies)))
+            raise
+        return None if lease is None else result_of(lease, replies[0])
+
+    async def finish(self, limit_s: float = math.inf) -> None:
+        """Wait for all acknowledgements, for `limit_s` or the client's time limit at most."""
+        try:
+            async with asyncio.timeout(None if limit_s == math.inf else limit_s):
+                await self.confirm()
+        except TimeoutError:
+            self._stop_waiting()
+        except RaftnetError as error:
+            self._give_up(error)
+
+    async def _settle(self) -> None:
+        try:
+            await self.confirm()
+        except RaftnetError as error:
+            fail_next_call(error)
+
+    async def _give_back(self, reading: _Reading, lease: Command[Any],
+                         replies: list[Reply]) -> None:
+        """Return the messages of a lease whose caller was cancelled."""
+        await asyncio.wait([reading])
+        if replies:
+            await self._cancelled.run_quietly(returns.give_back_reply(lease, replies[0]))
+
+    def _send(self, lease: Command[Any] | None = None,
+              replies: list[Reply] | None = None) -> _Reading:
+        link, limit_s = self._link, self._client._timeout_s
+        if self._taken is not None and self._taken[1].done():   # cancelled before it began
+            self._free(self._taken[0], is_intact=False)
+        if self._taken is None:
+            slot = link.take()
+            slot.future = None          # that of its last call
+            self._cancelled.internal.add(slot.number)
+            self._taken = slot, self._cancelled.start(self._read_all(slot))
+        slot, reading = self._taken
+        self._submit(slot.session, lease, replies)
+        if slot.number in link.in_flight:
+            slot.deadline = clock() + limit_s
+            link.send(slot)
+        elif slot.session.unanswered and not _has_failed(slot):
+            link.begin(slot, slot.session, limit_s)
+        link.flush()
+        return reading
+
+    async def _read_all(self, slot: CallSlot) -> RaftnetError | None:
+        session = slot.session
+        try:
+            while session.unanswered:
+                assert slot.future is not None
+                await slot.future
+            self._read(session)
+        except BaseException as error:
+            with contextlib.suppress(RaftnetError):
+                self._read(session)
+            self._free(slot, is_intact=False)
+            if isinstance(error, RaftnetError):
+                return error
+            raise
+        self._free(slot, is_intact=True)
+        return None
+
+    def _free(self, slot: CallSlot, is_intact: bool) -> None:
+        self._taken = None
+        self._cancelled.internal.discard(slot.number)
+        if is_intact:
+            slot.used = session_clock()
+            self._link.give_back(slot)
+        else:
+            self._link.discard(slot)
+            self._forget_session()
+        if not self:
+            self._unregister()
+
+
+def _has_failed(slot: CallSlot) -> bool:
+    """Return whether the slot's call has ended with an error that its task has yet to handle."""
+    future = slot.future
+    return future is not None and (future.cancelled() or future.exception() is not None)

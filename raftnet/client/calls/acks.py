@@ -1,0 +1,199 @@
+"""AckPipeline: the acknowledgements that a consume() loop has sent without waiting for the replies.
+
+They share one session, so they are executed in order and once, also after a leader change. The
+loop's next lease follows them in that session, in the same request as the last of them. Commands of
+a request are independent, so a stale receipt does not affect the lease. If the session fails, the
+acknowledgements are repeated in a new one, which is harmless.
+
+While any is unconfirmed, the next call of the loop's thread or task waits for it, and so does
+closing the client. blocking/acks.py and aio/acks.py add the I/O.
+"""
+
+import abc
+import math
+import struct
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from raftnet.client.calls.heldleases import HeldLeases
+from raftnet.client.calls.steps import Command
+from raftnet.client.core import forks
+from raftnet.client.core.networkerrors import NO_ANSWER
+from raftnet.client.core.session import ClientSession
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.values.statuses import check_status
+from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
+from raftnet.wire import queuecommands, queueresults
+from raftnet.wire.commands import Status
+from raftnet.wire.queueresults import Outcome
+from raftnet.wire.requests import Reply
+
+_RECEIPT = struct.Struct(">QQ")
+_ACK_OF_ONE = queuecommands.encode_ack([(0, 0)])[:-_RECEIPT.size]       # without its receipt
+_ONE_DONE = Status.OK, queueresults.encode_outcomes_result([Outcome.DONE])
+
+
+class Confirm(NamedTuple):
+    """A step that waits for all acknowledgements. Its result is that of `lease`, which is sent
+    after them and must not wait for messages."""
+
+    lease: Command[Any] | None = None
+
+
+class AckPipeline(abc.ABC):
+    """The unconfirmed acknowledgements of one loop; false if there are none, and in a forked
+    child. Their messages stay in `held`. `say` gets a line if some cannot be confirmed."""
+
+    def __init__(self, client: Any, held: HeldLeases, say: Callable[[str], None]) -> None:
+        self._client = client
+        self._held = held
+        self._say = say
+        self._forks = forks.count
+        self._unsent: list[LeasedMessage] = []
+        self._sent: dict[int, list[LeasedMessage]] = {}     # by sequence
+        self._leases: dict[int, list[Reply]] = {}           # by sequence: where the reply goes
+        self._maybe_settled: set[int] = set()   # deliveries for which STALE is no news
+        # A thread or task is identified by its list of what must precede its next call.
+        self._owner: list[Any] = []
+        self._registered: list[Any] | None = None           # the list that contains `_settle`
+
+    def __bool__(self) -> bool:
+        return bool(self._unsent or self._sent) and self._forks == forks.count
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether an acknowledgement is waiting for `post` or `confirm`."""
+        return bool(self._unsent)
+
+    def own(self) -> None:
+        """Make the calling thread or task the one that runs the loop."""
+        self._owner = self._client._caller.unsettled
+
+    def is_usable(self) -> bool:
+        """Return whether the caller runs the loop, and has nothing else that must be sent first.
+        The messages of a stream must be enqueued before their source is acknowledged."""
+        unsettled = self._client._caller.unsettled
+        return (unsettled is self._owner and len(unsettled) == (unsettled is self._registered)
+                and self._forks == forks.count)
+
+    def add(self, message: LeasedMessage, maybe_settled: bool = False) -> None:
+        """Take a finished message. `post`, `confirm` or `finish` must follow."""
+        if maybe_settled:
+            self._maybe_settled.add(message.delivery)
+        self._unsent.append(message)
+        message.settled = True
+
+    @abc.abstractmethod
+    def post(self) -> bool:
+        """Send the new acknowledgements. Return whether all of them are written to the socket."""
+
+    @abc.abstractmethod
+    def confirm(self, lease: Command[Any] | None = None) -> Any:
+        """Perform a Confirm."""
+
+    @abc.abstractmethod
+    def finish(self, limit_s: float = math.inf) -> Any:
+        """Wait for all acknowledgements, for `limit_s` or the client's time limit at most. Report
+        those that remain unconfirmed, and give them up."""
+
+    @abc.abstractmethod
+    def _settle(self) -> Any:
+        """Wait for all acknowledgements before another call of the same thread or task."""
+
+    # --- the session
+
+    def _submit(self, session: ClientSession, lease: Command[Any] | None = None,
+                replies: list[Reply] | None = None) -> None:
+        """Submit the new acknowledgements, and then the lease, whose reply is put in `replies`."""
+        if self._registered is not self._owner:
+            self._unregister()
+            self._owner.append(self._settle)
+            self._registered = self._owner
+            self._client._pipelines.add(self)
+        if messages := self._unsent[:]:         # another thread may add to the list
+            self._sent[session.submit(_encode_ack(messages))] = messages
+            del self._unsent[:len(messages)]
+        if lease is not None and replies is not None:
+            self._leases[session.submit(lease.command)] = replies
+
+    def _read(self, session: ClientSession) -> None:
+        """Process the replies that have arrived. Raises RefusedError or MalformedError."""
+        results = {sequence: result for reply in session.take_answers()
+                   for sequence, result in enumerate(reply.results or (), reply.first_sequence)}
+        for sequence in self._leases.keys() & results.keys():
+            self._leases.pop(sequence).append(Reply(sequence, 1, None, [results.pop(sequence)]))
+        for sequence, result in results.items():
+            messages = self._sent[sequence]
+            if result == _ONE_DONE and len(messages) == 1:
+                self._note(messages[0], False)
+            else:
+                for message, outcome in zip(messages, _outcomes(*result, len(messages))):
+                    self._note(message, outcome == Outcome.STALE)
+            del self._sent[sequence]
+        if not session.unanswered and (self._sent or self._leases):
+            raise MalformedError("unexpected reply: it has no result for an acknowledgement")
+
+    def _note(self, message: LeasedMessage, is_stale: bool) -> None:
+        message.note_end(is_stale)
+        if message.delivery in self._maybe_settled:
+            self._maybe_settled.remove(message.delivery)
+        elif is_stale:
+            self._held.report_lost(message)
+
+    def _forget_session(self, was_interrupted: bool = False) -> None:
+        """Have the unanswered acknowledgements sent again, in a new session."""
+        messages = [message for some in self._sent.values() for message in some]
+        if was_interrupted:                 # a second acknowledgement will find them stale
+            self._maybe_settled.update(message.delivery for message in messages + self._unsent)
+        self._unsent[:0] = messages
+        self._sent.clear()
+        self._leases.clear()
+
+    def _give_up(self, error: RaftnetError) -> None:
+        """Let the leases of the messages end whose acknowledgements failed."""
+        messages, self._unsent = self._unsent, []
+        if not self:
+            self._unregister()
+        for message in messages:
+            self._held.drop(message)
+        self._report(messages, error)
+
+    def _stop_waiting(self) -> None:
+        """Leave the acknowledgements that are in flight to themselves."""
+        self._unregister()
+        self._report([message for some in list(self._sent.values()) for message in some],
+                     NO_ANSWER)
+
+    def _report(self, messages: list[LeasedMessage], why: object) -> None:
+        if messages:
+            ids = ", ".join(str(message.id) for message in messages)
+            self._say(f"finished jobs may be redelivered (message ids: {ids}), because their "
+                      f"acknowledgements were not confirmed: {why}")
+
+    def _unregister(self) -> None:
+        registered, self._registered = self._registered, None
+        if registered is not None:
+            registered.remove(self._settle)
+            self._client._pipelines.discard(self)
+
+
+def fail_next_call(error: RaftnetError) -> None:
+    """Raise NoAnswerError if waiting for the acknowledgements has used up the next call's time.
+    After any other error, that call is sent and gets its own result."""
+    if isinstance(error, NoAnswerError) and error.problem:
+        raise NoAnswerError(f"the request timed out and was not executed; last error: "
+                            f"{error.problem}", True, problem=error.problem) from error
+
+
+def _encode_ack(messages: list[LeasedMessage]) -> bytes:
+    if len(messages) == 1:
+        return _ACK_OF_ONE + _RECEIPT.pack(messages[0].id, messages[0].delivery)
+    return queuecommands.encode_ack([(message.id, message.delivery) for message in messages])
+
+
+def _outcomes(status: int, payload: bytes, count: int) -> list[int]:
+    check_status(status, payload)
+    found = queueresults.decode_outcomes_result(payload)
+    if len(found) != count:
+        raise MalformedError(f"the reply has {len(found)} outcomes for {count} receipts")
+    return found
