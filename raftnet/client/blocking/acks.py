@@ -74,12 +74,12 @@ class BlockingAcks(AckPipeline):
         replies: list[Reply] = []
         try:
             self._wait(self._client._timeout_s, lease, replies)
+            return None if lease is None else result_of(lease, replies[0])
         except BaseException:
             if lease is not None and replies:
                 with contextlib.suppress(RaftnetError):
                     self._client._perform_within(returns.give_back_reply(lease, replies[0]), END_S)
             raise
-        return None if lease is None else result_of(lease, replies[0])
 
     def finish(self, limit_s: float = math.inf) -> None:
         """Wait for all acknowledgements, for `limit_s` or the client's time limit at most."""
