@@ -28,11 +28,14 @@ from tools.simulation.cluster import DURATION_MS, SimulatedCluster
 from tools.simulation.invariants import InvariantError
 from tools.simulation.jobinvariants import FEATURES
 from tools.simulation.network import NetworkProfile
+from tools.simulation.scratch import READ
 
 _SIZES = (3, 5, 3, 5, 7)        # drawn by the seed, where --nodes does not say
 # One seed in 32 does not use groups, limits, results, topics or schedules. These seeds also cover
 # clusters without workers, and include those that .ci/run replays because they once failed.
 _PLAIN_EVERY, _PLAIN_REMAINDER = 32, 2
+# One seed in 4 has no tiny pages. The seeds above are among them, so that their runs stay the same.
+_UNPAGED_EVERY = 4
 _PROGRESS_S = 2.0
 _LAST_EVENTS = 40
 _DESCRIPTION = """\
@@ -43,7 +46,8 @@ The faults include crashes, power losses, paused processes and clock drift;
 wall clocks that jump, and time zones that differ between nodes or are missing;
 cut and slow links; slow, hung, full and failing disks; membership changes;
 wiped, damaged and restored data directories; followers that fall so far behind
-that they need a snapshot; and interrupted snapshot transfers.
+that they need a snapshot; interrupted snapshot transfers; and failed writes and
+reads of the scratch files that hold a backlog.
 
 Safety invariants are checked after every event. At the end, all faults are
 repaired. The cluster must then have a leader, reply to every client and bring
@@ -86,6 +90,8 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--profile", metavar="WORDS", help="network profile in tc netem syntax, "
                         'such as "delay 1000ms 50ms reorder 8%% corrupt 5%% duplicate 2%% loss '
                         '5%%" (default: depends on the seed)')
+    parser.add_argument("--tiny-pages", action="store_true", help="page message bodies to scratch "
+                        "files in every seed (default: in three of four seeds)")
     parser.add_argument("--verbose", action="store_true", help="print every event")
     return parser
 
@@ -118,6 +124,8 @@ class Campaign:
         self.faults: Counter[str] = Counter()
         self.used: Counter[str] = Counter()
         self.used_all = 0           # runs that used each of the FEATURES
+        self.paging: Counter[str] = Counter()
+        self.paged = 0              # runs that wrote pages and read them back
         self.stuck = 0              # runs that left no quorum of whole nodes: liveness not asked
 
     def run(self, seed: int) -> None:
@@ -128,9 +136,11 @@ class Campaign:
         count = arguments.nodes or _SIZES[seed % len(_SIZES)]
         with_jobs = seed % _PLAIN_EVERY != _PLAIN_REMAINDER and arguments.workers != 0
         clients = arguments.clients or (2 if with_jobs else 3)      # jobs bring more workers
+        tiny_pages = arguments.tiny_pages or seed % _UNPAGED_EVERY != _PLAIN_REMAINDER
         cluster = SimulatedCluster(seed, count, clients, network=network,
                                    echo=print if arguments.verbose else None,
-                                   workers=arguments.workers, with_jobs=with_jobs)
+                                   workers=arguments.workers, with_jobs=with_jobs,
+                                   tiny_pages=tiny_pages)
         violation = ""
         try:
             cluster.run(int(arguments.seconds * 1000), arguments.steps)
@@ -148,6 +158,8 @@ class Campaign:
         self.faults.update(cluster.faults.counts)
         self.used.update(cluster.job_invariants.used)
         self.used_all += all(cluster.job_invariants.used[name] for name in FEATURES)
+        self.paging.update(cluster.paging_counts)
+        self.paged += cluster.paging_counts[READ] > 0
         self.stuck += cluster.is_stuck
         if violation:
             self.failed.append(seed)
@@ -164,6 +176,7 @@ class Campaign:
         network = cluster.profile.network
         print(f"  faults: {_counted(cluster.faults.counts) or 'none'}")
         print(f"  used: {_counted(cluster.job_invariants.used) or 'only plain queues and keys'}")
+        print(f"  paging: {_counted(cluster.paging_counts) or 'none'}")
         print(f"  network: delay {network.delay_ms} ms +- {network.jitter_ms} ms at the end of the "
               f"run; frames: {_counted(cluster.network.counts)}")
 
@@ -196,6 +209,7 @@ class Campaign:
               f"faults: {_counted(self.faults)}")
         print(f"{self.used_all} seeds used all of groups, limits, results, topics and schedules; "
               f"in all: {_counted(self.used) or 'none'}")
+        print(f"{self.paged} seeds read paged messages; in all: {_counted(self.paging) or 'none'}")
         verdict = (f"{len(self.failed)} FAILED: {' '.join(map(str, self.failed))}" if self.failed
                    else "no violation")
         if self.stuck:
@@ -226,6 +240,8 @@ def _options(arguments: argparse.Namespace) -> list[str]:
             words.append(f"--{name} {getattr(arguments, name)}")
     if arguments.seconds != DURATION_MS / 1000:
         words.append(f"--seconds {arguments.seconds}")
+    if arguments.tiny_pages:
+        words.append("--tiny-pages")
     if arguments.profile:
         words.append(f"--profile '{arguments.profile}'")
     return words

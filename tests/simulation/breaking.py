@@ -49,6 +49,7 @@ class Variant:
     with_endings: bool = False              # the workers also send RELEASE and REJECT
     with_jobs: bool = False                 # and use groups, limits, results, topics, schedules
     with_messages: bool = False             # and cancel, promote and list single messages
+    tiny_pages: bool = False                # the nodes page bodies, and their scratch files fail
 
     @contextmanager
     def applied(self) -> Iterator[None]:
@@ -70,7 +71,8 @@ class Variant:
                 profile = Profile(NetworkProfile(**network), every_ms, kinds)
             cluster = SimulatedCluster(seed, self.nodes, profile=profile, workers=self.workers,
                                        with_tokens=False, with_endings=self.with_endings,
-                                       with_jobs=self.with_jobs, with_messages=self.with_messages)
+                                       with_jobs=self.with_jobs, with_messages=self.with_messages,
+                                       tiny_pages=self.tiny_pages)
             try:
                 cluster.run(run_ms)
             except AssertionError as error:

@@ -17,6 +17,7 @@ from tools.simulation.faults import KINDS
 from tools.simulation.jobinvariants import FEATURES
 from tools.simulation.messageinvariants import CANCELLED, PROMOTED
 from tools.simulation.network import NetworkProfile
+from tools.simulation.scratch import READ
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 _SEEDS_MAX = 40
@@ -62,6 +63,15 @@ class ClusterTest(unittest.TestCase):
         cluster.run(2_500)
         self.assertEqual(cluster.invariants.elections, 1)
         self.assertGreater(len(cluster.clients[0].acknowledged), 50)
+
+    def test_tiny_pages_do_not_change_a_run_without_faults(self):
+        plain, paged = (SimulatedCluster(1, clients=1, profile=self.quiet, workers=1,
+                                         tiny_pages=tiny_pages) for tiny_pages in (False, True))
+        for cluster in (plain, paged):
+            cluster.run(2_000)
+        self.assertEqual(paged.trace.hash, plain.trace.hash)
+        self.assertEqual(plain.paging_counts[READ], 0)
+        self.assertGreater(paged.paging_counts[READ], 10)
 
     def test_a_short_run_uses_the_job_features_and_cancels_and_promotes(self):
         cluster = SimulatedCluster(1, clients=1, profile=self.quiet, workers=1, with_jobs=True)

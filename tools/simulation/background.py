@@ -7,6 +7,7 @@ end: whoever looked into it in between would see something else each time.
 import random
 from collections.abc import Callable
 
+from raftnet.errors import StorageError
 from raftnet.node.ports import Task
 from tools.simulation.events import Scheduler
 
@@ -30,12 +31,18 @@ class SimulatedBackground:
         task, now_ms = Task(), self._scheduler.now_ms
         self._free_ms = max(now_ms, self._free_ms) + self._chosen.randint(0, _MS_MAX)
         at_once = self._chosen.random() < 0.5
+
+        def attempt() -> None:
+            try:
+                work()
+            except StorageError as error:       # a page could not be read; the loop raises it
+                task.error = error
         if at_once:
-            work()
+            attempt()
 
         def end() -> None:
             if not at_once:
-                work()
+                attempt()
             task.done = True
             self._turn_soon()
         self._later(self._free_ms - now_ms, end)

@@ -9,6 +9,7 @@ data is gone, `holder` finds the node whose directory has an identity.
 """
 
 import random
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -78,15 +79,18 @@ class SimulatedCluster:
 
     `workers` None: drawn too. `with_jobs`: the workers also use groups, limits, results, topics and
     schedules, and wall clocks jump. Unless `with_messages` is false, they then also cancel, promote
-    and list single messages.
+    and list single messages. `tiny_pages`: the nodes page almost every body, and their scratch
+    files fail if the profile has any faults.
     """
 
     def __init__(self, seed: int, count: int = 3, clients: int = 3, profile: Profile | None = None,
                  network: NetworkProfile | None = None,
                  echo: Callable[[str], None] | None = None, workers: int | None = None,
                  with_tokens: bool = True, with_endings: bool | None = None,
-                 with_jobs: bool = False, with_messages: bool = True):
+                 with_jobs: bool = False, with_messages: bool = True, tiny_pages: bool = False):
         self.seed = seed
+        self.has_tiny_pages = tiny_pages
+        self.paging_counts: Counter[str] = Counter()        # of all scratch files
         # Workers also change the table of tokens. With the other seeds, recorded runs stay equal.
         self.has_tokens = with_tokens and seed % 4 == 3
         # Workers also send RELEASE and REJECT. None: in the runs that have tokens.

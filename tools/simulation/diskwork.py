@@ -183,7 +183,7 @@ class DiskWork:
             reason = "its process died"
         else:
             try:
-                make_snapshot(node.disk, node.config, order)
+                self._run_process(order)
             except CorruptFileError as error:
                 self._order = None
                 node.cluster.found_damage(node, error)
@@ -194,6 +194,10 @@ class DiskWork:
                 reason = str(error)
         self._order = None
         node.guard(lambda: self._made(order, reason))
+
+    def _run_process(self, order: SnapshotOrder) -> None:
+        node = self._node
+        make_snapshot(node.disk, node.config, order, scratch=node.new_scratch(is_threaded=False))
 
     def _made(self, order: SnapshotOrder, reason: str) -> None:
         snapshots = self._node.replica.snapshots
@@ -207,7 +211,7 @@ class DiskWork:
         node, chosen = self._node, self._node.cluster.chosen
         node.disk.fail_at(chosen.randint(1, _SWITCH_OPERATIONS_MAX), chosen.random() < 0.5)
         try:
-            make_snapshot(node.disk, node.config, order)
+            self._run_process(order)
         except StorageError:
             pass        # as far as it came
         node.disk.fail_at(0)

@@ -8,11 +8,12 @@ the same on all nodes (machine, wire) is left alone, but for clusters with worke
 
 import random
 
-from raftnet.config import KIB, MIB, Config
+from raftnet.config import KIB, MIB, Config, PagingConfig
 
 _DEFAULT_PERCENT = 10       # of the seeds: all as on real nodes
 _LARGE_PERCENT = 25         # of the others: one limit or another
 _SLICED_PERCENT = 12        # of the seeds: applying takes time
+_UNPAGED_PERCENT = 10       # of the processes in a cluster with tiny pages
 UNCUT_MS = 1 << 30          # of a turn: whatever is committed
 
 
@@ -41,6 +42,18 @@ def draw_message_limits(config: Config, seed: int) -> None:
     if chosen.randrange(100) >= _LARGE_PERCENT:
         config.machine.page_work_max = chosen.randint(1, 12)
         config.machine.ids_per_command_max = chosen.randint(3, 5)
+
+
+def draw_paging(seed: str) -> PagingConfig:
+    """Draw tiny pages for one process. Paging changes no reply, so the processes may differ."""
+    chosen = random.Random(f"paging {seed}")
+    if chosen.randrange(100) < _UNPAGED_PERCENT:
+        return PagingConfig()
+    return PagingConfig(
+        share_bytes=chosen.choice((0, 0, 30, chosen.randint(0, 400))),
+        body_bytes_min=chosen.choice((1, 1, 1, 15)), page_bytes=chosen.randint(1, 100),
+        open_pages_max=chosen.randint(1, 6), write_bytes=chosen.choice((1, 1, 100)),
+        check_bytes=chosen.choice((0, 500)), read_ahead_pages=chosen.randint(0, 6))
 
 
 def draw_slices(config: Config, seed: int) -> None:

@@ -6,6 +6,7 @@ does in diskwork.py.
 """
 
 from collections import deque
+from dataclasses import replace
 from itertools import count
 
 from raftnet.config import Config
@@ -22,6 +23,8 @@ from tools.simulation.calendars import SimulatedCalendar
 from tools.simulation.connections import Connections, Link
 from tools.simulation.disk import SimulatedDisk
 from tools.simulation.diskwork import DiskProfile, DiskWork
+from tools.simulation.limits import draw_paging
+from tools.simulation.scratch import SimulatedScratch
 
 _OPENING_FAILS_PERCENT = 4      # of the starts: the disk fails, or the power, in the midst of it
 _OPENING_OPERATIONS_MAX = 40
@@ -73,6 +76,7 @@ class SimulatedNode:
         self._waiting_events: list = []     # what came while paused
         self.connections = Connections(self)
         self._work = DiskWork(self)
+        self._scratch: SimulatedScratch | None = None
 
     @property
     def node_id(self) -> int:
@@ -138,14 +142,27 @@ class SimulatedNode:
 
     def _begin(self, store: Store) -> None:
         applied = count()
+        if self.cluster.has_tiny_pages:
+            self.config = replace(self.config, paging=draw_paging(self._process_seed()))
+        self._scratch = self.new_scratch()
         self.replica = Replica(self.config, store, self.start, self.scheduler.randint,
                                SilentActions(), self.connections, self._work,
                                lambda: next(applied) / 1000,
                                SimulatedBackground(f"{self.address} {self.life}", self.scheduler,
                                                    self.later, self.turn_soon),
-                               calendar=self.calendar)
+                               calendar=self.calendar, scratch=self._scratch)
         self.connections.dial_all()
         self.pump()
+
+    def new_scratch(self, is_threaded: bool = True) -> SimulatedScratch:
+        """Return the scratch files for a process that starts now on this node's disk."""
+        cluster = self.cluster
+        return SimulatedScratch(self._process_seed(), self.disk, cluster.paging_counts,
+                                lambda: cluster.faults.running and bool(cluster.faults.kinds),
+                                is_threaded)
+
+    def _process_seed(self) -> str:
+        return f"{self.cluster.seed} {self.address} {self.scheduler.now_ms}"
 
     def _give_up(self, why: str) -> None:
         self.cluster.note(self.address, why)
@@ -229,7 +246,8 @@ class SimulatedNode:
             self._let_happen(event)
 
     def _let_happen(self, event) -> None:
-        """A disk that fails under the loop itself (founding, joining) ends the process."""
+        """A disk that fails under the loop itself (founding, joining, reading a page) ends the
+        process."""
         try:
             event()
         except StorageError as error:
@@ -267,6 +285,7 @@ class SimulatedNode:
         """What one turn of the server's loop does."""
         replica = self.replica
         self._turn_due = False
+        self._scratch.proceed()
         replica.elapse(self._clock_ms())
         self.cluster.check(self)    # what was heard may have committed by the old membership,
         replica.turn()              # and the turn may begin a new one

@@ -99,7 +99,7 @@ def held_by(machine: Machine, new_from: int) -> list[Held]:
     held: list[Held] = []
     for name, queue in machine.executor.queues.by_name.items():
         held += [Held(name, READY, queue.message_of(item)) for item in queue.items()
-                 if item[0] >= new_from or not isinstance(item[1], bytes)]
+                 if item[0] >= new_from or isinstance(item[1], Message)]
         held += [Held(name, DELAYED, message, due_ms) for due_ms, _, message in queue.delayed or ()]
         if queue.groups is not None:
             held += [Held(name, BEHIND, message) for _, _, message in queue.groups.behind]
