@@ -7,9 +7,11 @@ from fractions import Fraction
 from itertools import chain
 
 from raftnet.config import MachineConfig, WireConfig
+from raftnet.machine.expiring import ExpiringSet
 from raftnet.machine.groups import was_delivered
 from raftnet.machine.machine import Applied, Machine
 from raftnet.machine.message import Message
+from raftnet.machine.paging.pager import Pager
 from raftnet.machine.queue import Level, Queue
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, requests
@@ -22,7 +24,7 @@ A, B, C = b"A" * 16, b"B" * 16, b"C" * 16
 def state_of(machine: Machine) -> tuple:
     """Everything that is replicated, as plain values in an order that may not differ."""
     executor = machine.executor
-    queues = [(name, list(queue.ids), list(queue.messages), queue.size_bytes,
+    queues = [(name, list(queue.ids), list(map(bytes, queue.messages)), queue.size_bytes,
                list(queue.waiters) if queue.waiters is not None else None)
               for name, queue in sorted(executor.queues.by_name.items())]
     waits = [(wait.session, wait.first_sequence, wait.deadline_ms, wait.queue, wait.count)
@@ -36,7 +38,7 @@ def state_of(machine: Machine) -> tuple:
 
 def fields_of(message: Message) -> tuple:
     """All of a message."""
-    return (message.place, message.id, message.body, message.priority, message.deliveries,
+    return (message.place, message.id, bytes(message.body), message.priority, message.deliveries,
             message.expires_ms, message.origin, message.history, message.sent_ms, message.tags)
 
 
@@ -47,7 +49,7 @@ def ready_of(queue: Queue) -> list[tuple]:
     for priority in sorted(levels, reverse=True):
         level = levels[priority]
         here = [(place, place, body, priority, 0, 0, b"", (), queue.sent_ms(place, priority), b"")
-                for place, body in zip(level.ids, level.messages)]
+                for place, body in zip(level.ids, map(bytes, level.messages))]
         here += [fields_of(message) for message in special_of(level)]
         assert len({fields[0] for fields in here}) == len(here), "two messages at one place"
         assert here or not priority, "a level without messages"
@@ -59,10 +61,22 @@ def special_of(level: Level) -> list[Message]:
     """The messages of a level that are not plain, in order of place."""
     special = [] if level.special is None else [name for chunk in level.special._chunks
                                                 for name in chunk]
+    if runs := runs_of(level):
+        special = sorted(special + [(message.place, message) for run in runs for message in run])
     assert special or level.special is None, "an empty one is None"
     places = [place for place, _ in special]
     assert places == sorted(places) == [message.place for _, message in special]
     return [message for _, message in special]
+
+
+def runs_of(level: Level) -> list[list[Message]]:
+    """Return the messages of a level that are stored in the compact form, by run."""
+    runs = level.special._runs if isinstance(level.special, ExpiringSet) else []
+    return [[message for _, message in run.entries()] for run in runs]
+
+
+def all_runs_of(queue: Queue) -> list[list[Message]]:
+    return [run for level in (queue, *(queue.levels or {}).values()) for run in runs_of(level)]
 
 
 def behind_of(queue: Queue) -> list[Message]:
@@ -102,10 +116,11 @@ class MachineCase(unittest.TestCase):
     def setUp(self):
         self.start()
 
-    def start(self, result_bytes_max: int = 4 << 20, message_bytes_max: int = 1 << 20, **limits):
+    def start(self, result_bytes_max: int = 4 << 20, message_bytes_max: int = 1 << 20,
+              pager: Pager | None = None, **limits):
         """A new machine with these limits."""
         self.machine = Machine(MachineConfig(**limits), WireConfig(
-            result_bytes_max=result_bytes_max, message_bytes_max=message_bytes_max))
+            result_bytes_max=result_bytes_max, message_bytes_max=message_bytes_max), pager)
         self.machine.state_version = STATE_VERSION
 
     def tearDown(self):
@@ -161,12 +176,15 @@ class MachineCase(unittest.TestCase):
             self.assertLessEqual(self.machine.executor.limits.due.noted[name][0], due_ms)
 
     def check_index(self, queue):
-        """Check that `by_id` has exactly the messages that are not plain."""
+        """Check that `by_id` has exactly the messages that are neither plain nor compact."""
         delayed = list(queue.delayed or ())
-        wanted = {what.id: what for _, what, _ in queue.items() if type(what) is not bytes}
+        wanted = {what.id: what for _, what, _ in queue.items() if type(what) is Message}
         wanted |= {item[2].id: item for item in delayed}
         wanted |= {lease.message.id: lease for lease in queue.leases(self.machine.executor.leases)}
         wanted |= {item[2].id: item[2] for item in (queue.groups.behind if queue.groups else ())}
+        for message in chain(*all_runs_of(queue)):
+            self.assertEqual(fields_of(queue.indexed(message.id)),
+                             fields_of(wanted.pop(message.id)))
         self.assertEqual((len(queue.by_id or ()), dict(queue.by_id or {})), (len(wanted), wanted))
         self.assertEqual(queue.retrying, sum(was_delivered(item[2]) for item in delayed))
 
@@ -187,16 +205,25 @@ class MachineCase(unittest.TestCase):
 
     def check_deadlines(self, queue: Queue):
         """None too many and none too few: all that are there, in order, as they are counted."""
-        self.assertEqual(list(queue.expiries or ()), sorted(
-            (message.expires_ms, message.place, message)
-            for message in chain(behind_of(queue), *map(
-                special_of, (queue, *(queue.levels or {}).values()))) if message.expires_ms))
+        runs = all_runs_of(queue)       # of each, only the message that expires first is there
+        compact = {message.place for message in chain(*runs)}
+        expiring = [message for message in chain(behind_of(queue), *map(
+            special_of, (queue, *(queue.levels or {}).values())))
+            if message.expires_ms and message.place not in compact]
+        expiring += [min(run, key=lambda message: message.expires_ms) for run in runs]
+
+        def comparable(expires_ms, place, message):     # a compact one is a new object each time
+            return expires_ms, place, fields_of(message) if place in compact else message
+        self.assertEqual([comparable(*item) for item in queue.expiries or ()], sorted(
+            comparable(message.expires_ms, message.place, message) for message in expiring))
         for due_ms, place, message in queue.delayed or ():
             self.assertTrue(due_ms and place == message.place)
         for names in (queue.expiries, queue.leased, queue.delayed, queue.special):
             if names is not None:
-                self.assertEqual(list(names), sorted(names))
-                self.assertEqual(len(names), sum(map(len, names._chunks)))
+                items = list(names)
+                self.assertEqual(items, sorted(items))
+                self.assertEqual(names.size, sum(map(len, names._chunks)))
+                self.assertEqual(len(names), len(items))
         if queue.dedup is not None:
             self.assertEqual(len(queue.dedup), len(queue.dedup._deadlines))
         leases = self.machine.executor.leases

@@ -9,6 +9,7 @@ from unittest import mock
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
+from raftnet.machine.paging.pager import Pager
 from raftnet.machine.snapshot import sectionitems, sections, state
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES
 from raftnet.machine.snapshot.sections import SECTIONS
@@ -22,18 +23,18 @@ from tests.machine.test_machine import SESSIONS, Workload, apply, small_machine
 HEAD, QUEUES, WAITS, SESSION_SECTION, COUNTERS, SENT, END = 1, 2, 3, 4, 5, 13, 255
 
 
-def load(pieces, like: Machine) -> Machine:
+def load(pieces, like: Machine, pager: Pager | None = None) -> Machine:
     """The machine in these pieces, with the limits of `like`."""
     wire = WireConfig(message_bytes_max=like.executor.message_bytes_max,
                       result_bytes_max=like.executor.result_bytes_max)
-    loader = StateLoader(like._config, wire)
+    loader = StateLoader(like._config, wire, pager)
     for piece in pieces:
         loader.feed(piece)
     return loader.finish()
 
 
-def copy_of(machine: Machine) -> Machine:
-    return load(encode_state(machine), machine)
+def copy_of(machine: Machine, pager: Pager | None = None) -> Machine:
+    return load(encode_state(machine), machine, pager)
 
 
 class Waiting(Workload):
