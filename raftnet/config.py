@@ -171,6 +171,11 @@ class SnapshotConfig:
     kept_ms: int = 60_000                   # a replaced snapshot stays readable for a backup
     kept_max: int = 2                       # so many replaced ones
     askers_max: int = 100                   # clients that wait for a snapshot; then BUSY
+    shrink_factor: int = 4                  # files so many times larger than the state are replaced
+    shrink_wait_ms: int = 5_000             # once the state has stopped shrinking for this long
+    small_state_bytes: int = 4 * MIB        # is not worth shrinking, and needs no free disk space
+    obsolete_bytes_min: int = 1 * MIB       # that a snapshot must free when disk space is short
+    disk_margin_bytes_max: int = 256 * MIB  # kept free in addition to twice the state's size
 
 
 @dataclass(slots=True)
@@ -190,6 +195,7 @@ class MemoryConfig:
     look_ms: int = 500                      # between two looks; sooner where it could be full
     look_ms_min: int = 50                   # before that,
     growth_bytes_per_ms: int = 256 * KIB    # if it grew as fast as this
+    return_bytes: int = 16 * MIB            # return free memory when the state has shrunk so much
 
 
 @dataclass(slots=True)

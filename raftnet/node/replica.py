@@ -248,6 +248,7 @@ class Replica:
             self.snapshots.tick()
             self._times = log_times(state, self._times)
             if state.now_ms >= self._look_ms or self.memory.is_new_leader:
+                self.snapshots.look()
                 self._look_ms = state.now_ms + self.memory.look()
                 self.figures.look()
                 self._silent = log_silence(state, self._silent)

@@ -76,7 +76,11 @@ class NodeState:
         self.now_ms = 0                 # the node's monotonic clock, from its own start
         self.due_ms = 0                 # when all deadlines are looked at; see Replica.turn
         self.disk_full = False
+        self.disk_free_bytes: int | None = None     # set by the server; None: unknown
+        self.disk_id = 0                # set by the server; equal on nodes that share a disk
+        self.disk_look_ms = 1_000       # how often the server should measure the free space
         self.memory_note = ""           # a warning for people, where little is left; see memory.py
+        self.disk_note = ""             # the same for disk space
         self.limits_note = ""           # the same of other limits; see serving/figures.py
         self.schedule_tables: list[Table] = []  # stuck schedules, if any; see schedulecheck.py
         self.stop_reason = ""           # why this process must end at once, with this line

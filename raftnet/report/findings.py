@@ -16,7 +16,9 @@ from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report.clusterview import Finding, ClusterView
 from raftnet.report.securing import with_secret
 from raftnet.report.statusview import duration
-from raftnet.wire.limits import is_shared, limit_advice, limit_text, near_limits
+from raftnet.wire.limits import (
+    SHORT_DISK, SHORT_DISK_ADVICE, SHORT_DISK_COLUMNS, is_shared, limit_advice, limit_text,
+    near_limits, short_disk_text)
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
 
 WARN_PERCENT = MemoryConfig().warn_percent
@@ -123,6 +125,23 @@ def full_disks(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
             yield Finding("disk_full", f"the disk of {status.address} is full{leads}",
                           "Free some disk space, and the node resumes automatically",
                           address=status.address)
+
+
+def short_disk(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Report the disk that has the least room for snapshots, if the leader finds it nearly full."""
+    told = now.look.statistics.get(now.server) if now.leader is not None else None
+    if told is None:
+        return
+    advice = f"{SHORT_DISK_ADVICE.capitalize()}. Requests that remove data are still accepted"
+    for name, row in told.rows(SHORT_DISK).items():
+        address = name.decode(errors="replace")
+        text = short_disk_text(address, *(row.get(column) or 0 for column in SHORT_DISK_COLUMNS))
+        if told.numbers.get("disk_nearly_full"):
+            yield Finding("disk_nearly_full", f"enqueues and puts are refused because {text}",
+                          advice, address=address)
+        else:
+            yield Finding("disk_short", f"{text}, so enqueues and puts will soon be refused",
+                          advice, False, address)
 
 
 def short_memory(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -362,5 +381,5 @@ def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                           "Remove it from the server list", False, address)
 
 
-RULES = (full_disks, short_memory, limits, heal, unheard, installs, stuck_change,
+RULES = (full_disks, short_disk, short_memory, limits, heal, unheard, installs, stuck_change,
          target_not_reached, learners, behind, slow_nodes, outsiders, tolerance, unanswered)

@@ -6,8 +6,8 @@ beside the old state. Linux tells what is in use; elsewhere nobody is asked, and
 
 In use is what is resident. But much of that may be free, and Python does not return it by itself:
 - The C library keeps what large objects had. malloc_trim returns it. The node stands still
-  meanwhile, 0.2 ms for each MB that was free. So that is done near the limit, and then often, a
-  little each time, for as long as queues are being drained.
+  meanwhile, 0.2 ms for each MB that was free. So that is done near the limit or when the state
+  shrinks, and then often, a little each time, for as long as queues are being drained.
 - Small objects (512 bytes at most) lie in arenas of 1 MiB. One that stays, such as a dead letter,
   holds its whole arena. New objects find room there. So what such objects had counts as free.
 """
@@ -15,8 +15,10 @@ In use is what is resident. But much of that may be free, and Python does not re
 import os
 import re
 import resource
+import socket
 import sys
 import time
+import zlib
 from collections.abc import Iterator
 
 from raftnet.config import Config
@@ -53,6 +55,8 @@ class ProcessMemory:
             self._return_s = ended_s + _REST * (ended_s - began_s)
             before, resident = resident, self._resident()
             self._is_draining = (before - resident) * _MUCH_PARTS >= before
+        elif not near_bytes:
+            self._is_draining = True    # the caller has freed much: return it after the rest
         blocks = sys.getallocatedblocks()
         self._most_blocks = max(self._most_blocks, blocks)
         free = (self._most_blocks - blocks) * _BLOCK_BYTES
@@ -128,6 +132,17 @@ def _container_limits(root: str) -> Iterator[int]:
                 for limit in _lines(os.path.join(top, *parts[:depth], name)):
                     if limit.isdigit():         # else "max"
                         yield int(limit)
+
+
+def disk_id(directory: str) -> int:
+    """Return a number that is equal for the nodes on one file system of one machine, also in
+    different containers, or 0 if the directory cannot be examined."""
+    machine = "".join(_lines("/proc/sys/kernel/random/boot_id")) or socket.gethostname()
+    try:
+        device = os.stat(directory).st_dev
+    except OSError:
+        return 0
+    return zlib.crc32(os.fsencode(machine)) << 32 | zlib.crc32(b"%d" % device)
 
 
 def _lines(path: str) -> list[str]:

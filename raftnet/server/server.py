@@ -26,7 +26,7 @@ from raftnet.server.connection import Connection
 from raftnet.server.foreignprotocol import Foreign, ForeignProtocol
 from raftnet.server.listener import Listener
 from raftnet.server.loop import Loop
-from raftnet.server.memory import process_memory
+from raftnet.server.memory import disk_id, process_memory
 from raftnet.server.peers import Peer, Peers
 from raftnet.server.ports import ServerDisk, ServerLinks
 from raftnet.server.snapshotprocess import SnapshotProcess
@@ -82,6 +82,7 @@ class Server:
                                lambda: self._listener.numbers(self._worker.free_bytes,
                                                               self._worker.syncs),
                                SystemCalendar(), ScratchFiles(store.disk.directory))
+        self.replica.state.disk_id = disk_id(store.disk.directory)
         self._loop.before_callbacks = self._elapse
         actions.state = self.replica.state.in_words
         actions.live = lambda: heartbeat_text(self.replica.state)
@@ -250,8 +251,9 @@ class Server:
         if self.replica.state.raft is not None:
             self._set_patience(self.replica.state.raft.election_timeout_ms)
         if now_ms >= self._look_ms:
-            self._look_ms = now_ms + _LOOK_MS
+            self._look_ms = now_ms + min(_LOOK_MS, self.replica.state.disk_look_ms)
             self._worker.look()
+        self.replica.state.disk_free_bytes = self._worker.free_bytes
         self._peers.tick(now_ms)
         self._listener.tick(now_ms)
         self.actions.tick()

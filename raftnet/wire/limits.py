@@ -10,6 +10,9 @@ from raftnet.wire.statistics import Limit
 NEAR_PERCENT = 90           # a limit is named from above this
 MEMORY = "memory"           # has warnings of its own, from less on (node/memory.py)
 DISK = "disk"
+# A table of STATISTICS_REPLY, with one row while a disk has little room for snapshots.
+SHORT_DISK, SHORT_DISK_COLUMNS = "short_disk", ("free", "needed", "nodes")
+SHORT_DISK_ADVICE = "consume or delete messages or keys, or free up space on that disk"
 _MB = 1_000_000
 
 
@@ -85,6 +88,13 @@ def limit_text(limit: Limit) -> str:
         used, maximum = f"{limit.used / _MB:,.1f}", f"{limit.maximum / _MB:,.1f}"
     at_limit = "now" if limit.used >= limit.maximum else "at the limit,"
     return f"{used} of {maximum} {words.things} are used ({limit.name}); {at_limit} {words.refused}"
+
+
+def short_disk_text(address: str, free: int, needed: int, nodes: int) -> str:
+    """Describe a disk that so many nodes share, and that has little room for their snapshots."""
+    whose = "a snapshot needs" if nodes == 1 else f"the snapshots of its {nodes} nodes need"
+    return (f"the disk of {address} is nearly full ({free // _MB} MB free, {whose} "
+            f"{needed // _MB} MB)")
 
 
 def limit_advice(limit: Limit) -> str:

@@ -27,21 +27,22 @@ def unavailable() -> str:
     return ""
 
 
-def _mount(directory: str) -> list[str]:
-    return ["mount", "-t", "tmpfs", "-o", f"size={BYTES}", "raftnet-test", directory]
+def _mount(directory: str, size: int = BYTES) -> list[str]:
+    return ["mount", "-t", "tmpfs", "-o", f"size={size}", "raftnet-test", directory]
 
 
 class SmallDisk:
     """`directory` lies on it. A context manager; whoever uses the disk must have ended before."""
 
-    def __init__(self):
+    def __init__(self, size: int = BYTES):
+        self._size = size
         self._parent = tempfile.TemporaryDirectory(prefix="raftnet-disk-")
         self.directory = os.path.join(self._parent.name, "mounted")
 
     def __enter__(self) -> "SmallDisk":
         os.mkdir(self.directory)
         try:
-            subprocess.run(_mount(self.directory), check=True)
+            subprocess.run(_mount(self.directory, self._size), check=True)
         except BaseException:
             self._parent.cleanup()
             raise

@@ -396,7 +396,10 @@ def _change_reply(body: bytes) -> str:
 
 def _memory_reply(body: bytes) -> str:
     used, limit, is_full = memory.decode_memory_reply(body)
-    return f"{used} of {limit} bytes{', full' * is_full}"
+    text = f"{used} of {limit} bytes{', full' * is_full}"
+    if (disk := memory.decode_disk_use(body)) is not None:
+        text += f"; disk {disk.disk_id:016x}: {disk.free} bytes free, {disk.needed} needed"
+    return text
 
 
 def _statistics(body: bytes) -> str:

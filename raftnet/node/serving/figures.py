@@ -66,7 +66,7 @@ class Figures:
             Table(PEERS, PEER_COLUMNS, [(member.address.encode(), self._peer(member, status))
                                         for member in status.members
                                         if member.node_id != status.node_id]),
-            Table(DURATIONS, durations.COLUMNS, timed), *queues])
+            Table(DURATIONS, durations.COLUMNS, timed), *self._memory.disk_tables, *queues])
 
     def _numbers(self, status: NodeStatus) -> dict[str, int]:
         state, gateway, executor = self._state, self._gateway, self._state.machine.executor
@@ -88,6 +88,8 @@ class Figures:
             "subscriptions": len(executor.topics.by_topic),
             "schedules": len(executor.schedules.by_key),
             "log_bytes": status.log_bytes, "disk_full": int(status.disk_full),
+            "disk_needed_bytes": self._memory.disk_needed_bytes,
+            "disk_nearly_full": int(self._memory.refuses_for_disk),
             "memory_full": int(self._memory.use.full), "schedule_late_ms": self._schedule_late_ms()}
         if self._ask_server is not None:
             server = self._ask_server()

@@ -383,7 +383,7 @@ class Reads:
         if incoming is not None:
             doing = "verifying" if incoming.written else "receiving"
             notes.append(f"{doing} a snapshot up to entry {incoming.identity.index}")
-        notes += [note for note in (state.memory_note, state.limits_note) if note]
+        notes += [note for note in (state.memory_note, state.disk_note, state.limits_note) if note]
         return "; ".join(notes)
 
     def _member_status(self, member: Member) -> MemberStatus:

@@ -5,7 +5,8 @@ behind a durable snapshot. It keeps a tail for followers that are merely slow, a
 one of them installs, up to a bound. A received snapshot is built into a second machine in slices,
 and takes the first one's place at once. Slices are counted in bytes: there is no clock here.
 
-What leader and follower say to each other is in raft/install.py.
+What leader and follower say to each other is in raft/install.py. footprint.py decides on the
+snapshots that shrink the files.
 """
 
 from collections import deque
@@ -17,6 +18,7 @@ from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.state import StateLoader
 from raftnet.node.actionlog import ERROR, WARNING
 from raftnet.node.serving.gateway import Gateway
+from raftnet.node.snapshots.footprint import Footprint
 from raftnet.node.snapshots.rebuild import SnapshotOrder, check_machine
 from raftnet.node.state import NodeState
 from raftnet.raft.types import Compaction, Job, Snapshot, SnapshotId, SnapshotMeta
@@ -45,6 +47,8 @@ class Snapshots:
         for file in self._kept:
             file.close()
         self._kept.clear()
+        self._used_ms: dict[int, int] = {}          # by index: when it was last offered or read
+        self.footprint = Footprint(self._state)
         self._number = 0                            # of those made in this life
         self._order: SnapshotOrder | None = None    # being made, or about to be
         self._ordered = False                       # handed out to be made
@@ -103,9 +107,13 @@ class Snapshots:
         self._hand_out()
         self._cut_log()
 
+    def look(self) -> None:
+        """Compare the files with the state and the free space; call this about twice a second."""
+        self.footprint.update(self.is_idle)
+
     def _is_due(self) -> bool:
-        state = self._state
-        if not self._askers and state.store.log_bytes <= self._trigger_bytes:
+        state, is_wanted = self._state, self.footprint.wants_snapshot
+        if not (self._askers or is_wanted) and state.store.log_bytes <= self._trigger_bytes:
             return False        # nearly always
         applied = state.machine.applied_index
         if (state.now_ms < self._retry_ms or state.disk_full
@@ -120,7 +128,7 @@ class Snapshots:
         grown = store.bytes_behind(self.index)
         if store.log_bytes - HEADER_BYTES - grown > max(config.tail_bytes, config.log_bytes_min):
             grown = store.log_bytes
-        return grown > self._trigger_bytes
+        return is_wanted or grown > self._trigger_bytes
 
     @property
     def _trigger_bytes(self) -> int:
@@ -142,6 +150,7 @@ class Snapshots:
             f"{MADE_PREFIX}{state.store.start_count}-{self._number}", index,
             state.raft.log.term_at(index), state.machine.digest, state.cluster_id)
         self._ordered = False
+        self.footprint.ordered(index)
         state.actions.say("snapshot", "taking a snapshot up to entry %d; the log has %d bytes",
                           self._order.index, state.store.log_bytes)
 
@@ -171,6 +180,7 @@ class Snapshots:
         made = SnapshotFile.open(self._state.store.disk, order.name)
         self._made = made.meta
         made.close()
+        self.footprint.made(self._made.size)
         self._state.actions.say("snapshot", "finished the snapshot up to entry %d: %d bytes",
                                 self._made.index, self._made.size)
 
@@ -220,13 +230,14 @@ class Snapshots:
         """Behind which entry the log is to begin: a tail stays, and more of it for followers that
         are heard and need it."""
         state, config, raft = self._state, self._config, self._state.raft
-        base_index = state.store.index_before(index, config.tail_bytes)
+        limit = self.footprint.limit_tail
+        base_index = state.store.index_before(index, limit(config.tail_bytes))
         needed = min([progress.match_index for node_id, progress in raft.progress.items()
                       if progress.heard_within(raft.timeout_of(node_id), raft.now_ms)],
                      default=index)
         if needed < base_index:
             base_index = max(needed, state.store.index_before(
-                index, max(config.tail_bytes, config.log_bytes_min)))
+                index, limit(max(config.tail_bytes, config.log_bytes_min))))
         return max(base_index, state.raft.log.base_index)
 
     def _cut(self) -> None:
@@ -250,7 +261,8 @@ class Snapshots:
         state = self._state
         self._current = state.store.snapshot
         for old in state.store.take_replaced():
-            self._kept[old] = state.now_ms + self._config.kept_ms
+            self._kept[old] = self._kept_until(old)
+        self._used_ms.clear()
         while len(self._kept) > self._config.kept_max:      # each takes its size of the disk
             self._kept.pop(oldest := min(self._kept, key=self._kept.get))
             oldest.close()
@@ -262,6 +274,13 @@ class Snapshots:
                 self._answer(client, request_id)
             else:
                 self._askers.append((client, request_id, index))
+
+    def _kept_until(self, old: SnapshotFile) -> int:
+        """Return when to close a replaced snapshot. A large one stays only for a recent reader."""
+        config, size = self._config, old.meta.size
+        if size <= self.footprint.limit_tail(config.small_state_bytes):
+            return self._state.now_ms + config.kept_ms
+        return self._used_ms.get(old.meta.index, -config.kept_ms) + config.kept_ms
 
     def _let_go(self) -> None:
         for file in [f for f, until in self._kept.items() if self._state.now_ms >= until]:
@@ -284,6 +303,7 @@ class Snapshots:
     def _read(self, file: SnapshotFile, offset: int, count: int) -> bytes:
         if file in self._kept:
             self._kept[file] = self._state.now_ms + self._config.kept_ms
+        self._used_ms[file.meta.index] = self._state.now_ms
         return file.read(offset, count)
 
     def take(self, client, request_id: int) -> None:
@@ -312,6 +332,7 @@ class Snapshots:
 
     def _answer(self, client, request_id: int) -> None:
         meta = self._current.meta
+        self._used_ms[meta.index] = self._state.now_ms
         self._state.answers.append((client, request_id, Kind.SNAPSHOT_TAKEN, (
             encode_snapshot_taken(Taken(meta.index, meta.term, meta.size, meta.checksum,
                                         meta.digest)))))
@@ -416,6 +437,7 @@ class Snapshots:
         """The core begins at it: the machine that was built, in the place of the one before."""
         assert self._built is not None and self._built[0] == meta
         machine, self._built = self._built[1], None
+        self.footprint.installed()
         before, background = self._state.machine, self._state.background
         replaced = dismantle(before, self._config.slice_messages)
         if not before.is_lent:
