@@ -29,6 +29,7 @@ ARGUMENTS = ["--snapshot-after", "16M", "--keep-log", "1M"]
 SIZES = (10, 1_000, 30_000, 1_000_000)      # of messages
 _PAGED_BYTES_MIN = PagingConfig().body_bytes_min
 _PLAIN_BYTES = 4 * MIB                      # come first, so that a peek has a reply of full size
+_GROUPED = "grouped"                        # a queue that the stalled clients do not peek at
 _TOGETHER_BYTES = 500_000                   # sent at once, where they are small
 _PEAK_MAX = 1.1                             # of a start, in parts of what running took
 _TAKEN = 1_000                              # messages at a time
@@ -117,9 +118,10 @@ class FullMemoryRun:
                 size = self._chance.choice(SIZES)
                 messages = [self._chance.randbytes(size)
                             for _ in range(min(_TAKEN, max(1, _TOGETHER_BYTES // size)))]
-                group = "all" if size >= _PAGED_BYTES_MIN and sent_bytes > _PLAIN_BYTES else None
+                is_plain = size < _PAGED_BYTES_MIN or sent_bytes < _PLAIN_BYTES
+                name, group = ("default", None) if is_plain else (_GROUPED, "all")
                 try:
-                    ids = client.queue().enqueue_batch(messages, group=group)
+                    ids = client.queue(name).enqueue_batch(messages, group=group)
                 except RefusedError as error:
                     if error.code != ErrorCode.FULL or most_bytes:
                         raise
@@ -150,8 +152,8 @@ class FullMemoryRun:
     def _drain(self, cluster: LocalCluster) -> None:
         """Take all: each message once, as it was sent."""
         with Client(cluster.addresses, _LIMIT_S) as client:
-            queue = client.queue()
-            while messages := queue.dequeue_many(_TAKEN):
+            queue, grouped = client.queue(), client.queue(_GROUPED)
+            while messages := queue.dequeue_many(_TAKEN) or grouped.dequeue_many(_TAKEN):
                 for message in messages:
                     if self._sent.pop(message.id, None) != crc32(message.data):
                         raise FullMemoryFailure(f"message {message.id} is not what was sent, or "

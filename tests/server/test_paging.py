@@ -1,0 +1,51 @@
+"""A real node whose scratch files fail. The long form is tests/lasting/paging.py."""
+
+import os
+import resource
+import unittest
+
+from tests.lasting.measures import scratch_files
+from tests.lasting.pagednodes import (
+    BATCH,
+    LIMIT_S,
+    PagedCase,
+    bodies,
+    data_of,
+    flip,
+    wait_paged,
+)
+from tools.processes import wait_until
+
+WARNING = "cannot write a scratch file: Too many open files; new message bodies stay in memory"
+
+
+class TestScratchFaults(PagedCase):
+    def test_a_damaged_page_stops_the_node_and_loses_nothing(self):
+        node = self.start(self.new_cluster(1))
+        flip(*self.page("jobs", node))
+        taken = self.stopped_by(node, lambda: self.client.queue("jobs").dequeue_many(10))
+        self.assert_bodies(data_of(taken), "jobs", 0, 10)
+        self.assert_drains("jobs", 10, 2 * BATCH)
+
+    def test_pages_that_cannot_be_written_stay_in_memory_until_they_can(self):
+        cluster = self.new_cluster(1, memory="128M")        # it pages from the fourth batch on
+        node = self.start(cluster, ballast=1)
+        names = sorted(os.listdir(cluster.data_of(node.address)))
+        limits = resource.prlimit(node.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(node.pid, resource.RLIMIT_NOFILE, (0, limits[1]))
+        self.enqueue("jobs", 0, 4 * BATCH)
+        wait_until(lambda: WARNING in node.log_text(), LIMIT_S, "the node warns")
+        self.enqueue("jobs", 4 * BATCH, 5 * BATCH)
+        self.assertEqual(scratch_files(node.pid), [])
+
+        resource.prlimit(node.pid, resource.RLIMIT_NOFILE, limits)
+        self.enqueue("jobs", 5 * BATCH, 6 * BATCH)
+        wait_paged(node, *bodies("jobs", 3 * BATCH, 3 * BATCH + 1))
+        self.assert_drains("jobs", 0, 6 * BATCH)
+        self.assertEqual(node.log_text().count(WARNING), 1)
+        node.kill()
+        self.assertEqual(sorted(os.listdir(cluster.data_of(node.address))), names)
+
+
+if __name__ == "__main__":
+    unittest.main()
