@@ -6,7 +6,7 @@ import weakref
 from collections import deque
 
 from raftnet.config import KIB, PagingConfig
-from raftnet.errors import DiskFullError, StorageError
+from raftnet.errors import DiskFullError, MalformedError, StorageError
 from raftnet.machine.dismantle import dismantle
 from raftnet.machine.paging.page import PagedBody
 from raftnet.machine.paging.pager import Pager
@@ -14,7 +14,8 @@ from raftnet.machine.snapshot.state import encode_state
 from raftnet.wire import commands, listings, messagecommands, queuecommands, requests
 from raftnet.wire.queuecommands import Expired
 from tests.machine.jobcase import JobCase
-from tests.machine.test_state import copy_of
+from tests.machine.test_state import copy_of, load
+from tests.thorough import only_thorough
 from tools.simulation.observations import held_by
 
 BODY_BYTES = 256
@@ -185,6 +186,38 @@ class BudgetTest(PagingCase):
                 self.machine = copy_of(self.machine, new_pager(Scratch()))
                 self.assertLess(bytes_in_memory(self.machine), 2_000 * BODY_BYTES // 4)
                 self.assertEqual(self.dequeue(2_000), bodies(2_000))
+
+
+class DamagedSnapshotTest(PagingCase):
+
+    def outcome(self, pieces, pager):
+        try:
+            return list(encode_state(load(pieces, self.machine, pager)))
+        except MalformedError:
+            return None
+
+    @only_thorough
+    def test_a_paged_loader_refuses_the_same_snapshots(self):
+        """It has its own code for messages that have only a time to live."""
+        for priority in (0, 1):
+            self.enqueue(b"q", b"plain")
+            self.put(b"a", b"b", priority=priority, ttl_ms=9_000)
+            self.put(b"late", delay_ms=50)
+            self.put(b"c", priority=priority, ttl_ms=5_000)
+        self.lease()
+        pieces = list(encode_state(self.machine))
+        at = max(range(len(pieces)), key=lambda number: len(pieces[number]))
+        refused = 0
+        for position in range(len(pieces[at])):
+            for bits in (1, 6):
+                piece = bytearray(pieces[at])
+                piece[position] ^= bits
+                damaged = [*pieces[:at], bytes(piece), *pieces[at + 1:]]
+                expected = self.outcome(damaged, None)
+                refused += expected is None
+                pager = new_pager(Scratch(), share_bytes=0, body_bytes_min=1, page_bytes=2)
+                self.assertEqual(self.outcome(damaged, pager), expected, (position, bits))
+        self.assertGreater(refused, len(pieces[at]))
 
 
 class TopicTest(PagingCase):
