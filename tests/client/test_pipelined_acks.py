@@ -76,6 +76,7 @@ class PipelineCase(unittest.TestCase):
         self.addCleanup(self.client.close)
         self.gate = Gate(self, self.node)
         self.enterContext(mock.patch.object(consuming, "QUICK_S", LIMIT_S))
+        self.enterContext(mock.patch.object(acks, "WATCH_S", 2 * LIMIT_S))
         self.queue = self.client.queue()
         self.queue.enqueue_batch(list(TEXTS))
 
@@ -188,6 +189,7 @@ class PipelineTest(PipelineCase):
                 self.client.ack(message.receipt)
 
     def test_acks_are_sent_again_in_their_session_during_a_long_job(self):
+        self.enterContext(mock.patch.object(acks, "WATCH_S", 0.01))
         messages, _ = self.at("3")
         self.gate.close()
         next(messages), next(messages)
@@ -282,7 +284,6 @@ class LeavingTest(PipelineCase):
 
     def setUp(self):
         super().setUp()
-        self.enterContext(mock.patch.object(acks, "WATCH_S", LIMIT_S))
         self.enterContext(self.assertNoLogs("raftnet"))
 
     def test_closing_the_generator(self):      # as break, return and exceptions do
@@ -311,7 +312,8 @@ class LeavingTest(PipelineCase):
         messages = self.loop(self.queue.consume())
         while next(messages).text != "4":
             pass
-        self.client.close()
+        with mock.patch("raftnet.client.client.CLOSE_S", 0):      # that limit is for sessions
+            self.client.close()
         self.assertEqual(leased(self.cluster), 3)
         messages.close()
 
