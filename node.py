@@ -12,8 +12,10 @@ if __name__ == "__main__":
     # is promised to anybody yet, and an exception could be swallowed by whatever it interrupts.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda number, frame: os._exit(0))
+    from raftnet.loading import permanent_objects
     try:
-        from raftnet.server.command import main
+        with permanent_objects():
+            from raftnet.server.command import main
     except ImportError as error:
         if getattr(error, "name", None) not in ("fcntl", "resource", "termios"):
             raise

@@ -11,8 +11,10 @@ def main() -> NoReturn:
     # As in node.py: even the imports take a moment.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda number, frame: os._exit(0))
+    from raftnet.loading import permanent_objects
     try:
-        from raftnet.zatt.command import run
+        with permanent_objects():
+            from raftnet.zatt.command import run
     except ModuleNotFoundError as error:
         if error.name not in ("fcntl", "resource", "termios"):
             raise
