@@ -25,7 +25,7 @@ class RaftConfig:
     in_flight_appends_max: int = 64         # a follower, not yet acknowledged
     in_flight_bytes_max: int = 16 * MIB     # a follower, not yet acknowledged
     uncommitted_bytes_max: int = 64 * MIB   # then propose raises BusyError
-    log_memory_bytes_max: int = 64 * MIB    # applied entries kept in memory for followers
+    log_memory_bytes_max: int = 32 * MIB    # applied entries kept in memory for followers
     snapshot_chunk_bytes: int = 256 * KIB   # of one SNAPSHOT message
     snapshot_window_bytes: int = 4 * MIB    # of them on their way to a follower, unanswered
     lone_founder_ms: int = 500              # a node founds alone only after that: its directory may
@@ -202,14 +202,14 @@ class MemoryConfig:
 class PagingConfig:
     """How message bodies are moved to scratch files (machine/paging/)."""
 
-    share_bytes: int = 16 * MIB             # a quarter of the memory budget for bodies
+    share_bytes: int = 8 * MIB              # a quarter of the memory budget for bodies
     limit_divisor: int = 32                 # but at most this part of the node's memory limit
     body_bytes_min: int = 128               # at least 1; paging a smaller body saves too little
-    page_bytes: int = 64 * KIB              # a page is full from this size on
+    page_bytes: int = 128 * KIB             # a page is full from this size on
     open_pages_max: int = 2_048             # further queues share one page
     write_bytes: int = MIB                  # of full pages, before a write starts
     check_bytes: int = MIB                  # of input, between two checks of the budget
-    read_ahead_pages: int = 64
+    read_ahead_pages: int = 32
 
 
 @dataclass(slots=True)

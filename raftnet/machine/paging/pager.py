@@ -21,6 +21,7 @@ _BODIES_MAX = 256           # per page, so that their numbers are integers that 
 _BYTES_PER_QUEUE = 256      # more input between two checks, because a check visits every queue
 _SHARED_PAGE = b""          # takes the place of a queue's name, if too many pages are open
 _SHARED_PAGE_DIVISOR = 8    # that page is smaller, because a reader wants only a part of it
+_CACHED_PER_QUEUE = 10      # pages; each priority is read at its own place
 _NEVER_BYTES = 1 << 62
 
 
@@ -48,6 +49,8 @@ class Pager:
         assert self.store is not None
         config = self._config
         self.unchecked_bytes_left = config.check_bytes + _BYTES_PER_QUEUE * len(queues)
+        self.store.cache_bytes = min(config.share_bytes,
+                                     _CACHED_PER_QUEUE * config.page_bytes * (len(queues) + 1))
         self.is_paging = (sum(map(attrgetter("size_bytes"), queues))
                           + sum(map(attrgetter("away_bytes"), queues)) > config.share_bytes)
         if self.is_paging:

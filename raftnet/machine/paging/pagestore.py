@@ -47,6 +47,7 @@ class PageStore:
 
     def __init__(self, config: PagingConfig, scratch: Scratch) -> None:
         self.failure: StorageError | None = None    # of the last write
+        self.cache_bytes = config.share_bytes       # for pages that were read back
         self._config = config
         self._scratch = scratch
         self._unwritten: deque[tuple[ReferenceType[Page], int]] = deque()   # with their sizes
@@ -97,7 +98,7 @@ class PageStore:
                                "checksum); no data is lost: check the disk, then restart the node")
         cached = self._cached
         self._cached_bytes += len(data)
-        while cached and self._cached_bytes > self._config.share_bytes:
+        while cached and self._cached_bytes > self.cache_bytes:
             reference, size = cached.popleft()
             self._cached_bytes -= size
             if (oldest := reference()) is not None:

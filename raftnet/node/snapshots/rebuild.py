@@ -25,7 +25,7 @@ from raftnet.storage.logfile import LOG_NAME, LogFile
 from raftnet.storage.records import HEADER_BYTES, decode_header
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile, write_snapshot
 
-_READ_BYTES = 4 * 1024 * 1024       # of the log at a time
+_READ_BYTES = 1024 * 1024           # of the log at a time
 Report = Callable[[str], None]
 Watch = Callable[["Rebuilt", Entry | None, Applied | None], None]
 
