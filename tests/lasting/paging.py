@@ -65,11 +65,13 @@ class TestDamagedPages(PagedCase):
     def dequeue(self, queue, _):
         return [queue.dequeue()]
 
-    def lease(self, queue, _):
-        return queue.lease("1h", 10)
+    def lease(self, queue, _, count=10):
+        leased = queue.lease("1h", count)
+        self.assertEqual(len(leased), count)
+        return leased
 
-    def lease_in_background(self, queue, _):
-        return queue.lease("1h", IN_BACKGROUND)
+    def lease_in_background(self, queue, node):
+        return self.lease(queue, node, IN_BACKGROUND)
 
     def peek_locally(self, queue, node):
         self.assertRaises(NoAnswerError, queue.peek, 10, local=node.address)
