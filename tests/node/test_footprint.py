@@ -83,6 +83,12 @@ class ShrinkTest(FootprintCase):
         self.wait(2 * WAIT_MS)
         self.assertEqual([self.taken(node) for node in self.all], [1, 1, 1])
 
+    def test_the_tail_of_the_log_shrinks_too(self):
+        self.begin(A, tail_bytes=10**9)
+        self.fill()
+        self.drain()
+        self.assert_shrinks()
+
     def test_after_expiry(self):
         self.begin(A)
         self.execute(queuecommands.encode_enqueue_with(b"q", bodies(300), ttl_ms=2_000))

@@ -46,7 +46,10 @@ class Footprint:
         return 2 * size + min(size, self._config.disk_margin_bytes_max)
 
     def limit_tail(self, tail_bytes: int) -> int:
-        """Return how much of the log compaction may copy, given the free space."""
+        """Return how much of the log compaction may copy, given the free space. After shrinking, a
+        slow follower is better served by the snapshot than by a longer tail."""
+        if self._was_wanted:
+            tail_bytes = min(tail_bytes, max(self.state_bytes, self._config.small_state_bytes))
         free = self._state.disk_free_bytes
         return tail_bytes if free is None else min(tail_bytes, free // _TAIL_PARTS)
 
