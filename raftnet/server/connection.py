@@ -198,9 +198,21 @@ class Connection:
             except BlockingIOError:
                 pass
             except OSError as error:
-                self.close(_reason(error))
+                self._send_failed(error)
                 return
         if self._events != READ or out or self._closing or self._half_closed:
+            self._go_on()
+
+    def _send_failed(self, error: OSError) -> None:
+        """Close, but first let the loop read the requests that a client sent before it died: a
+        consumer does not wait for the replies to its acknowledgements."""
+        try:
+            is_read = self.identity or not self.sock.recv(1, socket.MSG_PEEK)
+        except OSError:
+            is_read = True
+        if is_read or self._closing or self.is_paused:
+            self.close(_reason(error))
+        else:
             self._go_on()
 
     def _is_sending(self) -> bool:

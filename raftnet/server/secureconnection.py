@@ -94,7 +94,7 @@ class SecureConnection(Connection):
             try:
                 self._encrypting.send(b"")
             except OSError as error:
-                self.close(error.strerror or str(error))
+                self._send_failed(error)
                 return
         Connection.flush(self)
         if self._encrypting.unsent:

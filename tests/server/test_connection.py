@@ -2,6 +2,7 @@
 
 import select
 import socket
+import sys
 import threading
 import time
 import unittest
@@ -286,6 +287,16 @@ class TestConnection(unittest.TestCase):
         self.far.close()
         self.run_until(lambda: self.connection.closed)
         self.assertEqual(len(self.reasons), 1)
+
+    @unittest.skipUnless(sys.platform == "linux", "other systems discard the input after a reset")
+    def test_frames_before_a_reset_are_read_although_a_send_fails(self):
+        self.far.sendall(encode_frame(Kind.STATUS, 7, b"abc"))
+        self.far.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
+        self.far.close()
+        self.connection.send(Kind.STATUS_REPLY, 6, b"")
+        self.connection.flush()
+        self.run_until(lambda: self.connection.closed)
+        self.assertEqual((self.frames, len(self.reasons)), ([(Kind.STATUS, 7, b"abc")], 1))
 
 
 if __name__ == "__main__":
