@@ -253,6 +253,7 @@ class Replica:
                 self.figures.look()
                 self._silent = log_silence(state, self._silent)
                 self._paging = log_paging(state, self._paging)
+                state.machine.executor.pager.retry_write()
 
     def next_deadline_ms(self) -> int:
         """When a deadline is reached, or now where something was left for the next turn."""

@@ -39,9 +39,8 @@ class TestScratchFaults(PagedCase):
         self.assertEqual(scratch_files(node.pid), [])
 
         resource.prlimit(node.pid, resource.RLIMIT_NOFILE, limits)
-        self.enqueue("jobs", 5 * BATCH, 6 * BATCH)
         wait_paged(node, *bodies("jobs", 3 * BATCH, 3 * BATCH + 1))
-        self.assert_drains("jobs", 0, 6 * BATCH)
+        self.assert_drains("jobs", 0, 5 * BATCH)
         self.assertEqual(node.log_text().count(WARNING), 1)
         node.kill()
         self.assertEqual(sorted(os.listdir(cluster.data_of(node.address))), names)

@@ -61,6 +61,12 @@ class Pager:
         if self._must_write and self.store.failure is not None:
             raise self.store.failure
 
+    def retry_write(self) -> None:
+        """Repeat a failed write. Call this regularly: once the unwritten pages have filled the
+        memory, no more input comes that would cause a `check`."""
+        if self.store is not None and self.store.failure is not None:
+            self.store.flush()
+
     def page_out(self, name: bytes, body: bytes) -> Body:
         """Return what the queue with this name should hold for a new body."""
         size = len(body)
