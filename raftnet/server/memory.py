@@ -12,6 +12,7 @@ In use is what is resident. But much of that may be free, and Python does not re
   holds its whole arena. New objects find room there. So what such objects had counts as free.
 """
 
+import functools
 import os
 import re
 import resource
@@ -73,10 +74,18 @@ def process_memory() -> ProcessMemory | None:
 
 def _call_c(name: str, *arguments: int) -> None:
     """A function of the C library, where that has it: only glibc does."""
-    import ctypes  # slow to load, seldom needed
-    function = getattr(ctypes.CDLL(None), name, None)
+    try:
+        function = getattr(_c_library(), name, None)
+    except OSError:     # no descriptor is left to import ctypes; the next call tries again
+        return
     if function is not None:
         function(*arguments)
+
+
+@functools.cache        # each CDLL is a reference cycle, and nodes run without the cyclic collector
+def _c_library() -> object:
+    import ctypes  # slow to load, seldom needed
+    return ctypes.CDLL(None)
 
 
 # --- limits

@@ -46,6 +46,22 @@ class UseTest(unittest.TestCase):
             self.skipTest("this C library gives back by itself")
         self.assertLess(used, 10)
 
+    def test_returning_memory_needs_no_descriptor_and_leaves_no_cycles(self):
+        code = """
+import gc, resource
+from raftnet.server.memory import _call_c
+limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+for soft in (0, limits[0]):
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, limits[1]))
+    _call_c("malloc_trim", 0)
+gc.collect()
+_call_c("malloc_trim", 0)
+print(gc.collect())
+"""
+        done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True,
+                              text=True, check=False)
+        self.assertEqual((done.stderr, done.stdout), ("", "0\n"))
+
     def test_while_it_is_drained_it_goes_on_below_the_limit(self):
         code = """
 from raftnet.server.memory import process_memory
