@@ -28,9 +28,10 @@ if TYPE_CHECKING:
     from raftnet.security.tls import Tls
 
 _IDLE_MAX = 2                           # idle connections per node
+_READ_BYTES = 1 << 16
 
 
-class AsyncConnection(asyncio.Protocol):
+class AsyncConnection(asyncio.BufferedProtocol):
     """A connection, greeted once `dial` returns it. Its public attributes match Connection's."""
 
     def __init__(self, address: str, tls: "Tls | None" = None) -> None:
@@ -43,6 +44,7 @@ class AsyncConnection(asyncio.Protocol):
         self._heard_at = 0.0
         self._written_bytes = 0
         self._stalled_at = math.inf     # bytes sent when more were waiting; see active_at
+        self._buffer = memoryview(bytearray(_READ_BYTES))
         self._reader = FrameReader()
         self._transport: asyncio.Transport | None = None
         self._on_frames: Callable[[list[Frame]], None] = self._keep
@@ -58,8 +60,13 @@ class AsyncConnection(asyncio.Protocol):
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
 
-    def data_received(self, data: bytes) -> None:
-        """Decode the bytes and deliver the complete frames."""
+    def get_buffer(self, _: int) -> memoryview:
+        """Return the read buffer. Without one, each read allocates 256 KiB: three system calls."""
+        return self._buffer
+
+    def buffer_updated(self, count: int) -> None:
+        """Decode the bytes that were read, and deliver the complete frames."""
+        data = bytes(self._buffer[:count])
         self._heard_at = clock()
         if self._tls is not None:
             data = self._decrypt(self._tls, data)
