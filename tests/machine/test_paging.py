@@ -285,6 +285,12 @@ class ReadTest(PagingCase):
                 prefetched.append(number)
         self.assertEqual(prefetched, list(range(1, 50)))
 
+    def test_prefetching_continues_after_all_open_pages_were_closed(self):
+        self.enqueue(b"q", *bodies(600))        # more than two shares
+        self.dequeue(600)
+        self.assertEqual([number for kind, number in self.scratch.events if kind == "prefetch"],
+                         list(range(1, 150)))
+
     def test_prefetching_follows_the_queue_and_not_the_file(self):
         for number in range(10):
             self.enqueue(b"q", *bodies(PAGE_BODIES, number))

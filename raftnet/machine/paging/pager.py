@@ -29,8 +29,8 @@ class Pager:
     """The paging of one machine. Without `scratch`, all bodies stay in memory. With `must_write`, a
     failed write raises StorageError instead of leaving its pages in memory."""
 
-    __slots__ = ("_config", "_must_write", "_open", "_open_bytes", "has_pages", "is_paging",
-                 "store", "unchecked_bytes_left")
+    __slots__ = ("_config", "_filled", "_must_write", "_open", "_open_bytes", "has_pages",
+                 "is_paging", "store", "unchecked_bytes_left")
 
     def __init__(self, config: PagingConfig | None = None, scratch: Scratch | None = None,
                  must_write: bool = False) -> None:
@@ -43,6 +43,7 @@ class Pager:
         self.unchecked_bytes_left = _NEVER_BYTES if scratch is None else self._config.check_bytes
         self._open: dict[bytes, Page] = {}      # by queue
         self._open_bytes = 0                    # added since all open pages were last closed
+        self._filled: set[bytes] = set()        # the queues that have filled a page since then
 
     def check(self, queues: Collection[object]) -> None:
         """Start or stop paging, depending on the bytes that the queues hold."""
@@ -135,6 +136,7 @@ class Pager:
         """Close the page if it is full, and all pages if they may have used up their share."""
         self._open_bytes += size
         if page.ends[-1] >= self._page_bytes(name) or len(page.ends) > _BODIES_MAX:
+            self._filled.add(name)
             self._close(name)
         if self._open_bytes > self._config.share_bytes:
             self._close_all()
@@ -152,6 +154,7 @@ class Pager:
         for name, page in list(self._open.items()):
             if page.data:
                 self._close(name)
-            else:
+            elif name not in self._filled:      # else reading ahead would stop at its last page
                 del self._open[name]
+        self._filled.clear()
         self._open_bytes = 0
