@@ -4,6 +4,7 @@ As in broken_raft.py: functions from the real code to the broken one, and VARIAN
 with workers.
 """
 
+import sys
 from unittest.mock import patch
 
 from raftnet.machine import deliveries, keptleases, kvoperations, transactions
@@ -72,12 +73,22 @@ def _to_the_tail(real):
     return give_back
 
 
+def _made_in_deliveries(change):
+    """Return a patch that changes the fields of each Message that deliveries.py makes."""
+    def make(real):
+        def init(message, *fields):
+            is_there = sys._getframe(1).f_globals is vars(deliveries)
+            real(message, *(change(*fields) if is_there else fields))
+        return init
+    return wrapped(Message, "__init__", make)
+
+
 def _not_counted(place, message_id, body, priority, deliveries, *rest):
-    return Message(place, message_id, body, priority, min(deliveries, 1), *rest)
+    return place, message_id, body, priority, min(deliveries, 1), *rest
 
 
 def _sent_at_no_time(*fields):
-    return Message(*fields[:8])
+    return fields[:8]
 
 
 def _no_dead_letters(real):
@@ -259,9 +270,9 @@ VARIANTS = [
     _work("given back to the tail", "a message that comes back is the last of its queue",
           lambda: [wrapped(Deliveries, "give_back", _to_the_tail)]),
     _work("deliveries not counted", "each delivery of a message counts as its first",
-          lambda: [patch.object(deliveries, "Message", _not_counted)]),
+          lambda: [_made_in_deliveries(_not_counted)]),
     _work("time of sending not kept", "nobody knows any more when a delivered message was sent",
-          lambda: [patch.object(deliveries, "Message", _sent_at_no_time)]),
+          lambda: [_made_in_deliveries(_sent_at_no_time)]),
     _work("delivery limit ignored", "a message comes back however often it was delivered",
           lambda: [wrapped(Deliveries, "give_back", _no_dead_letters)]),
     _work("back-off that does not grow", "a message comes back after the same time each time",
