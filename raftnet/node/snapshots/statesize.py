@@ -66,6 +66,8 @@ class StateSize:
 
 def _sum_queues(machine: Machine, after: bytes) -> tuple[int, bytes]:
     queues = machine.executor.queues
+    if not queues.by_name:
+        return 0, b""
     found, is_cut, _ = queues.listing(after, SLICE_ITEMS, _ANY_BYTES, SLICE_ITEMS)
     size = 0
     for name, _ in found:
