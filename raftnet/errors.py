@@ -80,7 +80,7 @@ ERROR_MEANING = {
         "the snapshot does not exist or was deleted: ask this node for a new one",
     ErrorCode.WATCH_GONE:
         "those changes are no longer kept: read again, and watch from that read's index",
-    ErrorCode.FULL: "not executed: the nodes have no memory left for more messages and keys",
+    ErrorCode.FULL: "not executed: the nodes have no room left for more messages and keys",
     ErrorCode.UNAUTHENTICATED:
         "the connection has no valid token and will be closed: do not retry with that token",
     ErrorCode.FORBIDDEN: "not executed: the token does not allow this; use one with more rights",

@@ -123,6 +123,8 @@ class Ticker:
             following = tick_after(schedule, state.calendar, max(now_s, schedule.last_s))
         elif self._memory.use.full:
             return Problem.MEMORY_FULL
+        elif self._memory.refuses_for_disk:
+            return Problem.DISK_FULL
         else:
             following = tick_after(schedule, state.calendar, max(schedule.next_s, now_s - LATE_S),
                                    schedule.next_s + schedule.offset_s)

@@ -262,6 +262,16 @@ class TestStuckSchedules(TickerCase):
         self.wait(10)
         self.assertEqual(self.ticks(), [HOUR])
 
+    def test_a_nearly_full_disk_keeps_the_tick_due(self):
+        self.schedule(b"every 3600s")
+        with mock.patch.object(type(self.leader.replica.memory), "refuses_for_disk", True):
+            self.jump(HOUR + 100)
+            self.wait(2)
+            self.assert_finding("schedule_late", "nearly full")
+            self.assertEqual(self.ticks(), [])
+        self.wait(10)
+        self.assertEqual(self.ticks(), [HOUR])
+
     def test_a_missing_zone_is_named_until_it_is_installed(self):
         self.schedule(b"0 6 * * *", b"Some/Zone")
         self.wait(21)

@@ -114,7 +114,7 @@ class Sending(PoolCase):
         outcomes, states, _ = self.settle(*[Refuse(ErrorCode.FULL)] * 2)
         self.assertEqual((outcomes, states[1:]), (self.DONE[0], self.DONE[1][1:]))
         self.assertEqual(states[0].state, "failed")
-        self.assertIn(b"no memory left", states[0].data)
+        self.assertIn(b"no room left", states[0].data)
 
     def test_a_request_that_timed_out_is_resumed(self):
         self.client.timeout_s = 0.1

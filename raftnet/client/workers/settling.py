@@ -29,7 +29,7 @@ _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
 _RESULTS_MAX = 100          # in one request
 _REQUESTS_MAX = 32          # in flight; each needs a session
 _DOUBLINGS_MAX = 63
-_FULL = JobResult.failure("the result was not stored, because the nodes have no memory left")
+_FULL = JobResult.failure("the result was not stored, because the nodes have no room left")
 
 
 class Settling:

@@ -8,7 +8,7 @@ WELL, SOON, NOW = "well", "soon", "now"       # green, amber, red
 # With one of these findings the cluster does not serve, or data is in danger.
 _OUTAGES = ("nobody_answers", "several_clusters", "states_differ", "one_node_twice",
             "founding_waits", "founding_incomplete", "quorum_lost", "no_quorum", "no_leader",
-            "leader_unreachable", "memory_full")
+            "leader_unreachable", "memory_full", "disk_nearly_full")
 _HEADLINES = {
     "all_well": "All is well.",
     "nobody_answers": "No node is reachable.",
@@ -30,6 +30,8 @@ _HEADLINES = {
     "not_heard": "{} is unreachable.",
     "heals": "{} is recovering from damaged files.",
     "disk_full": "The disk of {} is full.",
+    "disk_nearly_full": "The disk of {} is nearly full: new messages and keys are refused.",
+    "disk_short": "{} is low on disk space.",
     "memory_full": "Memory is full: new messages and keys are refused.",
     "memory_short": "{} is low on memory.",
     "installing": "{} is receiving a snapshot.",
