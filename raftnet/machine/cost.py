@@ -43,7 +43,9 @@ _ID_BYTES = 8
 _EXAMINED = 40              # a message, an event or a KiB that a page of a listing looks at
 _ENQUEUE, _ENQUEUE_WITH = int(Operation.ENQUEUE), int(Operation.ENQUEUE_WITH)
 _DEQUEUE, _TRANSACT = int(Operation.DEQUEUE), int(Operation.TRANSACT)
-_SEND = int(Operation.SEND)
+_SEND, _ACK = int(Operation.SEND), int(Operation.ACK)
+_ONE_ACK_BYTES = REQUEST_HEAD_BYTES + _LENGTH_BYTES + 5 + _RECEIPT_BYTES
+_ONE_ACK_WORK = _COMMAND + Operation.ACK.row.cost.weight
 SIMPLE = select(lambda row: row.cost.per is Per.BYTE)
 _BY_LENGTH = SIMPLE | select(lambda row: row.cost.per is Per.RECEIPT)
 _BY_COUNT = select(lambda row: row.cost.per in (Per.READY, Per.HELD))
@@ -60,6 +62,8 @@ def guess(body: bytes, executor: Executor) -> int:
     first = REQUEST_HEAD_BYTES
     if size <= first + _LENGTH_BYTES:
         return size
+    if size == _ONE_ACK_BYTES and body[first + _LENGTH_BYTES] == _ACK:
+        return size + _ONE_ACK_WORK     # consumers send one for each job
     count = min(REQUEST.unpack_from(body)[3], size // _LENGTH_BYTES)
     stop = min(size, first + _LENGTH_BYTES + _u32(body, first)[0])
     counted = _Counter(executor, _GUESSED_MAX)

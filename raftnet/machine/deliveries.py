@@ -248,6 +248,20 @@ class Deliveries:
         if (watched := executor.queue_watch) is not None:
             watched.add(lease.queue)
 
+    def acknowledge_simple(self, message_id: int, delivery: int) -> bool:
+        """Acknowledge a receipt outside of a transaction, unless it is stale or that may serve a
+        waiter or affect a group or a job. Returns whether it did."""
+        executor, lease = self._executor, self.held(message_id, delivery)
+        if lease is None or lease.message.tags:
+            return False
+        queue = executor.queues.by_name[lease.queue]
+        if queue.waiters and (queue.settings is not None or queue.ready()):
+            return False
+        self.acknowledge(lease)
+        if not queue.leased.size:
+            executor.settle_touched()
+        return True
+
     def _undo_finish(self, queue: Queue, lease: Lease) -> None:
         queue.lend(lease)
         self._executor.leases.restore(lease)

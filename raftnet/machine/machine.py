@@ -35,7 +35,7 @@ from raftnet.machine.sessions import Session, Sessions
 from raftnet.machine.versions import hide_newer
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.membership import decode_membership
-from raftnet.wire import commands, operations, requests, schedules
+from raftnet.wire import commands, operations, queueresults, requests, schedules
 from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.requests import (
     INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, SESSION_BYTES)
@@ -54,6 +54,9 @@ _COMMAND_FROM = REQUEST_HEAD_BYTES + _LENGTH_BYTES      # of the request: its on
 _NAME_FROM = _COMMAND_FROM + 2                          # behind operation and length
 _unpack_one_message = Struct(">II").unpack_from         # how many, and the size of the first
 _ONE_MESSAGE_BYTES = 8
+_ACK = int(Operation.ACK)
+_ONE_ACK = Struct(">BIQQ")                  # operation, number of receipts, message id, delivery
+_ONE_DONE = [(OK, queueresults.encode_outcomes_result(b"\0"))]
 _ENQUEUE_BYTE = bytes((Operation.ENQUEUE,))
 _ENQUEUE_WITH_BYTE = bytes((Operation.ENQUEUE_WITH,))
 _REQUEST_WORK = 100                         # of any, beside its commands
@@ -278,8 +281,9 @@ class Machine:
 
     def _apply_short(self, data: bytes, offset: int, stop: int) -> bytes | None:
         """The reply to a request from `offset` to `stop` that is one command of a session in step:
-        an ENQUEUE of one message that nobody waits for, or a DEQUEUE as the one before it. None,
-        and nothing was done, where it is anything else: `_apply_request` does the same and more.
+        an ENQUEUE of one message that nobody waits for, a DEQUEUE as the one before it, or an ACK
+        of one message that affects no other. None, and nothing was done, where it is anything else:
+        `_apply_request` does the same and more.
         A log of single requests is replayed at three times the speed.
         """
         name_at = offset + _NAME_FROM
@@ -321,6 +325,11 @@ class Machine:
             if result is None:
                 return None
             reply = requests.encode_reply_results(first, [result])
+        elif operation == _ACK and length == _ONE_ACK.size:
+            _, receipts, message_id, delivery = _ONE_ACK.unpack_from(data, offset + _COMMAND_FROM)
+            if receipts != 1 or not executor.deliveries.acknowledge_simple(message_id, delivery):
+                return None
+            reply = requests.encode_reply_results(first, _ONE_DONE)
         else:
             return None
         self.sessions.step(session_id, session, acknowledged, reply, self.time_ms)
