@@ -94,6 +94,11 @@ class Intake:
         self._can_release = True
 
     @property
+    def held(self) -> int:
+        """The number of messages that are ready, running or being settled."""
+        return self._held
+
+    @property
     def is_exhausted(self) -> bool:
         """Whether no job is left, and every queue was found empty after the last one ended."""
         return not self._held and not self._reserved and all(

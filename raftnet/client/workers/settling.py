@@ -1,9 +1,9 @@
 """Settling: sends the endings of finished jobs to the cluster, and logs each job.
 
-An ending is sent at once, without waiting for the replies to earlier ones. Jobs that end in the
-same way at the same time share one request, and an acknowledgement also leases the messages that
-replace its jobs. If a request with several results is refused, each is sent alone. A result that
-cannot be stored fails its job, which is not repeated.
+An ending is sent without waiting for the replies to earlier ones. Jobs that end in the same way at
+about the same time (gathering.py) share one request, and an acknowledgement also leases the
+messages that replace its jobs. If a request with several results is refused, each is sent alone. A
+result that cannot be stored fails its job, which is not repeated.
 """
 
 import asyncio
@@ -17,6 +17,7 @@ from raftnet.client.values.results import JobResult
 from raftnet.client.values.statuses import check_status, is_too_old
 from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.combined import Combined
+from raftnet.client.workers.gathering import Gathering
 from raftnet.client.workers.intake import Intake, Replacement, Spawn
 from raftnet.client.workers.log import PoolLog
 from raftnet.client.workers.process import Job
@@ -35,12 +36,14 @@ _FULL = JobResult.failure("the result was not stored, because the nodes have no 
 class Settling:
     """The jobs whose messages are not settled yet. They take up room in `intake`."""
 
-    def __init__(self, cluster: Cluster, log: PoolLog, spawn: Spawn, intake: Intake) -> None:
+    def __init__(self, cluster: Cluster, log: PoolLog, spawn: Spawn, intake: Intake,
+                 gathering: Gathering | None = None) -> None:
         self.completed = 0          # jobs whose messages were acknowledged
         self._cluster = cluster
         self._log = log
         self._spawn = spawn
         self._intake = intake
+        self._gathering = gathering
         self._pending: dict[tuple[Ending, bool], list[Job]] = {}    # True: they have results
         self._unlogged: set[Job] = set()
         self._turns = asyncio.Semaphore(_REQUESTS_MAX)
@@ -58,6 +61,8 @@ class Settling:
             batch = self._pending[key] = []
             self._spawn(self._settle(key, batch))
         batch.append(job)
+        if self._gathering is not None:
+            self._gathering.grown(len(batch), self._intake.held)
 
     def abandon(self) -> None:
         """Log the jobs that are left when the pool ends."""
@@ -66,6 +71,8 @@ class Settling:
 
     async def _settle(self, key: tuple[Ending, bool], jobs: list[Job]) -> None:
         ending, has_results = key
+        if self._gathering is not None and ending.verb == "ack":
+            await self._gathering.wait(jobs[0].duration_s, len(jobs), self._intake.held)
         async with self._turns:
             if self._pending.get(key) is jobs:
                 del self._pending[key]

@@ -16,6 +16,7 @@ from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import Ending
 from raftnet.client.workers.channel import Program, Startup
 from raftnet.client.workers.cluster import PAUSE_S_MAX, PAUSE_S_MIN, Cluster
+from raftnet.client.workers.gathering import Gathering
 from raftnet.client.workers.intake import Intake
 from raftnet.client.workers.log import PoolLog
 from raftnet.client.workers.orphans import Orphans
@@ -60,7 +61,8 @@ class Supervisor:
         self._log = log
         self._intake = Intake(cluster, options.queues, options.processes, options.lease_s,
                               options.burst, self._spawn, self._capacity, log.warn)
-        self._settling = Settling(cluster, log, self._spawn, self._intake)
+        self._settling = Settling(cluster, log, self._spawn, self._intake,
+                                  Gathering() if options.prefetch <= options.concurrency else None)
         self._processes: list[WorkerProcess] = []
         self._orphans = Orphans()
         self._tasks: set[asyncio.Task[None]] = set()
