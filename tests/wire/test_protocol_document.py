@@ -130,7 +130,7 @@ SENTENCES = [
     f"The current *state version* is {STATE_VERSION}.",
     f"A cluster has at most {tokens.TOKENS_MAX:,} tokens",
     f"The latest state version is {STATE_VERSION}.",
-    f"equal messages of {SHARED_BYTES_MIN} bytes or more are stored once",
+    f"equal messages of {SHARED_BYTES_MIN} bytes or more can be stored once",
     f"is longer than {jobs.JOB_QUEUE_BYTES_MAX} bytes",
     f"at most `message_bytes_max` - {jobs.STATE_BYTES_MAX} bytes",
     f"maximum number of rows; 1 to {pages.ROWS_MAX:,}",

@@ -37,7 +37,7 @@ class ReplacingCase(PoolCase):
                 for body in list(self.cluster.bodies)]
 
 
-class WithoutProcesses(ReplacingCase):
+class IntakeCase(ReplacingCase):
     """The test finishes the jobs. Only it calls `refill`, so it sees every request."""
 
     def setUp(self):
@@ -46,7 +46,7 @@ class WithoutProcesses(ReplacingCase):
 
     def fill(self, capacity, queues=("jobs",), burst=False):
         """Let a new intake lease `capacity` messages."""
-        connection = Cluster(self.client, mock.Mock())
+        self.connection = connection = Cluster(self.client, mock.Mock())
         self.addCleanup(lambda: self.runner.run(connection.close()))
         self.tasks, self.capacity = [], capacity
         self.intake = Intake(connection, list(queues), 1, 60, burst, self.spawn,
@@ -76,6 +76,8 @@ class WithoutProcesses(ReplacingCase):
     def ready(self):
         return "".join(message.text for message in self.intake.ready)
 
+
+class WithoutProcesses(IntakeCase):
     def test_jobs_that_finish_together_share_the_request(self):
         self.queue.enqueue_batch(list("abcdefgh"))
         self.fill(4)
