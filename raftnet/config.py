@@ -203,7 +203,8 @@ class PagingConfig:
     """How message bodies are moved to scratch files (machine/paging/)."""
 
     share_bytes: int = 8 * MIB              # a quarter of the memory budget for bodies
-    limit_divisor: int = 32                 # but at most this part of the node's memory limit
+    unpaged_bytes: int = 4 * MIB            # of all queues, before paging starts; at most a share
+    limit_divisor: int = 32                 # a share is at most this part of the memory limit
     body_bytes_min: int = 128               # at least 1; paging a smaller body saves too little
     page_bytes: int = 128 * KIB             # a page is full from this size on
     open_pages_max: int = 2_048             # further queues share one page

@@ -140,8 +140,8 @@ class Executor:
             queue = self.queues.make(name)
             if queue.sent[-1] != sent_ms:
                 queue.sent.extend((next_id, sent_ms))
-            queue.append(next_id, self.pager.page_out_all(name, messages) if self.pager.is_paging
-                         else messages)
+            queue.append(next_id, messages,
+                         self.pager.page_out_all(name, messages) if self.pager.is_paging else None)
             next_id += len(messages)
         self.next_message_id = next_id
         if (watched := self.queue_watch) is not None:

@@ -181,10 +181,11 @@ class Queue(Level):
 
     # --- plain messages of priority 0
 
-    def append(self, first_id: int, messages: list[bytes]) -> None:
-        """Add messages at the end; their ids run from `first_id`."""
+    def append(self, first_id: int, messages: list[bytes],
+               bodies: list[Body] | None = None) -> None:
+        """Add messages at the end, or their paged `bodies`; their ids run from `first_id`."""
         self.ids.extend(range(first_id, first_id + len(messages)))
-        self.messages.extend(messages)
+        self.messages.extend(bodies or messages)
         self.size_bytes += sum(map(len, messages))
 
     def restore(self, ids: tuple[int, ...], messages: list[bytes]) -> None:

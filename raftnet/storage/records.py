@@ -120,7 +120,7 @@ def scan_records(read: Read, size: int, offset: int = HEADER_BYTES,
                 if end_of_rest(read, size, offset) > offset:
                     yield offset, f"the record is truncated after {size - offset} bytes", None
                 return
-            buffer = refill(read, buffer[position:], offset, end - position, size)
+            buffer = refill(read, offset, end - position, size)
             view = memoryview(buffer)
             position = 0
             continue
@@ -135,13 +135,11 @@ def scan_records(read: Read, size: int, offset: int = HEADER_BYTES,
         position = end
 
 
-def refill(read: Read, rest: bytes, offset: int, wanted: int, size: int) -> bytes:
-    """`rest`, which stands at `offset`, and what follows it: `wanted` bytes at least."""
-    count = min(max(CHUNK_BYTES, wanted), size - offset) - len(rest)
-    more = read(offset + len(rest), count)
-    if len(more) < count:
-        more += bytes(count - len(more))    # cut while it is read: zeros are no record
-    return rest + more
+def refill(read: Read, offset: int, wanted: int, size: int) -> bytes:
+    """Return at least `wanted` bytes from `offset` on. Reading the rest of the last chunk again is
+    faster than copying the new chunk to join them."""
+    count = min(max(CHUNK_BYTES, wanted), size - offset)
+    return read(offset, count).ljust(count, b"\0")     # cut while it is read: zeros are no record
 
 
 def why_no_entry(buffer: bytes, position: int) -> str:
@@ -251,7 +249,7 @@ class Replay:
                 if end - position > min(size - offset, RECORD_BYTES_MAX):
                     self.bad = f"the record is truncated after {size - offset} bytes"
                     break
-                buffer = refill(self._read, buffer[position:], offset, end - position, size)
+                buffer = refill(self._read, offset, end - position, size)
                 view, position = memoryview(buffer), 0
                 self._tell(report, offset)
                 continue

@@ -176,6 +176,7 @@ class SnapshotFile:
         self.meta = SnapshotMeta(header.index, header.term, header.membership_index,
                                  header.membership, header.digest, size, checksum)
         self.closed = False
+        self._verified_checksum: int | None = None      # of all before the end mark
 
     @classmethod
     def open(cls, disk, name: str) -> "SnapshotFile":
@@ -217,12 +218,14 @@ class SnapshotFile:
         size = self.meta.size
         return self.read(size - END_BYTES, END_BYTES + 1) == END.pack(0, size, self.meta.checksum)
 
-    def pieces(self) -> Iterator[bytes]:
-        """The pieces of the state, each verified; at their end the whole file is.
+    def pieces(self, trusts_verify: bool = False) -> Iterator[bytes]:
+        """The pieces of the state, each verified; at their end the whole file is. With
+        `trusts_verify`, the checksum of the whole file is not computed again after a `verify`.
 
         Raises CorruptFileError with path and offset.
         """
         header, size = self._header, self.meta.size
+        known = self._verified_checksum if trusts_verify else None
         checksum = crc32(self.read(0, header.end))
         offset = position = header.end      # in the file, in the buffer
         buffer, start = b"", header.end     # the bytes from `start` of the file on
@@ -237,21 +240,24 @@ class SnapshotFile:
                 if length > BLOCK_BYTES_MAX or offset + wanted > size - END_BYTES:
                     raise self._damaged(offset, f"invalid block length: {length} bytes")
             if len(buffer) - position < wanted:
-                buffer, start = self._more(buffer[position:], offset, wanted), offset
+                buffer, start = self._more(offset, wanted), offset
                 continue
             block_end = position + wanted
             piece = buffer[position + BLOCK_HEAD.size:block_end]
             if crc32(piece, header.checksum ^ offset & _LOW_32) != check:
                 raise self._damaged(offset, "the block's checksum does not match")
-            checksum = crc32(piece, crc32(buffer[position:position + BLOCK_HEAD.size], checksum))
+            if known is None:
+                checksum = crc32(piece, crc32(buffer[position:position + BLOCK_HEAD.size],
+                                              checksum))
             offset += wanted
             yield piece
-        self._check_end(offset, checksum)
+        self._check_end(offset, checksum if known is None else known)
+        if known is None:
+            self._verified_checksum = checksum
 
-    def _more(self, rest: bytes, offset: int, wanted: int) -> bytes:
-        """`rest`, which stands at `offset`, and what follows it: `wanted` bytes at least."""
-        count = min(max(READ_BYTES, wanted), self.meta.size - offset) - len(rest)
-        data = rest + self.read(offset + len(rest), count)
+    def _more(self, offset: int, wanted: int) -> bytes:
+        """Return at least `wanted` bytes from `offset` on."""
+        data = self.read(offset, min(max(READ_BYTES, wanted), self.meta.size - offset))
         if len(data) < wanted:
             raise self._damaged(offset, "the file ends in the middle of a block")
         return data

@@ -1,7 +1,7 @@
 """Pager: decides when new message bodies are paged, and collects them into pages.
 
-While all queues together hold less than their share of the memory budget, nothing is paged. Above
-it, each new body goes into its queue's open page, and the queue holds a PagedBody instead. So the
+While all queues together hold less than `unpaged_bytes`, nothing is paged. Above that amount,
+each new body goes into its queue's open page, and the queue holds a PagedBody instead. So the
 oldest messages of a backlog are in memory, and the rest are read back in the order of writing.
 
 The budget has four equal shares: bodies that are not paged, open pages, pages that wait to be
@@ -52,8 +52,8 @@ class Pager:
         self.unchecked_bytes_left = config.check_bytes + _BYTES_PER_QUEUE * len(queues)
         self.store.cache_bytes = min(config.share_bytes,
                                      _CACHED_PER_QUEUE * config.page_bytes * (len(queues) + 1))
-        self.is_paging = (sum(map(attrgetter("size_bytes"), queues))
-                          + sum(map(attrgetter("away_bytes"), queues)) > config.share_bytes)
+        held = sum(sum(map(attrgetter(name), queues)) for name in ("size_bytes", "away_bytes"))
+        self.is_paging = held > min(config.unpaged_bytes, config.share_bytes)
         if self.is_paging:
             self.has_pages = True
         else:

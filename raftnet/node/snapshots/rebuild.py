@@ -60,7 +60,7 @@ def load_machine(snapshot: SnapshotFile, config: Config, pager: Pager | None = N
     where a program of another version wrote them."""
     loader = StateLoader(config.machine, config.wire, pager)
     try:
-        for piece in snapshot.pieces():
+        for piece in snapshot.pieces(trusts_verify=True):
             loader.feed(piece)
         machine = loader.finish()
     except MalformedError as error:
