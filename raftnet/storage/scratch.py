@@ -63,7 +63,8 @@ class ScratchFiles:
         self.directory = directory
         self._is_threaded = is_threaded
         self._files: list[_File] = []       # the last one takes new pieces
-        self._tasks: queue.Queue[Callable[[], None]] | None = None
+        self._tasks: queue.Queue[Callable[[], None] | None] = queue.Queue()     # None: stop
+        self._thread: threading.Thread | None = None
         self._error: Exception | None = None        # unexpected, in the thread
 
     def write(self, pieces: list[bytes | bytearray]) -> list[Extent]:
@@ -120,24 +121,24 @@ class ScratchFiles:
             work()
             return
         self._raise_error()
-        if self._tasks is None:
-            self._tasks = queue.Queue()
+        if self._thread is None:
+            self._thread = threading.Thread(target=self._work, name="scratch", daemon=True)
             # Python handles signals in the main thread, so the system must not pick this one.
             mask = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGINT, signal.SIGTERM))
-            threading.Thread(target=self._work, args=(self._tasks,), name="scratch",
-                             daemon=True).start()
+            self._thread.start()
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         self._tasks.put(work)
 
     def wait(self) -> None:
         """Return when all background work is done."""
-        if self._tasks is not None:
-            self._tasks.join()
+        self._tasks.join()
         self._raise_error()
 
     def close(self) -> None:
-        """Free all space at once. No extent may be read after this."""
-        self.wait()
+        """End the thread and free all space. Nothing may be read or written after this."""
+        if self._thread is not None and self._thread.is_alive():
+            self._tasks.put(None)
+            self._thread.join()
         while self._files:
             with contextlib.suppress(OSError):
                 self._files.pop().handle.close()
@@ -146,13 +147,16 @@ class ScratchFiles:
         if self._error is not None:
             raise self._error
 
-    def _work(self, tasks: queue.Queue[Callable[[], None]]) -> None:
+    def _work(self) -> None:
+        tasks = self._tasks
         while True:
             try:
                 work = tasks.get(timeout=_FREE_EVERY_S if self._files else None)
             except queue.Empty:
                 tasks.put(self._free_unused)
                 continue
+            if work is None:
+                return
             try:
                 work()
                 self._free_unused()

@@ -153,7 +153,8 @@ class PipelineTest(PipelineCase):
             assert_block_waits(self.at("4", auto_ack=False)[1])
 
     def test_no_job_starts_on_an_old_lease_while_an_ack_is_unconfirmed(self):
-        with mock.patch.object(consuming, "EXTENDS", 1_000):
+        with (mock.patch.object(consuming, "EXTENDS", 1_000),
+              mock.patch("raftnet.client.consumer.RepeatingThread")):   # it would outlive the nodes
             messages, _ = self.at("3", lease_s=20)
         time.sleep(0.03)
         self.node.script += [fakenode.LATE] * 2

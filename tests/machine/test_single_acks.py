@@ -30,8 +30,8 @@ def random_command(chosen, machine):
     if kind < 0.8:
         return commands.encode_enqueue(queue, [b"m"] * chosen.randint(1, 2))
     if kind < 0.97 or queue == b"a":
-        return jobs.encode_send(queue, [b"g"], group=chosen.choice((b"", b"g", b"h")),
-                                keep_ms=chosen.choice((0, 50)))
+        return jobs.encode_send(jobs.Send(queue, [b"g"], group=chosen.choice((b"", b"g", b"h")),
+                                          keep_ms=chosen.choice((0, 50))))
     return queuecommands.encode_configure(queue, {Setting.LEASED_MAX: chosen.randint(0, 3)})
 
 

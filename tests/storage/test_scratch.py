@@ -180,6 +180,7 @@ class TestThread(ScratchCase):
 
     def test_an_unexpected_error_reaches_the_next_caller(self):
         files = ScratchFiles(self.directory)
+        self.addCleanup(files.close)
         files.run(mock.Mock(side_effect=MemoryError))
         self.assertRaises(MemoryError, files.wait)
         self.assertRaises(MemoryError, files.run, self.fail)
