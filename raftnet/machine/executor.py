@@ -20,7 +20,9 @@ reports each queue that it changes with `touched`. Where `journal` is not None i
 (function, *arguments) that undo each change.
 """
 
+from collections import deque
 from collections.abc import Callable
+from itertools import islice, repeat, starmap
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
@@ -40,7 +42,7 @@ from raftnet.machine.listing import Listing
 from raftnet.machine.message import Message, later
 from raftnet.machine.messageoperations import MessageOperations
 from raftnet.machine.moves import Moves
-from raftnet.machine.paging.page import Body, read_all
+from raftnet.machine.paging.page import Body, read_first
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES, Item, Queue
 from raftnet.machine.queueoperations import QueueOperations
@@ -401,7 +403,11 @@ class Executor:
         if self.journal is not None or not queue.ordinary:
             result, self.room = self.fetch(name, queue, count, self.room, 0, b"", False)
             return result
-        taken, self.room = queue.take(count, self.room)
+        if self.pager.has_pages:
+            taken, payload = self._take_paged(queue, count)
+        else:
+            taken, self.room = queue.take(count, self.room)
+            payload = commands.encode_messages(taken)
         if not taken:
             return REPLY_FULL, b""
         queue.done += len(taken)
@@ -411,7 +417,18 @@ class Executor:
             watched.add(name)
         if not queue.messages:
             self.queues.settle(name)
-        return OK, self._encode(taken)
+        return OK, payload
+
+    def _take_paged(self, queue: Queue, count: int) -> tuple[list[int], bytes]:
+        """Take plain messages page by page instead of one by one. Returns their ids and the
+        result."""
+        lengths, pieces = read_first(list(islice(queue.messages, count)), self.room,
+                                     MESSAGE_OVERHEAD_BYTES)
+        ids = list(starmap(queue.ids.popleft, repeat((), len(lengths))))
+        deque(starmap(queue.messages.popleft, repeat((), len(lengths))), maxlen=0)
+        queue.size_bytes -= sum(lengths)
+        self.room -= sum(lengths) + MESSAGE_OVERHEAD_BYTES * len(lengths)
+        return ids, commands.encode_message_columns(ids, lengths, pieces)
 
     def fetch(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
               consumer: bytes, tells_sent: bool) -> tuple[Result, int]:
@@ -448,7 +465,9 @@ class Executor:
         return (OK, self._encode(found)) if found else (REPLY_FULL, b"")
 
     def _encode(self, messages: list[tuple[int, Body]]) -> bytes:
-        return commands.encode_messages(read_all(messages) if self.pager.has_pages else messages)
+        if self.pager.has_pages:
+            messages = [(message_id, bytes(body)) for message_id, body in messages]
+        return commands.encode_messages(messages)
 
     def _size(self, name: bytes, _: None) -> Result:
         if self.room < 16:

@@ -328,6 +328,12 @@ def encode_messages(messages: list[tuple[int, bytes]]) -> bytes:
     return b"".join((head, *[m[1] for m in messages]))
 
 
+def encode_message_columns(ids: list[int], lengths: list[int], pieces: list[bytes]) -> bytes:
+    """Return what `encode_messages` does. The pieces, joined, are the bytes of all messages."""
+    count = len(ids)
+    return b"".join((struct.pack(f">I{count}Q{count}I", count, *ids, *lengths), *pieces))
+
+
 def encode_one_message(message_id: int, message: bytes) -> bytes:
     """encode_messages of a single one, at a third of the cost."""
     return _ONE_MESSAGE.pack(1, message_id, len(message)) + message

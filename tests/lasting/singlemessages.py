@@ -10,14 +10,17 @@ middle or at the tail of the queue, whichever is slowest. The last test measures
 import gc
 import os
 import statistics
+import tempfile
 import time
 import unittest
 
 from raftnet.client import Client
-from raftnet.config import MachineConfig, WireConfig
+from raftnet.config import MachineConfig, PagingConfig, WireConfig
 from raftnet.machine.machine import Machine
 from raftnet.machine.message import Message
+from raftnet.machine.paging.pager import Pager
 from raftnet.raft.entry import EntryKind, encode_entry
+from raftnet.storage.scratch import ScratchFiles
 from raftnet.wire import commands, jobs, listings, queuecommands, queueresults, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.listings import Query
@@ -139,6 +142,23 @@ class StateMachineTest(unittest.TestCase):
             executor.append(b"q", executor.queues.make(b"q"), [BODY.ljust(size)] * MESSAGES)
             self.measure(f"of {size:,} bytes", range(first, first + MESSAGES))
             del executor.queues.by_name[b"q"]
+
+    def fill_paged(self, command):
+        """Fill the queue, and page its bodies to real scratch files."""
+        scratch = ScratchFiles(self.enterContext(tempfile.TemporaryDirectory()), is_threaded=False)
+        self.addCleanup(scratch.close)
+        self.machine.executor.pager = Pager(PagingConfig(), scratch)
+        self.fill(command)
+        self.assertTrue(self.machine.executor.pager.is_paging)
+
+    def test_paged(self):
+        self.fill_paged(commands.encode_enqueue(b"q", [BODY.ljust(1_024)] * BATCH))
+        self.measure("paged", range(1, MESSAGES + 1))
+
+    def test_paged_with_a_time_to_live(self):
+        self.fill_paged(queuecommands.encode_enqueue_with(b"q", [BODY.ljust(1_024)] * BATCH,
+                                                          ttl_ms=HOUR_MS))
+        self.measure("paged, with a time to live", range(1, MESSAGES + 1))
 
     def test_delayed(self):
         self.fill(queuecommands.encode_enqueue_with(b"q", [BODY] * BATCH, delay_ms=HOUR_MS))

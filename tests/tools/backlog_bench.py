@@ -1,11 +1,12 @@
 """The memory, disk space and times of 1,000,000 waiting messages of 1 KiB.
 
     .ci/measure backlog
+
+The limits for single messages in a paged queue are in tests/lasting/singlemessages.py.
 """
 
 import unittest
 
-from tests.lasting.singlemessages import LIMIT_MS
 from tests.support import timelimits
 from tests.tools.workers_bench import COMMIT, bench_against_release
 
@@ -23,7 +24,6 @@ class BacklogTest(unittest.TestCase):
             self.assertGreater(line["peak_snapshot_memory_mib"], 0)
             for name, limit in {
                     "peak_memory_mib": node_mib, "peak_snapshot_memory_mib": snapshot_mib,
-                    "inspect_ms": LIMIT_MS, "page_ms": LIMIT_MS, "cancel_ms": LIMIT_MS,
                     "drained_memory_mib": DRAINED_MIB, "drained_files_mib": DRAINED_MIB,
                     "drained_restart_s": DRAINED_RESTART_S}.items():
                 timelimits.at_most(f"{kind}: {name}", line[name], limit)

@@ -6,8 +6,11 @@ without the cyclic collector, so nothing that a page refers to may refer back to
 
 from array import array
 from collections.abc import Callable
+from operator import attrgetter, sub
 from typing import Any
 from weakref import ReferenceType
+
+_PAGE, _NUMBER = attrgetter("page"), attrgetter("number")
 
 
 class Page:
@@ -49,14 +52,33 @@ class PagedBody:
 Body = bytes | PagedBody
 
 
-def read_all(messages: list[tuple[int, Body]]) -> list[tuple[int, bytes | bytearray]]:
-    """Return the (id, body) pairs with all bodies in memory. It is twice as fast as `bytes()`."""
-    found: list[tuple[int, bytes | bytearray]] = []
-    for message_id, body in messages:
-        if isinstance(body, PagedBody):
-            page, number = body.page, body.number
-            found.append((message_id, (page.data or page.load(page))[
-                page.ends[number]:page.ends[number + 1]]))
-        else:
-            found.append((message_id, body))
-    return found
+def read_first(bodies: list[Body], room: int, overhead: int) -> tuple[list[int], list[bytes]]:
+    """Read as many of the first bodies as fit into `room`, with `overhead` bytes for each. Returns
+    their lengths, and their bytes in pieces: neighbours in a page are copied together."""
+    lengths: list[int] = []
+    pieces = []
+    one_by_one_until = 0
+    while (at := len(lengths)) < len(bodies):
+        body = bodies[at]
+        if isinstance(body, PagedBody) and at >= one_by_one_until:
+            page, first = body.page, body.number
+            run = bodies[at:at + len(page.ends) - 1 - first]
+            ends = page.ends[first:first + len(run) + 1]
+            size = ends[-1] - ends[0] + overhead * len(run)
+            if size <= room and _are_neighbours(run, page, first):
+                room -= size
+                lengths += map(sub, ends[1:], ends)
+                pieces.append(bytes((page.data or page.load(page))[ends[0]:ends[-1]]))
+                continue
+            one_by_one_until = at + len(run)
+        room -= len(body) + overhead
+        if room < 0:
+            break
+        pieces.append(bytes(body))
+        lengths.append(len(pieces[-1]))
+    return lengths, pieces
+
+
+def _are_neighbours(run: list[Any], page: Page, first: int) -> bool:
+    return (bytes not in map(type, run) and set(map(_PAGE, run)) == {page}
+            and list(map(_NUMBER, run)) == list(range(first, first + len(run))))
