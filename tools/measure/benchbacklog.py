@@ -7,6 +7,7 @@ of the node that uses the most. This checkout's client drives the nodes of every
 
 import argparse
 import contextlib
+import os
 import random
 import statistics
 import threading
@@ -33,6 +34,8 @@ IDLE_S = 60.0
 MESSAGES_MIN = 100
 WAIT_S = 300.0
 _POLL_S = 0.02
+_QUIET_S = 2.0              # without a snapshot or a compaction, before the next step
+_SNAPSHOT_BYTES = 32 * MIB  # a smaller backlog causes no snapshot to wait for
 _PAGE = 100                 # messages in a listing
 _SAMPLES = 5                # of each command on a single message
 _LISTING_VERSION = 4        # the first state version with listings and `cancel`
@@ -112,6 +115,8 @@ class _Run:
         self._cluster, self._client, self._bodies = cluster, client, bodies
         self._queue = client.queue(QUEUE)
         self._peaks = Peaks(cluster)
+        is_large = bodies.count * len(bodies.body(0)) >= _SNAPSHOT_BYTES
+        self._quiet_s = _QUIET_S if is_large else 0.0
         self._cancelled: set[int] = set()       # the numbers of those messages
 
     def measure(self, ttl_s: float, idle_s: float) -> Figures:
@@ -151,8 +156,22 @@ class _Run:
         return [node.pid for node in self._cluster.nodes if node.pid]
 
     def _wait_for_snapshots(self) -> None:
+        """Wait until the nodes and the disk are idle. After a snapshot, a node compacts its log,
+        and may then start the next snapshot."""
         self._cluster.wait_settled(WAIT_S)
-        wait_until(lambda: not any(map(descendants, self._pids())), WAIT_S, "the snapshots end")
+        busy_at = time.monotonic()
+
+        def is_idle() -> bool:
+            nonlocal busy_at
+            if any(map(descendants, self._pids())) or any(
+                    os.path.exists(os.path.join(self._cluster.data_of(node.address), "log.new"))
+                    for node in self._cluster.nodes):
+                busy_at = time.monotonic()
+            return time.monotonic() >= busy_at + self._quiet_s
+
+        wait_until(is_idle, WAIT_S, "the snapshots end")
+        if self._quiet_s:
+            os.sync()
 
     def _usage(self, state: str) -> Figures:
         files = max(file_bytes(node.pid or 0, self._cluster.data_of(node.address))
