@@ -40,8 +40,13 @@ class _Run:
         return Message(place, place, self.bodies[at], self.priority, 0, self.expires[at], b"", (),
                        self.sent[at])
 
+    def messages(self, start: int) -> Iterator[Message]:
+        places = self.places[start:].tolist()
+        return map(Message, places, places, self.bodies[start:], repeat(self.priority), repeat(0),
+                   self.expires[start:], repeat(b""), repeat(()), self.sent[start:])
+
     def entries(self, start: int = 0) -> Iterator[tuple[int, Message]]:
-        return ((self.places[at], self.message(at)) for at in range(start, len(self.places)))
+        return zip(self.places[start:], self.messages(start), strict=True)
 
     def update_earliest(self, expiries: Deadlines) -> None:
         if self.earliest is not None:
@@ -148,10 +153,7 @@ class ExpiringSet(SortedSet):
         count = bisect_right(ends, room) - 1
         if count <= 0:
             return [], 0
-        places, priority = run.places[:count].tolist(), repeat(self._priority)
-        messages = map(Message, places, places, run.bodies, priority, repeat(0), run.expires,
-                       repeat(b""), repeat(()), run.sent)
-        items = list(zip(places, messages, priority, strict=False))
+        items = list(zip(run.places[:count], run.messages(0), repeat(self._priority)))
         self._remove(0, 0, count, expiries)
         return items, ends[count] - count * overhead
 

@@ -29,6 +29,7 @@ from raftnet.wire.snapshots import (
     PART_BYTES_MAX, Part, Taken, encode_snapshot_part, encode_snapshot_taken)
 
 _BEHIND_ENTRIES_MAX = 1_000     # of what is committed: as many as a turn applies out of the file
+_BEHIND_BYTES_MAX = 32 << 20    # the same in bytes, because entries may be large
 _FULL = "this node's disk is full: free up disk space"
 
 
@@ -121,7 +122,9 @@ class Snapshots:
             return False
         if any(index > self.index for _, _, index in self._askers):
             return True
-        if state.raft.log.commit_index - applied > _BEHIND_ENTRIES_MAX:
+        commit, behind = state.raft.log.commit_index, state.store.bytes_behind
+        if (commit - applied > _BEHIND_ENTRIES_MAX
+                or behind(applied) - behind(commit) > _BEHIND_BYTES_MAX):
             return False    # as after a start: one of so little would be made for nothing
         # What came while one was made counts too, and so does all where a cut was not finished.
         store, config = state.store, self._config
