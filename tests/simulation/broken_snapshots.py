@@ -62,7 +62,7 @@ def _any_transfer(real):
     return on_snapshot
 
 
-def _unverified(file):
+def _unverified(file, trusts_verify=False):
     """The pieces as they stand there."""
     offset = file._header.end
     while True:
