@@ -9,20 +9,22 @@ leaves the parent's messages alone.
 
 import contextlib
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from raftnet.client.blocking.acks import BlockingAcks
 from raftnet.client.blocking.repeating import RepeatingThread, Wakeup
 from raftnet.client.blocking.stopping import END_S, Stop
+from raftnet.client.calls import leases
 from raftnet.client.calls.acks import Confirm
 from raftnet.client.calls.consuming import FULL_WAIT_S, ConsumeLoop
-from raftnet.client.calls.steps import Items
+from raftnet.client.calls.steps import Items, Operation
 from raftnet.client.core import forks
 from raftnet.client.core.logs import warn
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.errors import RaftnetError
+from raftnet.wire.queueresults import Outcome
 
 
 class Consumer:
@@ -30,13 +32,14 @@ class Consumer:
 
     def __init__(self, client: Any, queue: bytes, lease_s: Time, prefetch: int,
                  wait_s: Time | None, consumer: str | None, stop: Stop | None = None,
+                 ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
                  auto_ack: bool = True) -> None:
         self._client = client
         self._auto_ack = auto_ack
         self._stop = Stop() if stop is None else stop
         self._new_loop = lambda: ConsumeLoop(
             client._caller, queue, lease_s, prefetch, wait_s, consumer, lambda: self._stop.asked,
-            warn, auto_ack)
+            warn, auto_ack, ending)
         self._new_loop()                   # raises for invalid arguments now
 
     def stop(self) -> None:

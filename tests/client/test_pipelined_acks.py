@@ -13,6 +13,7 @@ from unittest import mock
 from raftnet.client import Client, NoAnswerError, Outcome, RefusedError
 from raftnet.client.blocking import acks, runner
 from raftnet.client.calls import consuming
+from raftnet.client.consumer import Consumer
 from raftnet.client.core import session
 from raftnet.errors import ErrorCode
 from raftnet.wire import commands, queuecommands, requests
@@ -320,6 +321,17 @@ class LeavingTest(PipelineCase):
 
 
 class BlockingTest(PipelineCase):
+    def test_a_consumer_with_its_own_ending_uses_it(self):
+        ended = []
+
+        def ending(message):
+            ended.append(message.text)
+            return consuming.leases.ack(message)
+
+        list(Consumer(self.client, self.queue._name, 30, 10, 0, None, None, ending))
+        self.assertEqual("".join(ended), TEXTS)
+        self.assert_left("")
+
     def test_leaving_waits_by_itself(self):
         messages, _ = self.at("3")
         self.gate.close()

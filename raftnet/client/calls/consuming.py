@@ -21,7 +21,7 @@ from raftnet.client.calls import dequeues, leases
 from raftnet.client.calls.acks import AckPipeline, Confirm
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Items, Request, Result, Steps
+from raftnet.client.calls.steps import Command, Items, Operation, Request, Result, Steps
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import (
@@ -33,6 +33,7 @@ from raftnet.client.values.checks import (
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
+from raftnet.wire.queueresults import Outcome
 
 EXTENDS = 3                 # how often a lease is extended within its time
 FULL_WAIT_S = 0.1           # how often a loop that holds `prefetch` messages checks for a stop
@@ -44,11 +45,13 @@ LoopSteps = Generator[Request | Confirm | Items, Any, Result]
 
 class ConsumeLoop:
     """One consume() loop. It ends when `stopped()` is true, or when no message arrives for
-    `wait_s`. `say` receives a line about each long delay and each lost lease."""
+    `wait_s`. `say` receives a line about each long delay and each lost lease. `ending` returns the
+    operation that settles a processed message; only the default is pipelined."""
 
     def __init__(self, caller: CallerState, queue: bytes, lease_s: Time, prefetch: int,
                  wait_s: Time | None, consumer: str | None, stopped: Callable[[], bool],
-                 say: Callable[[str], None], auto_ack: bool = True):
+                 say: Callable[[str], None], auto_ack: bool = True,
+                 ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack):
         lease_ms = bounded_milliseconds(lease_s, "lease_s", "lease_ms_max")
         bounded_count(prefetch, "dequeue_count_max", "prefetch")
         short_text(consumer or "", "consumer")
@@ -65,6 +68,7 @@ class ConsumeLoop:
         self._stopped = stopped
         self._say = say
         self._auto_ack = auto_ack
+        self._ending = ending
         self._began = False                         # a node has answered
         self._told_stuck = False
         self._acks: AckPipeline
@@ -115,10 +119,10 @@ class ConsumeLoop:
         self._acks.own()                # another thread or task may have asked for this turn
         if not self.claim(message):
             return
-        if self._acks.is_usable():
+        if self._ending is leases.ack and self._acks.is_usable():
             self._acks.add(message, self._is_maybe_settled(message))
             return
-        yield from self._retrying(lambda: leases.ack(message))
+        yield from self._retrying(lambda: self._ending(message))
         self.held.drop(message)         # if nobody answered, it may be gone: it is not given back
         if message.lost and not self._is_maybe_settled(message):
             self.held.report_lost(message)
