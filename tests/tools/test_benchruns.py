@@ -71,7 +71,7 @@ class OptionsTest(unittest.TestCase):
               mock.patch.object(benchworkers, "_Run", side_effect=AssertionError)):
             found = run_bench("--local", "1", "--work", "workers", "--kinds", "work,huey")
         self.assertEqual(found, (1, "", ("bench.py: --kinds huey needs Python packages: run "
-                                         "`pip install huey redis`\n")))
+                                         "`pip install 'huey[redis]'`\n")))
 
 
 class ChecksTest(unittest.TestCase):
