@@ -16,10 +16,8 @@ import functools
 import os
 import re
 import resource
-import socket
 import sys
 import time
-import zlib
 from collections.abc import Iterator
 
 from raftnet.config import Config
@@ -141,17 +139,6 @@ def _container_limits(root: str) -> Iterator[int]:
                 for limit in _lines(os.path.join(top, *parts[:depth], name)):
                     if limit.isdigit():         # else "max"
                         yield int(limit)
-
-
-def disk_id(directory: str) -> int:
-    """Return a number that is equal for the nodes on one file system of one machine, also in
-    different containers, or 0 if the directory cannot be examined."""
-    machine = "".join(_lines("/proc/sys/kernel/random/boot_id")) or socket.gethostname()
-    try:
-        device = os.stat(directory).st_dev
-    except OSError:
-        return 0
-    return zlib.crc32(os.fsencode(machine)) << 32 | zlib.crc32(b"%d" % device)
 
 
 def _lines(path: str) -> list[str]:

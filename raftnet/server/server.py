@@ -23,10 +23,11 @@ from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.node.state import Start
 from raftnet.server.background import BackgroundThread
 from raftnet.server.connection import Connection
+from raftnet.server.diskid import disk_id
 from raftnet.server.foreignprotocol import Foreign, ForeignProtocol
 from raftnet.server.listener import Listener
 from raftnet.server.loop import Loop
-from raftnet.server.memory import disk_id, process_memory
+from raftnet.server.memory import process_memory
 from raftnet.server.peers import Peer, Peers
 from raftnet.server.ports import ServerDisk, ServerLinks
 from raftnet.server.snapshotprocess import SnapshotProcess

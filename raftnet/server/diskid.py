@@ -1,0 +1,23 @@
+"""The number by which nodes recognise that they share a disk, and therefore its free space."""
+
+import os
+import socket
+import zlib
+
+
+def disk_id(directory: str) -> int:
+    """Return a number that is equal for the nodes on one file system of one machine, also in
+    different containers, or 0 if the directory cannot be examined."""
+    try:
+        device = os.stat(directory).st_dev
+    except OSError:
+        return 0
+    return zlib.crc32(_machine()) << 32 | zlib.crc32(b"%d" % device)
+
+
+def _machine() -> bytes:
+    try:
+        with open("/proc/sys/kernel/random/boot_id", "rb") as file:
+            return file.read().strip()
+    except OSError:
+        return os.fsencode(socket.gethostname())
