@@ -120,6 +120,20 @@ class TestMaking(SnapshotCase):
         self.assertGreater(nodes.serving().state.machine.applied_index, before)
         self.assertNotEqual(nodes.serving().state.machine.digest, digest)
 
+    def test_none_is_taken_while_much_of_the_log_is_still_to_be_replayed(self):
+        config = small(log_bytes_min=1_000_000)
+        config.gateway.apply_slice_ms = -1      # one entry in a turn
+        nodes = self.begin(config, ADDRESSES[:1])
+        self.pass_messages(nodes, 20, bytes(1_000))
+        last = nodes.serving().state.machine.applied_index
+        nodes.kill(ADDRESSES[0])
+        config.snapshot.log_bytes_min = 3_000
+        with mock.patch("raftnet.node.snapshots.snapshots._BEHIND_BYTES_MAX", 500):
+            nodes.revive(ADDRESSES[0])
+            replica = nodes.nodes[ADDRESSES[0]].replica
+            nodes.run_until(lambda: replica.snapshots.index)
+        self.assertGreaterEqual(replica.snapshots.index, last)
+
     def test_an_idle_cluster_writes_nothing(self):
         nodes = self.begin()
         self.pass_messages(nodes, 60)

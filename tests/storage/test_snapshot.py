@@ -45,6 +45,17 @@ class SnapshotTest(unittest.TestCase):
             file.close()
             file.close()
 
+    def test_damage_after_a_verify_is_found_by_a_read_that_trusts_it(self):
+        data = _bytes([b"first", b"second"])
+        for position in range(data.index(b"first") - BLOCK_HEAD.size, len(data)):
+            disk = disk_with(SNAPSHOT_NAME, data)
+            file = SnapshotFile.open(disk, SNAPSHOT_NAME)
+            file.verify()
+            self.assertEqual(list(file.pieces(trusts_verify=True)), [b"first", b"second"])
+            disk.write_at(file.handle, position, bytes([data[position] ^ 1]))
+            with self.subTest(position), self.assertRaises(CorruptFileError):
+                list(file.pieces(trusts_verify=True))
+
     def test_written_means_synced(self):
         for seed in range(20):
             disk = SimulatedDisk()
