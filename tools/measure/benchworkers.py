@@ -189,7 +189,8 @@ class _Run:
 
 def _check_installed(peer: str) -> None:
     if not all(map(importlib.util.find_spec, (peer, "redis"))):
-        raise RaftnetError(f"--kinds {peer} needs Python packages: run `pip install '{peer}[redis]'`")
+        raise RaftnetError(f"--kinds {peer} needs Python packages: run "
+                           f"`pip install '{peer}[redis]'`")
     if not shutil.which("redis-server"):
         raise RaftnetError(f"--kinds {peer} needs the program redis-server: install it, or add its "
                            "directory to PATH")
