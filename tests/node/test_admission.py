@@ -90,6 +90,45 @@ class TestChanges(IdentityCase):
         self.assert_error(self.change(joining.CHANGE_TRANSFER, to), ErrorCode.TRANSFER_FAILED)
         self.assert_enqueued(self.nodes.enqueue(leader, b"on"))
 
+    def transfer_to_a_slow_disk(self):
+        """Ask for a transfer to a node whose disk stalls until the leader has resumed."""
+        leader, successor = self.nodes.serving(), self.nodes.nodes[self.follower()]
+        self.nodes.run_until(self.nodes.settled)
+        successor.disk_slow = True
+        self.nodes.ask(leader, Kind.CHANGE, joining.encode_change(
+            joining.CHANGE_TRANSFER, [successor.begin.address]), "operator")
+        self.assertTrue(leader.state.raft.transferring)
+        self.nodes.run_until(lambda: not leader.state.raft.transferring)
+        self.assertTrue(leader.state.leads)
+        return leader, successor
+
+    def operators_answer(self):
+        self.nodes.run_until(lambda: any(a[0] == "operator" for a in self.nodes.answers))
+        (answer,) = [a[2:] for a in self.nodes.answers if a[0] == "operator"]
+        return answer
+
+    def test_a_late_takeover_is_reported_as_a_success(self):
+        _, successor = self.transfer_to_a_slow_disk()
+        successor.disk_slow = False
+        kind, body = self.operators_answer()
+        self.assertEqual((kind, joining.decode_change_reply(body)),
+                         (Kind.CHANGE_REPLY, (0, f"{successor.begin.address} is now the leader")))
+        self.assertTrue(successor.state.leads)
+
+    def test_the_takeover_of_a_third_node_is_not_reported_as_a_success(self):
+        leader, successor = self.transfer_to_a_slow_disk()
+        (third,) = [node for node in self.nodes.alive() if node not in (leader, successor)]
+        leader.state.raft.transfer(third.state.node_id)     # as when the leader shuts down
+        self.assertEqual(self.assert_error(self.operators_answer(), ErrorCode.LEADERSHIP_LOST),
+                         third.begin.address)
+
+    def test_a_transfer_to_another_node_ends_the_wait_for_a_late_takeover(self):
+        leader, successor = self.transfer_to_a_slow_disk()
+        (third,) = [node for node in self.nodes.alive() if node not in (leader, successor)]
+        self.assertEqual(self.change(joining.CHANGE_TRANSFER, third.begin.address)[0],
+                         Kind.CHANGE_REPLY)
+        self.assert_error(self.operators_answer(), ErrorCode.TRANSFER_FAILED)
+
     def test_the_members_are_set(self):
         for address in (D, E):
             self.nodes.add(address)         # lone founders

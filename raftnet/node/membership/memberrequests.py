@@ -27,6 +27,11 @@ _TEXT_MAX = 1_000       # characters of a CHANGE_REPLY
 _INVITE_EVERY_MS = 1_000    # those that `members --set` named and that are no members yet
 _LOOK_MS = 1_000            # for their greetings, before that; more where round trips are long
 _LOOK_ROUND_TRIPS = 4
+# A successor asks for votes only when its own vote is on disk, so on a busy disk it may take over
+# after the leader has given up. The leader waits this much longer before it reports a failure.
+_LATE_TAKEOVER_MS = 2_000
+_TRANSFER_FAILED = (ErrorCode.TRANSFER_FAILED,
+                    "the leadership transfer did not finish within an election timeout: retry")
 
 
 @dataclass(slots=True)
@@ -56,6 +61,7 @@ class MembershipRequests:
         self._state = state
         self._waiting: dict[int, list[_Asker]] = {}     # by entry index
         self._transfers: list[_Asker] = []
+        self._successor = 0             # the node id that they asked for
         self._transfers_end_ms = 0      # who leads now should be known by then
         self._invite_deadline_ms = 0
         self._look: _Look | None = None
@@ -230,7 +236,16 @@ class MembershipRequests:
             return
         state.raft.transfer(member.node_id)
         state.actions.say("transfer", "transferring leadership to %s on request", member.address)
+        if member.node_id != self._successor:
+            self._refuse_transfers(*_TRANSFER_FAILED)
+        self._successor = member.node_id
         self._transfers.append(asker)
+        self._transfers_end_ms = state.raft.transfer_deadline_ms + _LATE_TAKEOVER_MS
+
+    def _refuse_transfers(self, code: ErrorCode, text: str) -> None:
+        transfers, self._transfers = self._transfers, []
+        for asker in transfers:
+            self._state.refuse(asker.client, asker.request_id, code, text)
 
     def _set(self, asker: _Asker, addresses: list[str]) -> None:
         for address in addresses:
@@ -295,27 +310,27 @@ class MembershipRequests:
         state = self._state
         if self._look is not None:
             self._go_on_looking(self._look)
-        if self._transfers and state.leads and not state.raft.transferring:
-            transfers, self._transfers = self._transfers, []
-            for asker in transfers:
-                state.refuse(asker.client, asker.request_id, ErrorCode.TRANSFER_FAILED,
-                             "the leadership transfer did not finish within an election timeout: "
-                             "retry")
-        elif self._transfers and not state.leads and state.now_ms >= self._transfers_end_ms:
-            transfers, self._transfers = self._transfers, []
-            for asker in transfers:
-                state.refuse(asker.client, asker.request_id, ErrorCode.LEADERSHIP_LOST,
-                             "this node is no longer the leader and does not know the new leader: "
-                             "check the status of the other nodes")
+        if not self._transfers or state.now_ms < self._transfers_end_ms:
+            return
+        if state.leads:
+            self._refuse_transfers(*_TRANSFER_FAILED)
+        else:
+            self._refuse_transfers(ErrorCode.LEADERSHIP_LOST,
+                                   "this node is no longer the leader and does not know the new "
+                                   "leader: check the status of the other nodes")
 
     def leader_changed(self) -> None:
         """Another leader is known: transfers are done."""
         state = self._state
-        if self._transfers and state.leader_address and not state.leads:
-            for asker in self._transfers:
-                asker.text = f"{state.leader_address} is now the leader"
-                self._answer(asker, 0)
-            self._transfers.clear()
+        if not self._transfers or not state.leader_address or state.leads:
+            return
+        if state.raft.leader_id != self._successor:
+            self._refuse_transfers(ErrorCode.LEADERSHIP_LOST, f"{state.leader_address} became the "
+                                   "leader instead: ask it for the transfer")
+        for asker in self._transfers:
+            asker.text = f"{state.leader_address} is now the leader"
+            self._answer(asker, 0)
+        self._transfers.clear()
 
     def leadership_lost(self) -> None:
         """Whoever waits for a change must look whether it was done."""
