@@ -9,7 +9,6 @@ Two members may share an address (an address conflict) only where a node was sta
 directory: the old identity, and the newcomer, a learner that is to replace it.
 """
 
-import hashlib
 import struct
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
@@ -192,12 +191,6 @@ def _decode(payload: bytes) -> tuple[Membership, int]:
         target.append(payload[offset - length:offset].decode())
     return Membership(cluster_id, tuple(members), QuorumRule(rule), bool(flags & _FOUNDED),
                       tuple(removed), tuple(target), state_version), offset
-
-
-def cluster_id_of(node_ids: list[int]) -> bytes:
-    """The cluster id that founders with these node ids have in common: 16 bytes."""
-    ids = b"".join(node_id.to_bytes(8, "big") for node_id in sorted(node_ids))
-    return hashlib.sha256(b"raftnet cluster" + ids).digest()[:16]
 
 
 def promises_nothing(entry: Entry) -> bool:

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from raftnet.raft.clusterid import cluster_id_of
 from raftnet.raft.entry import Entry, EntryKind, encode_entry
-from raftnet.raft.membership import cluster_id_of
 from raftnet.raft.membership import Member, Membership, encode_membership
 from raftnet.raft.types import HardState
 from raftnet.storage.disk import Disk

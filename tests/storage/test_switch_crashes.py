@@ -8,7 +8,7 @@ acknowledged, and the node can go on.
 import unittest
 
 from raftnet.errors import DamagedError, DiskFullError, StorageError
-from raftnet.raft.membership import cluster_id_of
+from raftnet.raft.clusterid import cluster_id_of
 from raftnet.raft.types import HardState
 from raftnet.storage.store import Image, Job, Store
 from tests.storage.building import (CLUSTER_ID, MEMBERSHIP, NODE_ID, PIECES, compact_job, content,

@@ -9,8 +9,8 @@ again. Who may be elected and what may be committed on the strength of these is 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from raftnet.raft.clusterid import cluster_id_of
 from raftnet.raft.entry import HEADER_BYTES, Entry
-from raftnet.raft.membership import cluster_id_of
 from raftnet.raft.types import SnapshotMeta
 
 _READ_BYTES = 1 << 30

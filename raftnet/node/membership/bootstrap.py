@@ -8,8 +8,9 @@ are in peers.md, Bootstrap.
 
 from zlib import crc32
 
+from raftnet.raft.clusterid import cluster_id_of
 from raftnet.raft.entry import Entry, EntryKind, encode_entry
-from raftnet.raft.membership import Member, Membership, cluster_id_of, encode_membership
+from raftnet.raft.membership import Member, Membership, encode_membership
 
 FOUNDING_TERM = 1       # entry 1 has it; the first election is for term 2
 

@@ -15,7 +15,7 @@ from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.snapshots.rebuild import load_machine, rebuild
-from raftnet.raft.membership import cluster_id_of
+from raftnet.raft.clusterid import cluster_id_of
 from raftnet.storage.disk import Disk
 from raftnet.storage.logfile import LOG_NAME
 from raftnet.storage.numbering import Numbering, choose_numbering
