@@ -270,8 +270,8 @@ class Enqueues:
         executor = self._executor
         places = range(executor.next_message_id, executor.next_message_id + len(messages))
         executor.next_message_id = places.stop
-        for place, body in zip(places, messages):
-            queue.put_expiring(place, body, priority, expires_ms, executor.sent_ms)
+        queue.put_expiring((places, messages, [expires_ms] * len(places),
+                            [executor.sent_ms] * len(places)), priority)
         self._deliveries.expiries.note(name, expires_ms, places.start)
         if executor.journal is not None:
             executor.journal.append((queue.undo_put_expiring, places))

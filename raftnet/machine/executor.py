@@ -20,6 +20,7 @@ reports each queue that it changes with `touched`. Where `journal` is not None i
 (function, *arguments) that undo each change.
 """
 
+import sys
 from collections import deque
 from collections.abc import Callable
 from itertools import islice, repeat, starmap
@@ -465,9 +466,10 @@ class Executor:
         return (OK, self._encode(found)) if found else (REPLY_FULL, b"")
 
     def _encode(self, messages: list[tuple[int, Body]]) -> bytes:
-        if self.pager.has_pages:
-            messages = [(message_id, bytes(body)) for message_id, body in messages]
-        return commands.encode_messages(messages)
+        if not self.pager.has_pages:
+            return commands.encode_messages(messages)
+        lengths, pieces = read_first([body for _, body in messages], sys.maxsize, 0)
+        return commands.encode_message_columns([pair[0] for pair in messages], lengths, pieces)
 
     def _size(self, name: bytes, _: None) -> Result:
         if self.room < 16:

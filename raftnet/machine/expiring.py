@@ -22,6 +22,8 @@ from raftnet.machine.paging.page import Body
 from raftnet.machine.sortedset import SortedSet
 
 RUN_MESSAGES_MAX = 128
+# The places, bodies, expiry times and enqueue times of some messages, in order of place.
+Rows = tuple[Sequence[int], Sequence[Body], Sequence[int], Sequence[int]]
 
 
 class _Run:
@@ -116,20 +118,24 @@ class ExpiringSet(SortedSet):
 
     # --- changing the compact messages
 
-    def append(self, place: int, body: Body, expires_ms: int, sent_ms: int,
-               expiries: Deadlines) -> None:
-        """Add a message after all compact ones."""
-        if not self._runs or len(self._runs[-1].bodies) == RUN_MESSAGES_MAX:
-            self._runs.append(_Run(self._priority))
-            self._starts.append(place)
-        run = self._runs[-1]
-        run.places.append(place)
-        run.bodies.append(body)
-        run.expires.append(expires_ms)
-        run.sent.append(sent_ms)
-        self._count += 1
-        if run.earliest is None or expires_ms < run.earliest[0]:
-            run.update_earliest(expiries)
+    def extend(self, rows: Rows, expiries: Deadlines) -> None:
+        """Add messages after all compact ones."""
+        places, bodies, expires, sent = rows
+        start = 0
+        while start < len(places):
+            if not self._runs or len(self._runs[-1].bodies) == RUN_MESSAGES_MAX:
+                self._runs.append(_Run(self._priority))
+                self._starts.append(places[start])
+            run = self._runs[-1]
+            part = slice(start, start + RUN_MESSAGES_MAX - len(run.bodies))
+            run.places.extend(places[part])
+            run.bodies += bodies[part]
+            run.expires.extend(expires[part])
+            run.sent.extend(sent[part])
+            if run.earliest is None or min(expires[part]) < run.earliest[0]:
+                run.update_earliest(expiries)
+            start = part.stop
+        self._count += len(places)
 
     def remove(self, place: int, expiries: Deadlines) -> bool:
         """Remove the message at that place if it is compact, and return whether it was."""

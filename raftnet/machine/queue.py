@@ -28,7 +28,7 @@ from itertools import islice
 from raftnet.machine import senttimes
 from raftnet.machine.deadlines import Deadlines
 from raftnet.machine.dedup import Dedup
-from raftnet.machine.expiring import ExpiringSet
+from raftnet.machine.expiring import ExpiringSet, Rows
 from raftnet.machine.groups import Groups, shared, was_delivered
 from raftnet.machine.leases import Lease, Leases
 from raftnet.machine.level import Level
@@ -338,20 +338,19 @@ class Queue(Level):
             level.special.add_rising(items)
         self.update_ordinary()
 
-    def put_expiring(self, place: int, body: Body, priority: int, expires_ms: int,
-                     sent_ms: int) -> None:
-        """Add a new message that has only a time to live, in the compact form."""
+    def put_expiring(self, rows: Rows, priority: int) -> None:
+        """Add new messages that have only a time to live, in the compact form."""
         level = self.level(priority) if priority else self
         if type(level.special) is not ExpiringSet:
             level.special = ExpiringSet(priority, level.special)
         if self.expiries is None:
             self.expiries = Deadlines()
-        level.special.append(place, body, expires_ms, sent_ms, self.expiries)
-        self.size_bytes += len(body)
+        level.special.extend(rows, self.expiries)
+        self.size_bytes += sum(map(len, rows[1]))
         self.ordinary = False
 
     def undo_put_expiring(self, places: range) -> None:
-        """Take back the `put_expiring` calls for these places."""
+        """Take back a `put_expiring` of these places."""
         for place in reversed(places):
             self.remove(self.indexed(place))
 

@@ -17,6 +17,7 @@ from raftnet.machine.groups import Groups, was_delivered
 from raftnet.machine.leases import Lease
 from raftnet.machine.machine import Machine
 from raftnet.machine.message import Message, later
+from raftnet.machine.paging.page import Body
 from raftnet.machine.queue import Level, Queue
 from raftnet.machine.snapshot.bodies import REFERENCE, BodyReader, BodyWriter
 from raftnet.machine.snapshot.queuesections import JOBS_SINCE, check_may_hold_back
@@ -97,6 +98,9 @@ class MessageLoader:
         self._texts: dict[bytes, bytes] = {}    # so that equal texts and tags share one object
         self._places = SortedSet()            # of the queue's messages that were loaded here
         self._highest: dict[int, int] = {}      # the highest leased place by priority
+        self._last_kept = 0             # the highest of `_places`; no id of theirs is higher
+        # Place, body, expiry and enqueue time of this piece's compact messages, to add together.
+        self._expiring: list[tuple[int, Body, int, int]] = []
         # Places of the plain messages of the priority that ready ones are loaded into: some that
         # may lie around the last one's, and the later ones.
         self._run: list[int] = []
@@ -106,6 +110,8 @@ class MessageLoader:
         """One message; the offset behind it."""
         if self._executor.pager.is_paging and (end := self._expiring_item(piece, offset)):
             return end
+        if self._expiring:
+            self._put_expiring()
         name, offset = take_name(piece, offset)
         (where, place, message_id, priority, deliveries, expires_ms, until_ms, delivery,
          taken_ms) = take(_MESSAGE, piece, offset)
@@ -182,15 +188,24 @@ class MessageLoader:
         if (where != _READY or priority != last_priority or deliveries or zeros != _ZEROS
                 or not expires_ms or end > len(piece) or self._has_tags and piece[tags_at]
                 or not last_place < place == message_id < self._executor.next_message_id
-                or sent_ms > self._machine.time_ms or place < self._highest.get(priority, 0)
-                or self._queue.by_id.get(place) or self._places.first_after(place - 1) == place):
+                or sent_ms > self._machine.time_ms):
+            return 0
+        if place <= self._last_kept and (
+                place < self._highest.get(priority, 0) or self._queue.by_id.get(place)
+                or self._places.first_after(place - 1) == place):
             return 0
         if self._run:
             self._pass_plain(place)
         body, _ = self._bodies.take(piece, start, length, self._name)
-        self._queue.put_expiring(place, body, priority, expires_ms, sent_ms)
+        self._expiring.append((place, body, expires_ms, sent_ms))
         self._order = _READY, priority, place
+        if end == len(piece):
+            self._put_expiring()
         return end
+
+    def _put_expiring(self) -> None:
+        self._queue.put_expiring(tuple(zip(*self._expiring)), self._order[1])
+        self._expiring.clear()
 
     def end(self) -> None:
         """The last queue is whole."""
@@ -249,6 +264,8 @@ class MessageLoader:
         """It is the only one of its queue that has that place."""
         before = len(self._places)
         self._places.add(place)
+        if place > self._last_kept:
+            self._last_kept = place
         if len(self._places) == before:
             raise MalformedError("invalid snapshot: two messages have the same position")
 
@@ -323,7 +340,7 @@ class MessageLoader:
         self._queue = self._executor.queues.make(name)
         self._order = (0, 0, 0)
         self._places = SortedSet()
-        self._highest = {}
+        self._highest, self._last_kept = {}, 0
 
     def _check_leased(self) -> None:
         """What is leased was taken before all that is plain."""
