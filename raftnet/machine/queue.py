@@ -188,11 +188,11 @@ class Queue(Level):
         self.messages.extend(bodies or messages)
         self.size_bytes += sum(map(len, messages))
 
-    def restore(self, ids: tuple[int, ...], messages: list[bytes]) -> None:
-        """Add messages out of a snapshot at the end."""
+    def restore(self, ids: tuple[int, ...], messages: list[bytes], size: int) -> None:
+        """Add messages out of a snapshot at the end. `size` is the total of their bytes."""
         self.ids.extend(ids)
         self.messages.extend(messages)
-        self.size_bytes += sum(map(len, messages))
+        self.size_bytes += size
 
     def undo_append(self, count: int) -> None:
         """Take back an `append` of so many messages."""

@@ -110,7 +110,7 @@ def _open_snapshot(disk, identity: Identity, report: Report) -> SnapshotFile | N
     path = disk.path(SNAPSHOT_NAME)
     if snapshot.cluster_id != identity.cluster_id:
         raise CorruptFileError(path, 0, "the snapshot belongs to a different cluster")
-    snapshot.verify()
+    snapshot.verify_checksum()
     report(f"{path}: verified up to entry {snapshot.meta.index} of term {snapshot.meta.term}, "
            f"{snapshot.meta.size} bytes")
     return snapshot

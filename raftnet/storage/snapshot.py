@@ -273,6 +273,17 @@ class SnapshotFile:
         for _ in self.pieces():
             pass
 
+    def verify_checksum(self) -> None:
+        """Like `verify`, but faster, for a caller that reads the pieces afterwards. It checks the
+        blocks only to locate the damage, if the checksum of the whole file does not match."""
+        end, checksum = self.meta.size - END_BYTES, 0
+        for offset in range(0, end, READ_BYTES):
+            checksum = crc32(self.read(offset, min(READ_BYTES, end - offset)), checksum)
+        if self.read(end, END_BYTES + 1) == encode_end(end, checksum):
+            self._verified_checksum = checksum
+        else:
+            self.verify()
+
     def read(self, offset: int, count: int) -> bytes:
         """Bytes of the file, for a transfer; fewer only where it ends."""
         return self._disk.read_at(self._handle, offset, count)

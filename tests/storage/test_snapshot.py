@@ -56,6 +56,20 @@ class SnapshotTest(unittest.TestCase):
             with self.subTest(position), self.assertRaises(CorruptFileError):
                 list(file.pieces(trusts_verify=True))
 
+    def test_the_fast_verify_reports_the_same_damage(self):
+        data = _bytes([b"first", b"second"])
+        SnapshotFile.open(disk_with(SNAPSHOT_NAME, data), SNAPSHOT_NAME).verify_checksum()
+        for position in range(len(data)):
+            disk = disk_with(SNAPSHOT_NAME, data)
+            file = SnapshotFile.open(disk, SNAPSHOT_NAME)
+            disk.write_at(file.handle, position, bytes([data[position] ^ 1]))
+            with self.subTest(position):
+                with self.assertRaises(CorruptFileError) as expected:
+                    file.verify()
+                with self.assertRaises(CorruptFileError) as found:
+                    file.verify_checksum()
+                self.assertEqual(str(found.exception), str(expected.exception))
+
     def test_written_means_synced(self):
         for seed in range(20):
             disk = SimulatedDisk()

@@ -52,6 +52,7 @@ class BodyReader:
         self._shares = state_version >= SHARED_SINCE
         self._pager = pager
         self._bodies: list[Body] = []
+        self.taken_bytes = 0        # of the last `take_all`; len() of a paged body is slow
 
     def take(self, piece: bytes, offset: int, length: int, queue: bytes) -> tuple[Body, int]:
         """Return the body that has this length field, and the offset after its bytes. Without the
@@ -79,7 +80,9 @@ class BodyReader:
             for length in lengths:
                 body, offset = self.take(piece, offset, length, queue)
                 found.append(body)
+            self.taken_bytes = sum(map(len, found))
             return found, offset
+        self.taken_bytes = ends[-1] - offset
         bodies: Sequence[Body]
         if self._pager.pages_size(shortest):
             bodies = self._pager.page_out_joined(queue, memoryview(piece)[offset:], lengths)

@@ -81,7 +81,7 @@ class _QueueLoader:
         if not (ids and ascending(ids) and ids[-1] < self._next_message_id
                 and ids[0] > (queue.ids[-1] if queue.ids else 0)):
             raise MalformedError("invalid snapshot: messages are out of order")
-        queue.restore(ids, messages)
+        queue.restore(ids, messages, self._bodies.taken_bytes)
         return offset
 
     def end(self) -> None:
