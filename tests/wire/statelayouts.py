@@ -32,7 +32,7 @@ def _with_item(section: int, data: bytes) -> Machine:
     machine.state_version = STATE_VERSION
     if section == SectionNumber.SENT:               # of messages that there are
         queue = machine.executor.queues.make(data[1:1 + data[0]])
-        queue.restore((5, 6, 8), [b"a", b"b", b"c"])
+        queue.restore((5, 6, 8), [b"a", b"b", b"c"], 3)
     if section == SectionNumber.WAIT_LEASES:        # it is about a wait that there is
         wait = Wait(data[:16], int.from_bytes(data[16:24], "big"), 5, 1, b"q", 1)
         machine.executor.waits.restore(wait)
