@@ -388,7 +388,8 @@ class Executor:
         queue.size_bytes -= size
         queue.done += 1
         queue.used_ms = self.now_ms
-        payload = commands.encode_one_message(queue.ids.popleft(), bytes(queue.messages.popleft()))
+        body = queue.messages.popleft().__bytes__()     # faster than bytes()
+        payload = commands.encode_one_message(queue.ids.popleft(), body)
         if SPARE < len(queue.sent) > len(queue.ids):
             forget(queue.sent, queue.ids)
         if (watched := self.queue_watch) is not None:
