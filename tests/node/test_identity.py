@@ -429,11 +429,28 @@ class TestOldCopies(IdentityCase):
         node = self.nodes.nodes[self.follower()]
         hello = node.replica.handshake.hello()
         hello.process, hello.boot = hello.process ^ 1, hello.boot - 1
+        hello.start_term, hello.start_log_term, hello.start_index = node.state.held()
+        node.state.held_at_start = node.state.held()
         self.assertEqual(node.replica.handshake.greeted(hello)[0], ErrorCode.OLD_COPY)
         self.assertFalse(node.state.stop_reason)
         hello.boot += 2
         self.assertEqual(node.replica.handshake.greeted(hello)[0], ErrorCode.WRONG_CLUSTER)
         self.assertIn("newer copy", node.state.stop_reason)
+
+    def test_a_node_with_new_entries_does_not_yield_to_a_copy_that_lacks_them(self):
+        node = self.nodes.nodes[self.follower()]
+        copied = node.state.held()
+        self.assert_enqueued(self.nodes.enqueue(self.nodes.serving(), b"after the copy"))
+        self.nodes.run_until(lambda: node.state.held() > copied)
+        for start, stops in ((node.state.held_at_start, False), (copied, False),
+                             (node.state.held(), True)):
+            with self.subTest(start=start):
+                hello = node.replica.handshake.hello()
+                hello.process, hello.boot = hello.process ^ 1, hello.boot + 2
+                hello.start_term, hello.start_log_term, hello.start_index = start
+                self.assertEqual(node.replica.handshake.greeted(hello)[0],
+                                 ErrorCode.WRONG_CLUSTER if stops else ErrorCode.OLD_COPY)
+                self.assertEqual(bool(node.state.stop_reason), stops)
 
     def test_two_copies_meet_of_which_the_older_was_started_more_often(self):
         newer = self.nodes.nodes[self.follower()].replica

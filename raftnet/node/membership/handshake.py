@@ -97,8 +97,12 @@ class Handshake:
         boot, start = state.store.start_count, start_of(hello)
         # What was held in another cluster, which this directory left, says nothing.
         alike = hello.cluster_id == state.cluster_id
-        if alike and begins_earlier(state.held_at_start, start) or (
-                hello.boot > boot and not (alike and begins_earlier(start, state.held_at_start))):
+        looks_older = alike and begins_earlier(state.held_at_start, start) or (
+            hello.boot > boot and not (alike and begins_earlier(start, state.held_at_start)))
+        # A refused copy gets no entries. So a process that has stored entries which the other one
+        # lacks is the one that the cluster relies on, however often the other one was started.
+        has_new_entries = alike and state.held()[1:] > max(state.held_at_start[1:], start[1:])
+        if looks_older and not has_new_entries:
             state.stop_reason = (f"{hello.address} is running with a newer copy of this data "
                                  f"directory (start number {hello.boot}; this copy has {boot}): "
                                  f"{_OLD_COPY_ADVICE}")
