@@ -282,6 +282,7 @@ class WebKillsRun:
             while time.monotonic() < end:
                 messages = queue.dequeue_many(10_000, wait_s=0.5)
                 left |= {message.id: message.text for message in messages}
-                if not messages and not queue.describe().leased:
+                found = queue.describe()    # a lease may have expired since the dequeue
+                if not (found.ready or found.delayed or found.leased):
                     return left
             raise WebFailure(f"some neither come back nor are done: {queue.leases()}")
