@@ -41,6 +41,7 @@ class ErrorCode(IntEnum):
     FULL = 27
     UNAUTHENTICATED = 28
     FORBIDDEN = 29
+    MOVED = 30
 
 
 # What the reader of the code should do; one line each, also shown to people.
@@ -84,6 +85,8 @@ ERROR_MEANING = {
     ErrorCode.UNAUTHENTICATED:
         "the connection has no valid token and will be closed: do not retry with that token",
     ErrorCode.FORBIDDEN: "not executed: the token does not allow this; use one with more rights",
+    ErrorCode.MOVED:
+        "not executed here: another shard owns the name; read the map and send it there",
 }
 
 

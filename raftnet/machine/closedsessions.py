@@ -12,6 +12,8 @@ The row of a session that goes on stays in its place until it expires, with 0 as
 from collections.abc import Iterator
 from struct import Struct
 
+from raftnet.wire.slots import SESSION_MARK
+
 ROW = Struct(">16sQQ")
 SHARDS = 8_192
 _ID_BYTES = 16
@@ -45,7 +47,7 @@ class ClosedSessions:
         return None if at < 0 else _LAST.unpack_from(shard, at + _ID_BYTES)[0] or None
 
     def reopen(self, session_id: bytes) -> None:
-        """It is there, and goes on: from now on it is not there any more."""
+        """Forget a session that continues, or that moves to another shard."""
         shard, at = self._find(session_id)
         _LAST.pack_into(shard, at + _ID_BYTES, 0)
 
@@ -58,6 +60,15 @@ class ClosedSessions:
         while at > 0 and at % ROW.size:         # by chance, across two fields
             at = shard.rfind(session_id, 0, at + _ID_BYTES - 1)
         return shard, at
+
+    def marked(self) -> Iterator[tuple[bytes, int]]:
+        """Yield (id, last sequence) of those whose id names a home, in any order."""
+        for shard in self._shards:
+            at = shard.find(SESSION_MARK)
+            while at >= 0:
+                if not at % ROW.size and (row := ROW.unpack_from(shard, at))[1]:
+                    yield row[:2]
+                at = shard.find(SESSION_MARK, at + 1)
 
     def first_ms(self) -> int | None:
         """When the first of them was closed."""

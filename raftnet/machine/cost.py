@@ -216,6 +216,9 @@ class _Counter:
                       + _MOVED * min(_u32(data, end - 4)[0], held)
                       + self._ready(data, start) // _PLAIN_PASSED)
 
+    def add_state(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        self.work += _GUESSED_MAX
+
     def add_waiters(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         self.work += _LISTED * min(_u32(data, end - 4)[0], len(self._executor.waits.pending))
 
@@ -302,5 +305,5 @@ _BY_UNIT = {
     Per.SCANNED: _Counter.add_scanned, Per.LISTED: _Counter.add_listed,
     Per.FILTERED: _Counter.add_filtered, Per.SUBSCRIBED: _Counter.add_subscribed,
     Per.FREED: _Counter.add_freed, Per.TICKED: _Counter.add_ticked, Per.ID: _Counter.add_ids,
-    Per.PAGE: _Counter.add_page, Per.WAITER: _Counter.add_waiters}
+    Per.PAGE: _Counter.add_page, Per.WAITER: _Counter.add_waiters, Per.STATE: _Counter.add_state}
 _COUNTING = {row.number: (count, row.cost) for row in ROWS if (count := _BY_UNIT[row.cost.per])}

@@ -58,6 +58,11 @@ class DueQueues:
         elif (time_ms, number) < known:
             self._replace(name, (time_ms, number))
 
+    def note_first(self, name: bytes) -> None:
+        """Note what is due first in a queue that is new here."""
+        if (found := self._find(name)) is not None:
+            self.note(name, *found)
+
     def update(self, name: bytes) -> None:
         """What is due first in that queue may have changed, or the queue is gone."""
         known = self.noted.get(name)

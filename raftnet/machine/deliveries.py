@@ -10,7 +10,7 @@ entries do the rest. A message with tags enters and leaves through admission.py.
 
 from operator import attrgetter
 
-from raftnet.machine import admission
+from raftnet.machine import admission, middle
 from raftnet.machine.deadlines import DueQueues
 from raftnet.machine.eventcounts import (DELIVERY_LIMIT, DONE, EXPIRED, RELEASED, add_events,
                                          count_events)
@@ -25,6 +25,7 @@ from raftnet.wire import jobs
 from raftnet.wire.queuecommands import Expired
 from raftnet.wire.queueresults import (Event, Reason, encode_lease_result,
                                        encode_lease_with_result, encode_tags)
+from raftnet.wire.slots import first_delivery
 
 _DROP = int(Expired.DROP)
 _LEASE_EXPIRED, _TTL_EXPIRED = int(Reason.LEASE_EXPIRED), int(Reason.TTL_EXPIRED)
@@ -96,11 +97,20 @@ class Deliveries:
             if message.keep_ms and self._executor.admission.why_no_jobs(to, queue, 1):
                 tags = encode_tags(message.group, 0)
             put = self._executor.admission.enter
+        place = self.place()
+        is_taken = self._executor.shards.number and self._has_id(to, queue, message, origin)
         put(to, queue, Message(
-            self.place(), message.id, message.body, message.priority, 0,
+            place, place if is_taken else message.id, message.body, message.priority, 0,
             later(self._executor.now_ms, ttl_ms) if ttl_ms else 0, origin,
             self._with_event(message, event), message.sent_ms,
             0 if origin else self._executor.now_ms, tags))
+
+    def _has_id(self, name: bytes, queue: Queue, message: Message, origin: bytes) -> bool:
+        """Return whether another message or job of the queue has the id of one that moves there.
+        That can happen if the two got their ids on different shards."""
+        return bool(queue.indexed(message.id) is not None or middle.present(queue, [message.id])
+                    or message.keep_ms and not origin and name != message.origin
+                    and jobs.job_key(name, message.id) in self._executor.kv.by_key)
 
     def _with_event(self, message: Message, event: Event) -> tuple[Event, ...]:
         """Its history with one event more, as far as that is kept."""
@@ -140,6 +150,8 @@ class Deliveries:
         deadline_ms = later(now_ms, lease_ms)
         leased, rows = [], []
         delivery = leases.next_delivery
+        if executor.shards.number:
+            delivery += first_delivery(name)
         for place, what, priority in items:
             if type(what) is not Message:
                 message = Message(place, place, what, priority, 1, 0, b"", (),
@@ -184,6 +196,8 @@ class Deliveries:
         queue.size_bytes -= size
         now_ms = executor.now_ms
         delivery = leases.next_delivery
+        if executor.shards.number:
+            delivery += first_delivery(name)
         times = queue.sent
         sent_ms = self._time_of(times, place)
         lease = Lease(delivery, Message(place, place, body, 0, 1, 0, b"", (), sent_ms), name,
@@ -298,6 +312,9 @@ class Deliveries:
         out: dict[bytes, list[Lease]] = {}
         for lease in sorted(leases, key=attrgetter("delivery")):
             out.setdefault(lease.queue, []).append(lease)
+        if len(out) > 1 and executor.shards.number:     # `_has_id` must see every message
+            return [self.give_back(lease, executor.now_ms, reason, text, delay_ms)
+                    for lease in leases]
         executor.leases.end_all(leases)
         for name, some in out.items():
             by_name[name].end_lending_all(some)

@@ -15,9 +15,11 @@ from raftnet.machine.machine import Machine
 from raftnet.machine.message import Message
 from raftnet.machine.queue import Queue
 from raftnet.machine.sessions import Session
+from raftnet.machine.sharding.table import Shards
 from raftnet.machine.waits import Wait
 from raftnet.wire.describejobs import describe_schedule
 from raftnet.wire.describeresults import describe_event, describe_token
+from raftnet.wire.describeshards import describe_label, describe_map
 from raftnet.wire.describevalues import (describe_bytes, describe_name, describe_settings,
                                          describe_tags)
 
@@ -40,6 +42,7 @@ def describe_state(machine: Machine, shown: int | None = MESSAGES_SHOWN) -> Iter
     yield (f"replicated time {machine.time_ms} ms, state version {machine.state_version}, "
            f"next message id {executor.next_message_id}, "
            f"next delivery {executor.leases.next_delivery}")
+    yield from _shard_lines(machine.shards)
     messages = sum(queues[name].held() for name in filled)
     yield f"{_count(len(filled), 'queue')} with {_count(messages, 'message')}"
     for name in filled:
@@ -143,6 +146,14 @@ def _message_text(message: Message, everything: bool, delivery: int | None = Non
 
 
 # --- the rest
+
+
+def _shard_lines(shards: Shards) -> Iterator[str]:
+    if shards.number:
+        yield (f"{'restored ' if shards.is_restored else ''}shard {shards.number}, map "
+               + describe_map(shards.map))
+    for parcel in filter(None, (shards.parcel, *shards.incoming.values())):
+        yield f"{_INDENT}{_count(len(parcel.chunks), 'chunk')} of {describe_label(parcel.label)}"
 
 
 def _key_lines(kv: KeyValue, shown: int | None) -> Iterator[str]:

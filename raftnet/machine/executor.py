@@ -50,6 +50,7 @@ from raftnet.machine.queueoperations import QueueOperations
 from raftnet.machine.queues import Queues
 from raftnet.machine.schedules import Schedules
 from raftnet.machine.senttimes import SPARE, forget
+from raftnet.machine.sharding.table import ShardReads, Shards
 from raftnet.machine.tokens import TokenOperations, Tokens
 from raftnet.machine.topics import Topics
 from raftnet.machine.waits import Wait, Waits
@@ -74,6 +75,7 @@ class Executor:
         self.leases = Leases()
         self.kv = KeyValue()
         self.tokens = Tokens()
+        self.shards = Shards()
         self.next_message_id = 1        # one counter for all queues; places are taken from it too
         self.configured = 0             # queues that have settings
         self.dedup_count = 0            # deduplication ids of all queues
@@ -95,7 +97,7 @@ class Executor:
         self.moves = 0                  # what it may still move or pass over without returning it
         self.copies = 0                 # that it may still make for the subscribers of topics
         self.may_be_due = False         # a dequeue may have changed a key or a deadline
-        self.is_alone = True            # False during a request of several commands
+        self.is_alone = True            # False in a request of several commands, or a slot session
         self.journal: list[tuple] | None = None     # what to undo; None: not inside a list
         self._touched: dict[bytes, None] = {}       # queues, in the order of the first time
         # The last DEQUEUE of one message, and its queue: consumers send the same bytes for ever.
@@ -110,7 +112,11 @@ class Executor:
         self._handlers = handlers_of(self, self.enqueues, self._queue_operations,
                                      Moves(self, self.deliveries), KvOperations(self),
                                      TokenOperations(self), self.topics, self.schedules,
-                                     MessageOperations(self), Listing(self))
+                                     MessageOperations(self), Listing(self), ShardReads(self))
+
+    def add_handlers(self, part: object) -> None:
+        """Add the handlers of operations that need more of the machine than this object."""
+        self._handlers |= handlers_of(part)
 
     def release(self) -> None:
         """Of no use any more: let go of the modules of operations, which hold on to this object, so
@@ -150,6 +156,10 @@ class Executor:
         if (watched := self.queue_watch) is not None:
             watched.update([name for name, _ in runs])
         return first_id
+
+    def forget_single(self) -> None:
+        """Make the next DEQUEUE take the path that checks whether its queue has moved."""
+        self._single = (None, b"")
 
     def dequeue_single(self, command: bytes) -> Result | None:
         """A request that is the same DEQUEUE of one message as the last one, and it alone; None:

@@ -14,7 +14,7 @@ from raftnet.wire.operations import Operation
 
 # Plain numbers: looking a member up in an enum class costs more than a command may.
 (OK, EMPTY, MALFORMED, UNKNOWN, LIMIT, REPLY_FULL, CANCELLED, STALE, FULL, CONFLICT, IN_USE,
- ABORTED, FORBIDDEN, WRONG_STATE) = map(int, Status)
+ ABORTED, FORBIDDEN, WRONG_STATE, MOVED) = map(int, Status)
 
 Result = tuple[int, bytes]
 Prepared = tuple[int, tuple | bytes]

@@ -12,6 +12,7 @@ messages has the status LEASED and a reference, a LEASE_WITH the status LEASED_W
 such a one the status LIST. Nobody is ever sent any of these.
 """
 
+from collections.abc import Iterator
 from struct import Struct
 
 from raftnet.errors import MalformedError
@@ -30,6 +31,7 @@ from raftnet.wire.requests import (
     decode_results,
     encode_reply_results,
 )
+from raftnet.wire.slots import COUNTER_MASK
 from raftnet.wire.transactions import decode_list
 
 KEPT, LEASED, LIST, LEASED_WITH = 255, 255, 254, 253
@@ -136,10 +138,9 @@ def _encode_leased(held: list[Lease], is_with: bool) -> bytes:
          bytes(lease.message.body), lease.message.tags) for lease in held])
 
 
-def highest_delivery(kept: bytes, count_max: int) -> int:
-    """Of all that such a reply out of a snapshot refers to; raises MalformedError where it cannot
-    have been kept. No LEASE gave more than `count_max`."""
-    highest = 0
+def references(kept: bytes) -> Iterator[tuple[int, int]]:
+    """Yield (first delivery, count) for each reference in such a reply. Raises MalformedError for
+    one out of a snapshot that cannot have been kept."""
     for status, payload in _results_of(kept):
         results = decode_execute_result(payload) if status == LIST else [(status, payload)]
         for status, payload in results:
@@ -149,11 +150,18 @@ def highest_delivery(kept: bytes, count_max: int) -> int:
                 if len(payload) != _REFERENCE.size:
                     raise MalformedError("invalid snapshot: a stored lease reply has the wrong "
                                          "length")
-                delivery, count = _REFERENCE.unpack(payload)
-                if not (delivery and 1 <= count <= count_max):
-                    raise MalformedError("invalid snapshot: a stored lease reply has invalid "
-                                         "delivery numbers")
-                highest = max(highest, delivery + count - 1)
+                yield _REFERENCE.unpack(payload)
+
+
+def highest_delivery(kept: bytes, count_max: int) -> int:
+    """Of all that such a reply out of a snapshot refers to, without its slot; raises MalformedError
+    where it cannot have been kept. No LEASE gave more than `count_max`."""
+    highest = 0
+    for delivery, count in references(kept):
+        if not (delivery & COUNTER_MASK and 1 <= count <= count_max):
+            raise MalformedError("invalid snapshot: a stored lease reply has invalid delivery "
+                                 "numbers")
+        highest = max(highest, (delivery & COUNTER_MASK) + count - 1)
     if not highest:
         raise MalformedError("invalid snapshot: a stored lease reply contains no leases")
     return highest

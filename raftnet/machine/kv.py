@@ -112,6 +112,23 @@ class KeyValue:
         if item.expires_ms:
             self._deadlines.add((item.expires_ms, item.version, key))
 
+    def adopt(self, keys: list[bytes], items: list[Item]) -> None:
+        """Add keys that come from another shard, in order of name, as `restore` does."""
+        self.by_key.add_new(keys, items)
+        self.names.add_rising(keys)
+        for key, item in zip(keys, items):
+            assert item.version <= self.version
+            if item.expires_ms:
+                self._deadlines.add((item.expires_ms, item.version, key))
+
+    def give_away(self, keys: list[bytes], items: list[Item]) -> None:
+        """Remove keys that move to another shard, in order of name. That is no change of a key."""
+        self.names.discard_rising(keys)
+        for key, item in zip(keys, items):
+            self.by_key.discard(key)
+            if item.expires_ms:
+                self._deadlines.discard((item.expires_ms, item.version, key))
+
     def give_back(self, count: int) -> bool:
         """Forget about `count` keys, of a machine that nobody uses any more (dismantle.py); whether
         any are left."""

@@ -1,8 +1,8 @@
 """Leases: deliveries whose messages come back unless they are acknowledged in time.
 
-Rules: a delivery has a number of its own, from one counter, and the receipt names it. A lease that
-is past its deadline has ended for everybody at once, whether or not that was carried out. What is
-done in an atomic list is taken back in reverse order.
+Rules: a delivery has a number of its own, from one counter, and the receipt names it. A shard adds
+the queue's slot (wire/slots.py). A lease that is past its deadline has ended for everybody at once,
+whether or not that was carried out. What is done in an atomic list is taken back in reverse order.
 """
 
 from raftnet.machine.deadlines import Deadlines
@@ -32,13 +32,14 @@ class Leases:
 
     def __init__(self):
         self.by_delivery: ShardedDict[int, Lease] = ShardedDict()
-        self.next_delivery = 1          # Invariant: above that of every lease
+        self.next_delivery = 1          # Invariant: above that of every lease, without its slot
         self._deadlines = Deadlines()
 
     def begin(self, leases: list[Lease]) -> None:
         """New ones, numbered from `next_delivery` on, that end at the same time."""
-        first = self.next_delivery
-        self.next_delivery = end = first + len(leases)
+        first = leases[0].delivery
+        end = first + len(leases)
+        self.next_delivery += len(leases)
         self.by_delivery.add_new(range(first, end), leases)
         deadline_ms = leases[0].deadline_ms
         self._deadlines.add_rising([(deadline_ms, delivery) for delivery in range(first, end)])
@@ -46,7 +47,7 @@ class Leases:
     def begin_one(self, lease: Lease) -> None:
         """A new one, numbered `next_delivery`."""
         delivery = lease.delivery
-        self.next_delivery = delivery + 1
+        self.next_delivery += 1
         self.by_delivery[delivery] = lease
         self._deadlines.add((lease.deadline_ms, delivery))
 

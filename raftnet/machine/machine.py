@@ -26,12 +26,13 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError
 from raftnet.machine import bulkenqueue, cost, keptleases
 from raftnet.machine.cost import Runs
-from raftnet.machine.executor import Executor
 from raftnet.machine.handlers import CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN
 from raftnet.machine.keptleases import Done
 from raftnet.machine.kv import Change
+from raftnet.machine.machinestate import SPARING_SINCE, MachineState
 from raftnet.machine.paging.pager import Pager
-from raftnet.machine.sessions import Session, Sessions
+from raftnet.machine.sessions import Session
+from raftnet.machine.sharding.operations import ShardOperations
 from raftnet.machine.versions import hide_newer
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.membership import decode_membership
@@ -39,6 +40,7 @@ from raftnet.wire import commands, operations, queueresults, requests, schedules
 from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.requests import (
     INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, SESSION_BYTES)
+from raftnet.wire.slots import slot_of_session
 
 _STAMP_BYTES = 8
 _CLOSE_COMMAND = bytes((Operation.CLOSE,))
@@ -46,6 +48,7 @@ _MAY_WAIT = operations.select(lambda row: row.waits)
 _CANCEL, _TIME, _TICK = map(int, (Operation.CANCEL, Operation.TIME, Operation.TICK))
 _BATCH = int(EntryKind.BATCH)
 _ENQUEUE, _DEQUEUE, _CLOSE = map(int, (Operation.ENQUEUE, Operation.DEQUEUE, Operation.CLOSE))
+_CHANGE_SHARD = operations.select(lambda row: row.cost.per is operations.Per.STATE)
 _LENGTH_BYTES = 4                           # before each request, and before each command
 _REQUESTS_FROM = HEADER_BYTES + _STAMP_BYTES
 # A request of one command: its head, the command's length and operation, length of a queue's name.
@@ -66,9 +69,6 @@ _SHORT_BYTES = 1_000                        # too few for 257 commands, so that
 _COUNT_AT = REQUEST_HEAD_BYTES - 1          # ... the last byte of their number tells all
 _LARGE_BYTES = 300 * 1024                   # a larger request is counted before it is decoded
 _unpack_u64 = Struct(">Q").unpack_from
-# The version of the replicated state since which sessions keep less: no messages that are leased,
-# and of closed ones next to nothing.
-SPARING_SINCE = 3
 _READS = operations.select(lambda row: row.reads)
 _SENT_SINCE = 3                             # version in which messages keep when they were sent
 
@@ -85,17 +85,13 @@ class Applied:
     changes: Sequence[Change] = ()
 
 
-class Machine:
-    """Queues, waits, leases, keys, tokens and sessions as of `applied_index`."""
+class Machine(MachineState):
+    """The replicated state, and the applying of entries to it."""
 
     def __init__(self, machine_config: MachineConfig, wire_config: WireConfig,
                  pager: Pager | None = None):
-        self.applied_index = 0
-        self.digest = 0             # CRC-32 chain over entries and their replies
-        self.time_ms = 0            # replicated time: the stamp of the last batch
-        self.state_version = 1      # of the replicated state; Invariant: <= STATE_VERSION
-        self.sessions = Sessions(machine_config)
-        self.executor = Executor(machine_config, wire_config, pager)
+        super().__init__(machine_config, wire_config, pager)
+        self.executor.add_handlers(ShardOperations(self))
         # Another thread uses it: nobody else may look at more than `applied_index`, `digest`,
         # `time_ms`, and how much there is (node/serving/figures.py). Who lends it takes it back.
         self.is_lent = False
@@ -306,6 +302,8 @@ class Machine:
             name = data[name_at:behind]
             queue = executor.queues.by_name.get(name)
             if queue is None:
+                if self.shards.number and not self.shards.owns(name):
+                    return None
                 queue = executor.queues.make(name)
             elif not queue.ordinary:
                 return None
@@ -393,12 +391,15 @@ class Machine:
         session_id, first, acknowledged, count = REQUEST.unpack_from(body)
         if not count:
             return _refused(first, 0, ErrorCode.BAD_REQUEST, "no commands")
-        if session_id == NO_SESSION:
-            return self._perform_request(body, runs, first, count, None)[0]
         if session_id == INTERNAL_SESSION:
             return self._perform_internal(body, first, count)
+        moved = self.shards.moved_reply(body, runs) if self.shards.number else None
+        if session_id == NO_SESSION:
+            return moved or self._perform_request(body, runs, first, count, None)[0]
         session = self.sessions.by_id.get(session_id)
         if session is None:
+            if moved and slot_of_session(session_id) is not None:
+                return moved
             refusal = self._why_not_open(session_id, first, count)
             if refusal is not None:
                 return refusal
@@ -408,6 +409,8 @@ class Machine:
             at = session.find(first, count)
             return (_not_next(first, count, session.last) if at is None
                     else self._sent_again(session.replies[at]))
+        if moved:
+            return self._answer_moved(session_id, session, acknowledged, count, moved)
         leases = self.executor.leases
         next_delivery = leases.next_delivery
         if count == 1 and not session.waiting:
@@ -427,6 +430,17 @@ class Machine:
             self.sessions.keep(session_id, session, first, reply if leases.next_delivery
                                == next_delivery else self._to_keep(body, reply, done))
         return reply
+
+    def _answer_moved(self, session_id: bytes, session: Session, acknowledged: int, count: int,
+                      moved: bytes) -> bytes:
+        """Keep the reply in a shard session. The client sends the commands to the owner as new
+        ones, so a late copy must not be executed here if the slot comes back."""
+        if slot_of_session(session_id) is None:
+            self.sessions.use(session_id, session, self.time_ms)
+            self.sessions.acknowledge(session, acknowledged)
+            self.sessions.keep(session_id, session, session.last + 1, moved)
+            session.last += count
+        return moved
 
     def _why_not_open(self, session_id: bytes, first: int, count: int) -> bytes | None:
         """The refusal of a request whose session is not open; None: it opens."""
@@ -454,12 +468,12 @@ class Machine:
 
     def _single_reply(self, body: bytes, first: int) -> bytes | None:
         """The reply to a request of one command, where that is whole and neither enqueues nor may
-        wait nor closes its session; None: nothing was done."""
+        wait nor closes its session nor changes the shard; None: nothing was done."""
         if len(body) <= _COMMAND_FROM or _COMMAND_FROM + int.from_bytes(
                 body[REQUEST_HEAD_BYTES:_COMMAND_FROM], "big") != len(body):
             return None
         operation = body[_COMMAND_FROM]
-        if operation == _ENQUEUE or operation == _CLOSE:
+        if operation == _ENQUEUE or operation == _CLOSE or operation in _CHANGE_SHARD:
             return None
         command = body[_COMMAND_FROM:]
         if operation in _MAY_WAIT and commands.may_wait(command):
@@ -499,7 +513,7 @@ class Machine:
             return requests.encode_reply_results(first, [result]), False, None
         close = False
         results = []
-        executor.is_alone = count == 1
+        executor.is_alone = count == 1 and (not session_id or slot_of_session(session_id) is None)
         for piece in pieces:
             if piece == _CLOSE_COMMAND and session_id is not None:
                 close = True

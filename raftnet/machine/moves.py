@@ -4,6 +4,7 @@ good or to another queue.
 Rules: as in queueoperations.py. What they remove or look at counts against what a request may move.
 REDRIVE looks at the messages from the head on, ten for each that it may move. REDRIVE_WITH passes
 over those that were only enqueued, at no cost, and says where the next one is to go on.
+Both leave a message where it is if its original queue is on another shard.
 """
 
 from typing import Any
@@ -149,7 +150,7 @@ class Moves:
                 break
             passed += items
             destination = _destination(items[0], name, to)
-            if destination:
+            if destination and executor.shards.owns(destination):
                 moving.append((destination, items[0]))
                 if len(moving) == limit:
                     break
@@ -210,7 +211,8 @@ class Moves:
             last = message
             if wanted and message.id not in wanted or not wanted and not message.origin:
                 continue
-            if (to or message.origin) not in (b"", name):
+            destination = to or message.origin
+            if destination not in (b"", name) and executor.shards.owns(destination):
                 found.append((message.place, message, message.priority))
         return found, b""
 

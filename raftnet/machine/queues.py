@@ -67,6 +67,30 @@ class Queues:
             self._update_due(name)
             queue.tidy()
 
+    def adopt(self, name: bytes, queue: Queue) -> None:
+        """Add a queue of another machine, under a name that is free."""
+        if (before := self.gone.pop(name, None)) is not None:
+            eventcounts.hand_over(before, self.forgotten)
+        self.gone[name] = queue
+        self.make(name)
+        for due in self.due:
+            due.note_first(name)
+
+    def give_away(self, name: bytes) -> Queue:
+        """Remove a queue with all that it holds. The node's totals of events do not change."""
+        queue = self.by_name.pop(name)
+        self._update_due(name)
+        self._changed.add(name)
+        eventcounts.hand_over(queue, self.forgotten)
+        self.forgotten.held_before -= queue.held()
+        self.forgotten.leased_before -= len(queue.leased or ())
+        return queue
+
+    def names(self) -> Iterator[bytes]:
+        """Return the names of all queues, in order."""
+        self._put_in_order()
+        return iter(self._names)
+
     def _update_due(self, name: bytes) -> None:
         for due in self.due:
             if name in due.noted:

@@ -108,6 +108,12 @@ class Sessions:
             self._unused[session_id] = session
         self.kept_bytes += KEPT_REPLY_OVERHEAD_BYTES * len(session.replies) + reply_bytes
 
+    def give_away(self, session_id: bytes) -> None:
+        """Forget a session that does not wait, and leave its object as it is."""
+        session = self.by_id.pop(session_id)
+        del self._unused[session_id]
+        self.kept_bytes -= sum(KEPT_REPLY_OVERHEAD_BYTES + len(reply) for reply in session.replies)
+
     def use(self, session_id: bytes, session: Session, now_ms: int) -> None:
         """It was heard of: its time begins anew."""
         session.used_ms = now_ms
@@ -151,7 +157,9 @@ class Sessions:
 
     def complete(self, session_id: bytes, first: int, reply: bytes, now_ms: int) -> None:
         """The wait at `first` has its reply: keep it. Counts as a use."""
-        session = self.by_id[session_id]
+        session = self.by_id.get(session_id)
+        if session is None:         # it has left in a parcel, with this reply
+            return
         at = session.find(first)
         assert at is not None and session.replies[at] is None
         session.replies[at] = reply

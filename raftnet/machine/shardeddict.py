@@ -8,6 +8,7 @@ The entries have no order: it differs from one process to the next.
 """
 
 from collections.abc import Iterator, MutableMapping, Sequence
+from itertools import chain
 
 SHARDS = 64                 # a power of two
 ONE_SHARD_MAX = 4_096       # entries; above it there are SHARDS, which are kept until none is left
@@ -31,6 +32,10 @@ class ShardedDict(MutableMapping):
     def __iter__(self) -> Iterator:
         for shard in self._shards:
             yield from shard
+
+    def pairs(self) -> Iterator[tuple]:
+        """The same as `items`, without a look-up for each."""
+        return chain.from_iterable(shard.items() for shard in self._shards)
 
     def __contains__(self, key) -> bool:
         return key in self._shards[hash((key,)) & self._mask]

@@ -18,6 +18,7 @@ from raftnet.machine.handlers import (
     Result,
     handles,
 )
+from raftnet.machine.sharding.table import Shards
 from raftnet.machine.sortedset import SortedSet
 from raftnet.wire import pages, tokens
 from raftnet.wire.auth import Role
@@ -45,6 +46,12 @@ class Tokens:
         self._names.discard(name.encode())
         self.removals += 1
 
+    def clear(self) -> None:
+        """Forget all tokens and their serials, to take those of shard 1 instead."""
+        for name in list(self.by_name):
+            self.remove(name)
+        self.serial = 0
+
     def rows(self, after: str = "") -> Iterator[TokenRow]:
         """Return the rows whose names sort after `after`, in that order."""
         return (self.by_name[name.decode()] for name in self._names.after(after.encode()))
@@ -54,6 +61,7 @@ class _Executor(Protocol):
     """The part of executor.py's Executor that the handlers use."""
 
     tokens: Tokens
+    shards: Shards
     room: int
     is_alone: bool
     journal: list[tuple] | None
@@ -86,6 +94,11 @@ class TokenOperations:
         if not limit:
             return LIMIT, b"limit: at least 1"
         return OK, (self._list, after, limit)
+
+    @handles(Operation.TOKEN_COPY)
+    def _prepare_copy(self, command: bytes) -> Prepared:
+        serial, revoked, rows = tokens.decode_token_copy(command)
+        return OK, (self._copy, serial, (set(revoked), rows))
 
     @handles(Operation.FORBIDDEN)
     def _refuse(self, command: bytes) -> Prepared:
@@ -122,6 +135,27 @@ class TokenOperations:
         if name not in table.by_name:
             return EMPTY, b""
         table.remove(name)
+        return OK, b""
+
+    def _copy(self, serial: int, changes: tuple[set[int], list[TokenRow]]) -> Result:
+        """A row is taken only if its serial is new here, so a revoked token never returns."""
+        executor, table = self._executor, self._executor.tokens
+        if refusal := self._refuse_unless_alone():
+            return refusal
+        if not executor.shards.number:
+            return executor.text(LIMIT, b"only a shard takes copies of tokens")
+        revoked, rows = changes
+        for name in [row.name for row in table.by_name.values() if row.id in revoked]:
+            table.remove(name)
+        for row in rows:
+            if tokens.serial_of(row.id) > table.serial:
+                if row.name in table.by_name:
+                    table.remove(row.name)
+                if len(table.by_name) >= TOKENS_MAX:
+                    return OK, b""      # the sender sees the lower serial, and repeats
+                table.add(row)
+                table.serial = tokens.serial_of(row.id)
+        table.serial = max(table.serial, serial)
         return OK, b""
 
     def _list(self, after: str, limit: int) -> Result:

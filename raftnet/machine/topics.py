@@ -43,13 +43,16 @@ class Topics:
         queue = self._executor.queues.make(topic)
         if subscribed:
             queue.subscribers = tuple(sorted((*queue.subscribers, name)))
-            self.by_topic.add((topic, name))
-            self.by_queue.add((name, topic))
         else:
             queue.subscribers = tuple(other for other in queue.subscribers if other != name)
-            self.by_topic.discard((topic, name))
-            self.by_queue.discard((name, topic))
         queue.update_ordinary()
+        self.index(topic, name, subscribed)
+
+    def index(self, topic: bytes, name: bytes, subscribed: bool) -> None:
+        """Add a subscription to the listings, or remove it from them."""
+        change = SortedSet.add if subscribed else SortedSet.discard
+        change(self.by_topic, (topic, name))
+        change(self.by_queue, (name, topic))
 
     @handles(Operation.SUBSCRIBE)
     def _prepare_subscribe(self, command: bytes) -> Prepared:

@@ -47,6 +47,7 @@ class Status(IntEnum):
     ABORTED = 11        # a transaction was undone for one of its commands; the payload says which
     FORBIDDEN = 12      # the token does not allow this command
     WRONG_STATE = 13    # of a command in a transaction: a message cannot be cancelled or promoted
+    MOVED = 14          # another shard owns a name of the request; the payload is text
 
 
 _U32 = struct.Struct(">I")

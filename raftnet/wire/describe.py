@@ -12,8 +12,8 @@ from functools import partial
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire import (commands, describejobs, describemessages, jobs, kvcommands, queuecommands,
-                          requests, tokens, transactions)
+from raftnet.wire import (commands, describejobs, describemessages, describeshards, jobs,
+                          kvcommands, queuecommands, requests, tokens, transactions)
 from raftnet.wire import describeresults as results
 from raftnet.wire.commands import Status
 from raftnet.wire.describevalues import (MESSAGES_SHOWN, describe_bytes, describe_list,
@@ -24,7 +24,7 @@ from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.operations import LISTS, Operation
 from raftnet.wire.transactions import U64_MAX, KeyCondition, QueueCondition, TransactCondition
 
-_WITH_TEXT = (Status.LIMIT, Status.FULL, Status.IN_USE)     # their payload is text
+_WITH_TEXT = (Status.LIMIT, Status.FULL, Status.IN_USE, Status.MOVED)   # their payload is text
 
 
 # --- commands and results
@@ -349,6 +349,13 @@ _TEXTS = {
     Operation.PROMOTE: _BY_ID,
     Operation.LIST_MESSAGES: _Texts(describemessages.list_messages, describemessages.page),
     Operation.WAITERS: _Texts(_limited, describemessages.waiters),
+    Operation.SHARDS: _Texts(_nothing, describeshards.view),
+    Operation.MAP: _Texts(describeshards.map_command, results.in_hex),
+    Operation.PACK: _Texts(describeshards.pack, describeshards.packed),
+    Operation.PARCEL: _Texts(describeshards.parcel, results.in_hex),
+    Operation.CHUNK: _Texts(describeshards.chunk, describeshards.next_chunk),
+    Operation.DROP: _Texts(describeshards.drop, results.in_hex),
+    Operation.TOKEN_COPY: _Texts(describeshards.token_copy, results.in_hex),
 }
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (

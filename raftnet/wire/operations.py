@@ -36,6 +36,7 @@ class Per(Enum):
     ID = auto()         # each message id in the command, and the way to it in a long queue
     PAGE = auto()       # each message that one page may examine
     WAITER = auto()     # each waiter of the queue, up to the limit that ends the command
+    STATE = auto()      # as much as the whole state may hold, so always in the background
 
 
 class Cost(NamedTuple):
@@ -88,6 +89,15 @@ def _on(*fields: Field) -> Rule:
 _NAMED = _on(Field.NAME)
 
 
+class ServedBy(Enum):
+    """The shard that executes an operation (slots.py)."""
+
+    OWNER = auto()      # of the names and receipts in `Rule.fields`, or in the commands of a list
+    FIRST = auto()      # shard 1
+    ALL = auto()        # only a shard that owns every slot; a client asks each shard for its part
+    ANY = auto()        # the one that receives it
+
+
 class Row(NamedTuple):
     """The facts about one operation. A list also has the cost, memory and rules of its commands."""
 
@@ -105,6 +115,8 @@ class Row(NamedTuple):
     is_list: bool = False       # contains other commands
     may_miss: bool = False      # `request_log` shows the status EMPTY as "nothing"
     hidden: bool = False        # has no line in `request_log`
+    timed: bool = False         # the result begins with the replicated time, which a READ updates
+    served_by: ServedBy = ServedBy.OWNER
 
 
 @unique
@@ -125,8 +137,10 @@ class Operation(IntEnum):
     PEEK = Row(4, 1, "peek", Cost(Per.READY, 25, 50), Memory.NONE, _NAMED, reads=True)
     SIZE = Row(5, 1, "size", Cost(Per.BYTE), Memory.NONE, _NAMED, reads=True)
     # With a prefix, QUEUES is allowed only in a READ, whose result the node can filter.
-    QUEUES = Row(6, 1, "queues", Cost(Per.LISTED), Memory.NONE, Rule(Role.READ), reads=True)
-    CLOSE = Row(7, 1, "close", Cost(Per.COMMAND), Memory.NONE, _on(), hidden=True)
+    QUEUES = Row(6, 1, "queues", Cost(Per.LISTED), Memory.NONE, Rule(Role.READ), reads=True,
+                 served_by=ServedBy.ALL)
+    CLOSE = Row(7, 1, "close", Cost(Per.COMMAND), Memory.NONE, _on(), hidden=True,
+                served_by=ServedBy.ANY)
     ENQUEUE_WITH = Row(8, 2, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
     LEASE = Row(9, 2, "lease", Cost(Per.READY, 120, 150), Memory.NONE, _NAMED,
                 newer_form=25, waits=True, takes=True, leases=True, may_miss=True)
@@ -158,13 +172,18 @@ class Operation(IntEnum):
     REDRIVE_WITH = Row(28, 3, "redrive", Cost(Per.SCANNED), Memory.NONE,
                        _on(Field.NAME, Field.NAME_OR_EMPTY))
     DESCRIBE_WITH = Row(29, 3, "describe_with", Cost(Per.BYTE), Memory.NONE, _NAMED, reads=True)
-    TOKEN_PUT = Row(30, 4, "token create", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT))
+    TOKEN_PUT = Row(30, 4, "token create", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT),
+                    served_by=ServedBy.FIRST)
     TOKEN_DELETE = Row(31, 4, "token revoke", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ADMIN),
-                       may_miss=True)
-    CANCEL = Row(32, 1, "cancel", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), hidden=True)
-    TIME = Row(33, 1, "time", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), hidden=True)
-    TOKENS = Row(34, 4, "token list", Cost(Per.LISTED), Memory.NONE, Rule(Role.ADMIN), reads=True)
-    FORBIDDEN = Row(35, 4, "forbidden", Cost(Per.COMMAND), Memory.NONE, _on())
+                       may_miss=True, served_by=ServedBy.FIRST)
+    CANCEL = Row(32, 1, "cancel", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), hidden=True,
+                 served_by=ServedBy.ANY)
+    TIME = Row(33, 1, "time", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), hidden=True,
+               served_by=ServedBy.ANY)
+    TOKENS = Row(34, 4, "token list", Cost(Per.LISTED), Memory.NONE, Rule(Role.ADMIN), reads=True,
+                 served_by=ServedBy.ANY)
+    FORBIDDEN = Row(35, 4, "forbidden", Cost(Per.COMMAND), Memory.NONE, _on(),
+                    served_by=ServedBy.ANY)
     RELEASE = Row(36, 4, "release", Cost(Per.RECEIPT, 250), Memory.NONE,
                   _on(Field.U64, Field.RECEIPTS))
     REJECT = Row(37, 4, "reject", Cost(Per.RECEIPT, 300), Memory.NONE,
@@ -179,11 +198,27 @@ class Operation(IntEnum):
                         _on(Field.PREFIX), reads=True)
     SCHEDULES = Row(43, 4, "schedules", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX),
                     reads=True)
-    TICK = Row(44, 4, "tick", Cost(Per.TICKED), Memory.NONE, Rule(Role.ROOT))
+    TICK = Row(44, 4, "tick", Cost(Per.TICKED), Memory.NONE, Rule(Role.ROOT),
+               served_by=ServedBy.ANY)
     CANCEL_MESSAGES = Row(45, 4, "cancel", Cost(Per.ID), Memory.NONE, _NAMED)
     PROMOTE = Row(46, 4, "promote", Cost(Per.ID), Memory.NONE, _NAMED)
-    LIST_MESSAGES = Row(47, 4, "inspect", Cost(Per.PAGE), Memory.NONE, _NAMED, reads=True)
+    LIST_MESSAGES = Row(47, 4, "inspect", Cost(Per.PAGE), Memory.NONE, _NAMED, reads=True,
+                        timed=True)
     WAITERS = Row(48, 4, "waiters", Cost(Per.WAITER), Memory.NONE, _NAMED, reads=True)
+    SHARDS = Row(49, 4, "shards", Cost(Per.COMMAND), Memory.NONE, _on(), reads=True, timed=True,
+                 served_by=ServedBy.ANY)
+    MAP = Row(50, 4, "shards sync", Cost(Per.STATE), Memory.NONE, Rule(Role.ADMIN),
+              served_by=ServedBy.ANY)
+    PACK = Row(51, 4, "shards move", Cost(Per.STATE), Memory.NONE, Rule(Role.ADMIN),
+               served_by=ServedBy.ANY)
+    PARCEL = Row(52, 4, "parcel", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), reads=True,
+                 served_by=ServedBy.ANY)
+    CHUNK = Row(53, 4, "chunk", Cost(Per.STATE), Memory.NONE, Rule(Role.ROOT),
+                served_by=ServedBy.ANY)
+    DROP = Row(54, 4, "drop", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), may_miss=True,
+               served_by=ServedBy.ANY)
+    TOKEN_COPY = Row(55, 4, "token sync", Cost(Per.STATE), Memory.NONE, Rule(Role.ADMIN),
+                     served_by=ServedBy.ANY)
 
 
 ROWS = tuple(operation.row for operation in Operation)

@@ -18,6 +18,7 @@ INTERNAL_SESSION = b"\xff" * SESSION_BYTES      # the leader's own commands; ref
 ROLE_PEER, ROLE_CLIENT = 1, 2
 NO_CLUSTER = bytes(16)          # of a node that has none yet, or of a client
 FORM_ENQUEUED, FORM_RESULTS, FORM_REFUSED = 1, 2, 3
+READ_LOCAL, READ_PARTIAL = 1, 2                 # bits of a READ's mode
 
 REQUEST = struct.Struct(">16sQQI")              # session, first sequence, acknowledged, count
 REQUEST_HEAD_BYTES = REQUEST.size               # 36
@@ -275,16 +276,18 @@ def decode_results(body: bytes, offset: int, count: int) -> tuple[list[tuple[int
 # --- reads
 
 
-def encode_read(local: bool, command: bytes) -> bytes:
-    """Body of READ: one reading command; `local` asks the node itself, leader or not."""
-    return bytes((local,)) + command
+def encode_read(mode: int, command: bytes) -> bytes:
+    """Body of READ: one reading command. With READ_LOCAL (or True) in `mode`, it asks the node
+    itself, leader or not. With READ_PARTIAL, a shard lists its own names, after the set of its
+    slots."""
+    return bytes((mode,)) + command
 
 
-def decode_read(body: bytes) -> tuple[bool, bytes]:
-    """(local, command); raises MalformedError."""
-    if len(body) < 2:
-        raise MalformedError("READ: expected a flag and a command")
-    return unpack_flag(body[0]), body[1:]
+def decode_read(body: bytes) -> tuple[int, bytes]:
+    """(mode, command); raises MalformedError."""
+    if len(body) < 2 or body[0] > READ_LOCAL | READ_PARTIAL:
+        raise MalformedError("READ: expected a mode from 0 to 3 and a command")
+    return body[0], body[1:]
 
 
 def encode_read_reply(applied_index: int, status: int, payload: bytes) -> bytes:

@@ -123,6 +123,25 @@ def decode_tokens_result(payload: bytes) -> tuple[bool, list[TokenRow]]:
     return pages.decode_page(payload, take_row)
 
 
+def encode_token_copy(serial: int, revoked: list[int], rows: list[TokenRow]) -> bytes:
+    """Return a TOKEN_COPY, which gives a shard the changes of shard 1's tokens up to `serial`: the
+    IDs of revoked tokens, and new rows in the order of their IDs."""
+    return fields.encode_command(
+        Operation.TOKEN_COPY, _U32.pack(serial),
+        fields.encode_counted(b"".join(map(_U64.pack, revoked))),
+        pages.encode_page(False, list(map(encode_row, rows))))
+
+
+def decode_token_copy(command: bytes) -> tuple[int, list[int], list[TokenRow]]:
+    """Return the arguments of `encode_token_copy`."""
+    (serial,), offset = fields.take(_U32, command, 1)
+    ids, offset = fields.take_counted(command, offset)
+    more, rows = decode_tokens_result(command[offset:])
+    if len(ids) % _U64.size or more:
+        raise MalformedError("TOKEN_COPY: the IDs or the rows are cut short")
+    return serial, [token_id for (token_id,) in _U64.iter_unpack(ids)], rows
+
+
 def encode_forbidden() -> bytes:
     """Return the command that a leader puts in place of one that the token does not allow.
 

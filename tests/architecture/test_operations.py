@@ -9,15 +9,24 @@ from raftnet.client import Queue
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
-from raftnet.machine.executor import Executor
+from raftnet.machine.machine import Machine
 from raftnet.wire import describe
 from raftnet.wire.commands import Status
-from raftnet.wire.operations import LISTS, ROWS, STATE_VERSION, Operation, Per
+from raftnet.wire.operations import (
+    LISTS,
+    ROWS,
+    STATE_VERSION,
+    Operation,
+    Per,
+    ServedBy,
+    select,
+)
 from tools.simulation.reference import Reference
 
 ROOT = Path(__file__).resolve().parents[2]
 # Beside the rows of wire/operations.py and the `@handles` marks in machine/.
 TABLES = [("raftnet/wire/describe.py", "_TEXTS")]
+SHARDING = set(range(Operation.SHARDS, Operation.TOKEN_COPY + 1))
 SPECIAL_CASES_MAX = 3       # operations that one function may name before it counts as a table
 
 
@@ -81,7 +90,7 @@ def tables_in(source: str) -> list[str]:
 class CompletenessTest(unittest.TestCase):
 
     def test_each_operation_has_a_handler(self):
-        handlers = Executor(MachineConfig(), WireConfig())._handlers
+        handlers = Machine(MachineConfig(), WireConfig()).executor._handlers
         self.assertEqual(omitted(handlers), [], "mark a method in raftnet/machine with @handles")
 
     def test_no_operation_has_two_handlers(self):
@@ -91,6 +100,11 @@ class CompletenessTest(unittest.TestCase):
                   for name in named(decorator, {})]
         self.assertIn("ENQUEUE", marked)
         self.assertEqual({name for name in marked if marked.count(name) > 1}, set())
+
+    def test_each_operation_says_which_shard_serves_it(self):
+        known = select(lambda row: row.is_list or bool(row.rule.fields)
+                       != (row.served_by is not ServedBy.OWNER))
+        self.assertEqual(omitted(known), [], "give its row `served_by`, or the fields of its names")
 
     def test_each_operation_has_a_text(self):
         self.assertEqual(omitted(describe._TEXTS), [], "add a line to _TEXTS in wire/describe.py")
@@ -104,6 +118,7 @@ class CompletenessTest(unittest.TestCase):
                     known.remove(operation)
         # These are in reference.py.
         known |= LISTS | {Operation.CLOSE, Operation.CANCEL, Operation.TIME, Operation.TICK}
+        known |= SHARDING       # the reference is one store, which knows no shards
         self.assertEqual(omitted(known), [], "add it to tools/simulation/referencestate.py")
 
     def test_the_asyncio_queue_has_each_method_of_the_blocking_one(self):

@@ -172,7 +172,7 @@ class RandomWorkTest(HistoryCase):
                     if number % 20 == 0:
                         self.check_invariants()
         for status in (set(Status) - {Status.MALFORMED, Status.UNKNOWN, Status.STALE,
-                                      Status.CANCELLED}):
+                                      Status.CANCELLED, Status.MOVED}):
             self.assertGreater(seen.get(status, 0), seeds - 1, status)
 
     def test_aborted_lists_leave_no_trace(self):

@@ -11,9 +11,10 @@ from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.snapshot import sectionitems, sections, state
+from raftnet.machine.snapshot.pieces import PIECE_ITEMS_MAX
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES
 from raftnet.machine.snapshot.sections import SECTIONS
-from raftnet.machine.snapshot.state import PIECE_ITEMS_MAX, StateLoader, encode_state
+from raftnet.machine.snapshot.state import StateLoader, encode_state
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import STATE_VERSION
@@ -256,7 +257,7 @@ class StrictTest(MachineCase):
         following = STATE_VERSION + 1
         newer = (*SECTIONS, sections.Section(99, following, items, Loader))
         with (mock.patch.object(sections, "SECTIONS", newer),
-              mock.patch.object(state, "STATE_VERSION", following),
+              mock.patch("raftnet.machine.snapshot.pieces.STATE_VERSION", following),
               mock.patch.object(state, "Machine", Newer)):
             self.assertEqual(list(encode_state(self.machine)), self.pieces)
             load(self.pieces, self.machine)

@@ -129,7 +129,7 @@ class VersionsTest(VersionsCase):
             self.both(EntryKind.BATCH, bytes(payload))
 
     def test_a_read(self):
-        with mock.patch.object(machine_module, "_READS", frozenset((NEWER,))):
+        with mock.patch("raftnet.machine.machine._READS", frozenset((NEWER,))):
             self.assertEqual(self.new.read(NEWER_COMMAND), (UNKNOWN, b""))
             self.begin_next_version(self.new)
             self.assertEqual(self.new.read(NEWER_COMMAND)[0], OK)

@@ -25,10 +25,12 @@ ALLOWED_KINDS = {
     "reader": _UNPREFIXED, "shop-reader": _FOR_ALL, "writer": _UNPREFIXED | {Kind.REQUEST},
     "shop-writer": _FOR_ALL | {Kind.REQUEST},
     "admin": _UNPREFIXED | {Kind.REQUEST, Kind.CHANGE, Kind.TAKE_SNAPSHOT, Kind.READ_SNAPSHOT}}
-FOR_ROOT = {Operation.TOKEN_PUT, Operation.CANCEL, Operation.TIME, Operation.TICK}
-FOR_ADMINS = {Operation.TOKEN_DELETE, Operation.TOKENS}
+FOR_ROOT = {Operation.TOKEN_PUT, Operation.CANCEL, Operation.TIME, Operation.TICK,
+            Operation.PARCEL, Operation.CHUNK, Operation.DROP}
+FOR_ADMINS = {Operation.TOKEN_DELETE, Operation.TOKENS, Operation.TOKEN_COPY, Operation.MAP,
+              Operation.PACK}
 NAMELESS = {Operation.ACK, Operation.NACK, Operation.RELEASE, Operation.REJECT, Operation.EXTEND,
-            Operation.ACK_WITH, Operation.CLOSE, Operation.QUEUES}
+            Operation.ACK_WITH, Operation.CLOSE, Operation.QUEUES, Operation.SHARDS}
 
 
 def is_allowed(client, operation, name):

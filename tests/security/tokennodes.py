@@ -21,6 +21,7 @@ from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Setting, newest_form
 from raftnet.wire.queueresults import decode_lease_result
 from tests.support.replicas import Nodes, ReplicaCase
+from tests.wire.shardsamples import SHARD_COMMANDS
 
 ROOT = "root"       # the owner's connection at every node
 HOUR_MS = 3_600_000
@@ -59,7 +60,8 @@ def samples(name, receipt, second=None):
         schedules.encode_tick(schedules.Tick(name, b"daily", 0, 0, 1, 0)),
         messagecommands.encode_cancel_messages(name, [receipt[0] + 1]),
         messagecommands.encode_promote(name, [receipt[0] + 1]),
-        listings.encode_list_messages(listings.Query(name)), listings.encode_waiters(name, 5)]
+        listings.encode_list_messages(listings.Query(name)), listings.encode_waiters(name, 5),
+        *SHARD_COMMANDS.values()]
     return {Operation(command[4]): command for command in found + list(map(newest_form, found))}
 
 

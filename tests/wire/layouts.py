@@ -7,7 +7,7 @@ table with values and compare. A layout that is missing here makes a test fail.
 from zlib import crc32
 
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.machine.snapshot import state
+from raftnet.machine.snapshot import pieces, state
 from raftnet.raft import entry as entries
 from raftnet.raft import membership as memberships
 from raftnet.raft.entry import EntryKind
@@ -23,6 +23,7 @@ from tests.wire.joblayouts import JOB_LAYOUTS
 from tests.wire.layoutkinds import (Layout, of_command, of_message, of_object, of_tuple, prefixed)
 from tests.wire.messagelayouts import MESSAGE_LAYOUTS
 from tests.wire.newerlayouts import KEY_LAYOUTS, QUEUE_LAYOUTS, TWO
+from tests.wire.shardlayouts import SHARD_LAYOUTS
 from tests.wire.statelayouts import ITEM_LAYOUTS, machine_above_all
 from tests.wire.tokenlayouts import TOKEN_LAYOUTS
 from tools.simulation.disk import SimulatedDisk
@@ -288,7 +289,7 @@ LAYOUTS = {
         lambda data: requests.decode_results(data, 0, 1)[0][0],
         lambda *result: requests.encode_reply_results(1, [result])[13:], "status payload",
         ("length",), length=4, payload=b"abc"),
-    ("READ",): of_tuple(requests.decode_read, requests.encode_read, "local command",
+    ("READ",): of_tuple(requests.decode_read, requests.encode_read, "mode command", mode=3,
                         command=commands.encode_size(b"q")),
     ("READ_REPLY",): of_tuple(requests.decode_read_reply, requests.encode_read_reply,
                               "applied_index status payload", payload=b"abc"),
@@ -375,6 +376,7 @@ LAYOUTS = {
     **TOKEN_LAYOUTS,
     **JOB_LAYOUTS,
     **MESSAGE_LAYOUTS,
+    **SHARD_LAYOUTS,
     ("CANCEL",): of_command(commands.decode_cancel, commands.encode_cancel, "session sequence"),
     ("ENQUEUE result",): of_tuple(lambda data: (commands.decode_enqueue_result(data),),
                                   commands.encode_enqueue_result, "first_message_id"),
@@ -455,6 +457,6 @@ LAYOUTS = {
         layout_version=1, state_version=1),
     **ITEM_LAYOUTS,
     ("Total of a section",): Layout(
-        lambda data: dict(zip(("section", "items"), state._TOTAL.unpack(data))),
-        lambda data: state._end(dict([state._TOTAL.unpack(data)]))[5:], {}),
+        lambda data: dict(zip(("section", "items"), pieces._TOTAL.unpack(data))),
+        lambda data: pieces._end(dict([pieces._TOTAL.unpack(data)]))[5:], {}),
 }

@@ -46,7 +46,7 @@ def commands_again(body: bytes, offset: int) -> list[bytes]:
             pieces = [len(c).to_bytes(4, "big") + c for c in inner]
             found.append(transactions.encode_transact(conditions,
                                                       commands_again(b"".join(pieces), 0)))
-        elif operation in (Operation.CLOSE, Operation.TIME):
+        elif operation in (Operation.CLOSE, Operation.TIME, Operation.SHARDS):
             found.append(len(command).to_bytes(4, "big") + command)
         else:
             heading = DOCUMENT.same.get(operation.name, operation.name)

@@ -7,8 +7,8 @@ import unittest
 from raftnet.input.quantities import read_size, read_time
 from raftnet.report.textrows import description_rows, setting_rows
 from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands, pages,
-                          queuecommands, queueresults, requests, schedules, tokens, topics,
-                          transactions)
+                          queuecommands, queueresults, requests, schedules, shards, tokens,
+                          topics, transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import (describe_batch, describe_command,
                                    describe_result)
@@ -16,6 +16,7 @@ from raftnet.wire.describevalues import (describe_settings, readable_duration, r
                                          readable_size)
 from raftnet.wire.operations import Operation
 from tests.thorough import runs
+from tests.wire.shardsamples import LABEL, SHARD_COMMANDS, TWO_SHARDS
 
 SESSION = b"s" * 16
 ENQUEUE = commands.encode_enqueue(b"q", [b"a", b'say "x"', "grüße".encode()])
@@ -68,6 +69,16 @@ QUEUE_CASES = [
      'list_messages q retrying,behind id 5 find "a\\n" after behind 0 7 group g bytes 80 events 1 '
      "limit 9"),
     (listings.encode_waiters(b"q", 9), "waiters q limit 9"),
+    (SHARD_COMMANDS[Operation.SHARDS], "shards"),
+    (SHARD_COMMANDS[Operation.MAP],
+     "map for shard 1 version 1 1: 1024 slots at a:1 2: 0 slots at b:1,c:1"),
+    (SHARD_COMMANDS[Operation.PACK], "pack slots 5-6 9 for shard 2 limit 1000"),
+    (SHARD_COMMANDS[Operation.PARCEL], "parcel 40 chunk 0"),
+    (SHARD_COMMANDS[Operation.CHUNK],
+     "chunk 1 of 1 of parcel 40 from shard 2 to 1, 3 bytes, slots 5-6 9"),
+    (SHARD_COMMANDS[Operation.DROP], "drop parcel 40 from shard 2 to 1, 3 bytes, slots 5-6 9"),
+    (SHARD_COMMANDS[Operation.TOKEN_COPY], "token_copy up to serial 2 add shop (id "
+     "0000000200000000 role write prefix shop/) revoke 0000000100000000"),
     (topics.encode_subscribe(b"q", b"t"), "subscribe q to t"),
     (topics.encode_subscribe(b"q", b"t", False), "subscribe q to t remove"),
     (topics.encode_subscriptions(), "subscriptions limit 1000"),
@@ -189,6 +200,13 @@ class DescribeTest(unittest.TestCase):
             ]), Operation.LIST_MESSAGES, 'OK 5:"a" (delayed) and more after retrying 70 5'),
             (Status.OK, listings.encode_waiters_result(3, [(b"host:1", 1, 9), (b"", 1, 0)]),
              Operation.WAITERS, "OK 3 waiting host:1 -"),
+            (Status.OK, shards.encode_view(shards.View(9, 2, 1, 0, True, False, TWO_SHARDS, LABEL)),
+             Operation.SHARDS, "OK restored shard 2, map version 1 1: 1024 slots at a:1 2: 0 slots "
+             "at b:1,c:1, parcel 40 from shard 2 to 1, 3 bytes, slots 5-6 9"),
+            (Status.OK, shards.encode_packed(shards.Packed(6, 80, [
+                shards.Obstacle(shards.Reason.LINK, b"q", b"t")])),
+             Operation.PACK, "OK slots 1-2 80 bytes obstacles LINK q"),
+            (Status.OK, shards.encode_chunk_result(2), Operation.CHUNK, "OK has 2 chunks"),
             (Status.FULL, b"messages_max", None, 'FULL "messages_max"'),
             (Status.OK, queueresults.encode_enqueue_with_result([5, 6], [0, 1]),
              Operation.ENQUEUE_WITH, "OK ids 5 6 (duplicate)"),

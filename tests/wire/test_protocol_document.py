@@ -23,7 +23,7 @@ from raftnet.machine.sessions import KEPT_REPLY_OVERHEAD_BYTES
 from raftnet.machine.snapshot.bodies import SHARED_BYTES_MIN
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES
 from raftnet.machine.snapshot.sections import SectionNumber
-from raftnet.machine.snapshot.state import LAYOUT_VERSION, PIECE_ITEMS_MAX
+from raftnet.machine.snapshot.pieces import LAYOUT_VERSION, PIECE_ITEMS_MAX
 from raftnet.node.membership.bootstrap import Founders
 from raftnet.node.serving import reads
 from raftnet.raft import membership as memberships
@@ -33,8 +33,8 @@ from raftnet.raft.membership import QuorumRule, decode_membership, quorum
 from raftnet.storage import metafile, records, snapshot
 from raftnet.wire import (address, auth, commands, durations, frames, jobs, joining, kvcommands,
                           limits, listings, messagecommands, pages, queuecommands, queueresults,
-                          requests, schedules, snapshots, statistics, tokens, topics, transactions,
-                          watches)
+                          requests, schedules, shards, snapshots, statistics, tokens, topics,
+                          transactions, watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import STATE_VERSION, Operation
@@ -42,6 +42,7 @@ from tests.wire.document import DOCUMENT, FILES, ROOT, SIZES, Example, encode, f
 from tests.wire.layouts import LAYOUTS
 from tests.wire.reencoding import (FILE_LAYOUTS, FILES_AGAIN, commands_again, frame_again,
                                    result_again)
+from tests.wire.shardsamples import SHARD_COMMANDS
 from tests.wire.taking_apart import Parts
 
 # Numbered tables, by their headings; some are in two documents.
@@ -61,6 +62,7 @@ NUMBERS = {
     ("Settings",): queuecommands.Setting.__members__,
     ("Overflow",): queuecommands.Overflow.__members__,
     ("Reasons",): queueresults.Reason.__members__,
+    ("Reasons for staying",): shards.Reason.__members__,
     ("Kinds of conditions",): kvcommands.ConditionKind.__members__,
     ("Subjects",): transactions.Subject.__members__,
     ("Watch targets",): watches.WatchWhat.__members__,
@@ -174,6 +176,7 @@ SENTENCES = [
 NOT_SHOWN = ["checksum", "zero", "session"]     # in notes: the value says nothing
 EXAMPLE_TIME_MS = 1_000         # replicated time in the examples
 EXAMPLES_SESSION = b"examples" * 2
+ALONE = "TOKEN_", "MAP", "PACK", "CHUNK", "DROP"        # the only command of their request
 NO_COMMAND = b"\0\0\0\1\xff"     # of no operation: beside it, results have the long form
 
 
@@ -327,7 +330,7 @@ class TablesTest(unittest.TestCase):
             Operation.LIST_MESSAGES: listings.encode_list_messages(listings.Query(b"q")),
             Operation.WAITERS: listings.encode_waiters(b"q", 1),
             Operation.TICK: schedules.encode_tick(schedules.Tick(b"q", b"s", 1, 0, 1, 0)),
-            Operation.TRANSACT: transactions.encode_transact([], [])}
+            Operation.TRANSACT: transactions.encode_transact([], []), **SHARD_COMMANDS}
         for older in (Operation.LEASE, Operation.INSPECT, Operation.DESCRIBE):
             newest = queuecommands.newest_form(samples[older])
             samples[Operation(newest[4])] = newest
@@ -484,7 +487,7 @@ class ExamplesTest(unittest.TestCase):
                 elif kind == Kind.READ:
                     expected = machine.read(requests.decode_read(body)[1])
                 elif label in Operation.__members__:
-                    pieces = [data] if label.startswith("TOKEN_") else [data, NO_COMMAND]
+                    pieces = [data] if label.startswith(ALONE) else [data, NO_COMMAND]
                     reply = run(machine, requests.encode_request(
                         EXAMPLES_SESSION, sequence, sequence - 1, pieces))
                     expected = reply.results[0]

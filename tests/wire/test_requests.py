@@ -170,8 +170,9 @@ class RequestsTest(unittest.TestCase):
             self.assert_malformed(requests.decode_reply, bytes(body))
 
     def test_flags_are_zero_or_one(self):
+        for mode in (4, 255):
+            self.assert_malformed(requests.decode_read, bytes((mode,)) + SIZE)
         for value in (2, 255):
-            self.assert_malformed(requests.decode_read, bytes((value,)) + SIZE)
             self.assert_malformed(requests.decode_log,
                                   bytes((value,)) + requests.encode_log(False, 1, 1)[1:])
             for place in (85, 113):         # founded, disk_full

@@ -7,7 +7,7 @@ from tests.wire.layoutkinds import of_command, of_tuple
 from tests.wire.statelayouts import of_item
 
 _SHOP = (b"shop", "shop")       # in the bytes, and decoded
-_ROW, _ROW_VALUES = fill(DOCUMENT.layouts()["Listed token"], {"name": _SHOP, "role": 2})
+ROW, ROW_VALUES = fill(DOCUMENT.layouts()["Listed token"], {"name": _SHOP, "role": 2})
 
 TOKEN_LAYOUTS = {
     ("AUTH",): of_tuple(lambda data: (auth.decode_auth(data),), auth.encode_auth, "token"),
@@ -24,7 +24,7 @@ TOKEN_LAYOUTS = {
     ("TOKENS result",): of_tuple(
         tokens.decode_tokens_result,
         lambda more, rows: pages.encode_page(more, list(map(tokens.encode_row, rows))),
-        "more tokens", ("count",), count=1, tokens=(_ROW, [tokens.TokenRow(**_ROW_VALUES)])),
+        "more tokens", ("count",), count=1, tokens=(ROW, [tokens.TokenRow(**ROW_VALUES)])),
     ("Listed token",): of_tuple(
         lambda data: tokens.take_row(data, 0)[0],
         lambda *row: tokens.encode_row(tokens.TokenRow(*row)), "name id role prefix expires_ms",

@@ -13,8 +13,8 @@ from raftnet.raft.membership import QUORUM_RULE_NAMES
 from raftnet.report.entries import entry_lines
 from raftnet.security.credentials import read_token
 from raftnet.wire import (auth, commands, joining, kvcommands, listings, memory, messagecommands,
-                          queuecommands, queueresults, requests, schedules, snapshots, statistics,
-                          tokens, topics, watches)
+                          queuecommands, queueresults, requests, schedules, shards, snapshots,
+                          statistics, tokens, topics, watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.describe import describe_command, describe_result
 from raftnet.wire.describeresults import describe_status
@@ -230,6 +230,7 @@ _LAYOUTS = [
     (Operation.SIZE, commands.decode_size_result),
     (Operation.EXECUTE, commands.decode_execute_result),
     (Operation.QUEUES, commands.decode_queue_list),
+    (Operation.SHARDS, shards.decode_view),
     (Operation.LEASE, queueresults.decode_lease_result),
     (Operation.LIST_MESSAGES, listings.decode_page),
     (Operation.DESCRIBE_WITH, _description_with),
@@ -254,9 +255,9 @@ _LAYOUTS = [
 
 
 def _read(body: bytes) -> str:
-    local, command = requests.decode_read(body)
+    mode, command = requests.decode_read(body)
     shown = [describe_command(piece) for piece in commands.split_commands(command, 0)]
-    return ("local " if local else "") + "; ".join(shown)
+    return ("", "local ", "partial ", "local partial ")[mode] + "; ".join(shown)
 
 
 def _read_reply(body: bytes) -> str:

@@ -20,9 +20,11 @@ REFERENCE = 1 << 31         # a length field from here on is this plus the numbe
 
 
 class BodyWriter:
-    """The large bodies that one snapshot contains so far."""
+    """The large bodies that one snapshot contains so far. With `reads_pages`, paged bodies are
+    compared by their bytes too."""
 
-    def __init__(self, state_version: int) -> None:
+    def __init__(self, state_version: int, reads_pages: bool = False) -> None:
+        self._reads_pages = reads_pages
         self._shares = state_version >= SHARED_SINCE
         self._next = REFERENCE
         self._in_memory: dict[bytes, int] = {}
@@ -32,6 +34,8 @@ class BodyWriter:
         """Return the length field and the bytes to write for the next body."""
         length = len(body)
         if self._shares and length >= SHARED_BYTES_MIN:
+            if self._reads_pages:
+                body = bytes(body)
             if isinstance(body, bytes):
                 reference = self._in_memory.setdefault(body, self._next)
             else:

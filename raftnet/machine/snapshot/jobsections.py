@@ -3,12 +3,12 @@
 from collections.abc import Iterator
 
 from raftnet.errors import MalformedError
-from raftnet.machine.machine import Machine
+from raftnet.machine.machinestate import MachineState
 from raftnet.machine.snapshot.sectionitems import take_name
 from raftnet.wire import pages, schedules
 
 
-def subscription_items(machine: Machine) -> Iterator[bytes]:
+def subscription_items(machine: MachineState) -> Iterator[bytes]:
     """Yield the subscriptions, sorted by topic and queue."""
     return map(pages.encode_pair, machine.executor.topics.by_topic)
 
@@ -16,7 +16,7 @@ def subscription_items(machine: Machine) -> Iterator[bytes]:
 class SubscriptionLoader:
     """The loader of that section."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: MachineState) -> None:
         self._executor = machine.executor
         self._last = pages.START
 
@@ -27,8 +27,7 @@ class SubscriptionLoader:
         name, offset = take_name(piece, offset)
         if (topic, name) <= self._last:
             raise MalformedError("invalid snapshot: subscriptions are out of order")
-        if (len(executor.topics.by_topic) >= executor.config.subscriptions_max
-                or len(executor.queues.make(topic).subscribers) >= executor.config.subscribers_max):
+        if len(executor.queues.make(topic).subscribers) >= executor.config.subscribers_max:
             raise MalformedError("invalid snapshot: too many subscriptions")
         self._last = topic, name
         executor.topics.set(topic, name, True)
@@ -38,7 +37,7 @@ class SubscriptionLoader:
         """Do nothing: the section may end after any item."""
 
 
-def schedule_items(machine: Machine) -> Iterator[bytes]:
+def schedule_items(machine: MachineState) -> Iterator[bytes]:
     """Yield the schedules, sorted by queue and name."""
     table = machine.executor.schedules
     return (schedules.encode_row(table.by_key[key]) for key in table.keys)
@@ -47,9 +46,8 @@ def schedule_items(machine: Machine) -> Iterator[bytes]:
 class ScheduleLoader:
     """The loader of that section."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: MachineState) -> None:
         self._table = machine.executor.schedules
-        self._schedules_max = machine.executor.config.schedules_max
         self._index = machine.applied_index
         self._last = pages.START
 
@@ -57,9 +55,8 @@ class ScheduleLoader:
         """Load one schedule, and return the offset after it."""
         row, offset = schedules.take_row(piece, offset)
         key = row.queue, row.name
-        if key <= self._last or len(self._table.by_key) >= self._schedules_max:
-            raise MalformedError("invalid snapshot: schedules are out of order, or there are too "
-                                 "many")
+        if key <= self._last:
+            raise MalformedError("invalid snapshot: schedules are out of order")
         if (not row.rule or self._table.why_invalid(row) or not 1 <= row.version <= self._index
                 or (row.next_s <= row.last_s if row.next_s else row.offset_s)):
             raise MalformedError("invalid snapshot: invalid schedule")

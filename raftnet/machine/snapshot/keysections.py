@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from raftnet.errors import MalformedError
 from raftnet.machine.kv import Item
-from raftnet.machine.machine import Machine
+from raftnet.machine.machinestate import MachineState
 from raftnet.machine.snapshot.sectionitems import name_item, take, take_counted, take_name
 
 _COUNTERS = struct.Struct(">QQ")            # next delivery, version of the keys
@@ -19,7 +19,7 @@ _U32 = struct.Struct(">I")
 # --- counters: one item
 
 
-def counter_items(machine: Machine) -> Iterator[bytes]:
+def counter_items(machine: MachineState) -> Iterator[bytes]:
     """The counters that are not in the head."""
     executor = machine.executor
     yield _COUNTERS.pack(executor.leases.next_delivery, executor.kv.version)
@@ -28,7 +28,7 @@ def counter_items(machine: Machine) -> Iterator[bytes]:
 class CounterLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine):
+    def __init__(self, machine: MachineState):
         self._executor = machine.executor
         self._seen = False
 
@@ -51,7 +51,7 @@ class CounterLoader:
 # --- keys: in order of their names
 
 
-def key_items(machine: Machine) -> Iterator[bytes]:
+def key_items(machine: MachineState) -> Iterator[bytes]:
     """All keys, those included that are past their expiry and still there."""
     kv = machine.executor.kv
     by_key = kv.by_key
@@ -64,9 +64,8 @@ def key_items(machine: Machine) -> Iterator[bytes]:
 class KeyLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine):
+    def __init__(self, machine: MachineState):
         self._kv = machine.executor.kv
-        self._keys_max = machine.executor.config.keys_max
         self._name = b""            # of the last key
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
@@ -78,8 +77,6 @@ class KeyLoader:
         if name <= self._name or not 1 <= version <= kv.version:
             raise MalformedError("invalid snapshot: keys are out of order, or a key has an invalid "
                                  "version")
-        if len(kv.by_key) >= self._keys_max:
-            raise MalformedError("invalid snapshot: too many keys")
         self._name = name
         kv.restore(name, Item(value, version, expires_ms))
         return offset

@@ -15,7 +15,7 @@ from itertools import islice
 from raftnet.errors import MalformedError
 from raftnet.machine.groups import Groups, was_delivered
 from raftnet.machine.leases import Lease
-from raftnet.machine.machine import Machine
+from raftnet.machine.machinestate import MachineState
 from raftnet.machine.message import Message, later
 from raftnet.machine.paging.page import Body
 from raftnet.machine.queue import Level, Queue
@@ -26,6 +26,7 @@ from raftnet.machine.sortedset import SortedSet
 from raftnet.wire.fields import take_flag
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event, Reason, encode_history, take_history
+from raftnet.wire.slots import COUNTER_MASK, first_delivery
 
 # Where it is, place, id, priority, deliveries, expiry, due or deadline, delivery, taken; then
 # consumer, origin, history and the bytes.
@@ -44,7 +45,7 @@ _TEXTS_MAX = 1_000      # different texts of histories, and tags, that are remem
 _RUN_PLACES = 4_096     # of plain messages that are passed at a time
 
 
-def message_items(machine: Machine, bodies: BodyWriter) -> Iterator[bytes]:
+def message_items(machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
     """Yield all messages that are not both ready and plain."""
     executor, version = machine.executor, machine.state_version
 
@@ -78,7 +79,7 @@ def message_items(machine: Machine, bodies: BodyWriter) -> Iterator[bytes]:
 class MessageLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine, bodies: BodyReader):
+    def __init__(self, machine: MachineState, bodies: BodyReader):
         self._machine = machine
         self._bodies = bodies
         self._executor = executor = machine.executor
@@ -272,8 +273,8 @@ class MessageLoader:
     def _lend(self, message: Message, deadline_ms: int, delivery: int, taken_ms: int,
               consumer: bytes) -> None:
         leases = self._executor.leases
-        if not (1 <= delivery < leases.next_delivery and delivery not in leases.by_delivery
-                and len(leases.by_delivery) < self._config.leases_max):
+        counter = delivery if delivery <= COUNTER_MASK else delivery - first_delivery(self._name)
+        if not (1 <= counter < leases.next_delivery and delivery not in leases.by_delivery):
             raise MalformedError("invalid snapshot: a delivery number is duplicated or invalid")
         if not (message.deliveries and taken_ms <= self._machine.time_ms
                 and taken_ms <= deadline_ms <= self._deadline_ms_max):

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from raftnet.errors import MalformedError
 from raftnet.machine.dedup import Dedup
-from raftnet.machine.machine import Machine
+from raftnet.machine.machinestate import MachineState
 from raftnet.machine.message import later
 from raftnet.machine.queue import Level, Queue
 from raftnet.machine.settings import Settings
@@ -37,7 +37,7 @@ def plain_of(level: Level) -> tuple[Iterator[int], Iterator[bytes]] | None:
     return (iter(level.ids), iter(level.messages)) if level.messages else None
 
 
-def check_may_hold_back(machine: Machine) -> None:
+def check_may_hold_back(machine: MachineState) -> None:
     """Raise MalformedError unless a queue may have both ready messages and waiters (limits.py)."""
     if machine.state_version < JOBS_SINCE:
         raise MalformedError("invalid snapshot: a dequeue is waiting on a queue that has messages")
@@ -46,7 +46,7 @@ def check_may_hold_back(machine: Machine) -> None:
 # --- settings: in order of the queues' names
 
 
-def settings_items(machine: Machine) -> Iterator[bytes]:
+def settings_items(machine: MachineState) -> Iterator[bytes]:
     """The settings of each queue that was told any."""
     by_name = machine.executor.queues.by_name
     has_expired = machine.state_version >= _EXPIRED_SINCE
@@ -64,7 +64,7 @@ def settings_items(machine: Machine) -> Iterator[bytes]:
 class SettingsLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine):
+    def __init__(self, machine: MachineState):
         self._executor = machine.executor
         self._has_expired = machine.state_version >= _EXPIRED_SINCE
         self._has_limits = machine.state_version >= JOBS_SINCE
@@ -87,9 +87,8 @@ class SettingsLoader:
             *limits, free = take(_LIMITS, piece, offset)
             offset += _LIMITS.size
         settings, free_ns = Settings(dead_letter, *numbers, expired, *limits), int.from_bytes(free)
-        if name <= self._name or executor.configured >= config.settings_max:
-            raise MalformedError("invalid snapshot: queue settings are out of order, or too many "
-                                 "queues are configured")
+        if name <= self._name:
+            raise MalformedError("invalid snapshot: queue settings are out of order")
         if (max(settings.ttl_ms, settings.dedup_window_ms) > config.ttl_ms_max
                 or max(settings.backoff_ms, settings.backoff_max_ms) > config.delay_ms_max
                 or settings.overflow > max(Overflow) or expired > max(Expired)
@@ -110,7 +109,7 @@ class SettingsLoader:
 # --- levels: in order of the queues' names and of the priorities
 
 
-def level_items(machine: Machine, bodies: BodyWriter) -> Iterator[bytes]:
+def level_items(machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
     """The plain messages of each priority above 0."""
     by_name = machine.executor.queues.by_name
     for name in sorted(by_name):
@@ -124,7 +123,7 @@ def level_items(machine: Machine, bodies: BodyWriter) -> Iterator[bytes]:
 class LevelLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine, bodies: BodyReader):
+    def __init__(self, machine: MachineState, bodies: BodyReader):
         self._machine = machine
         self._executor = machine.executor
         self._bodies = bodies
@@ -171,7 +170,7 @@ class LevelLoader:
 # --- leases that wait: in order of asking
 
 
-def wait_lease_items(machine: Machine) -> Iterator[bytes]:
+def wait_lease_items(machine: MachineState) -> Iterator[bytes]:
     """What a lease that waits asked for beside its wait."""
     has_form = machine.state_version >= _TELLS_SENT_SINCE
     for wait in machine.executor.waits.pending.values():
@@ -184,7 +183,7 @@ def wait_lease_items(machine: Machine) -> Iterator[bytes]:
 class WaitLeaseLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine):
+    def __init__(self, machine: MachineState):
         self._waits = machine.executor.waits
         self._lease_ms_max = machine.executor.config.lease_ms_max
         self._has_form = machine.state_version >= _TELLS_SENT_SINCE
@@ -216,7 +215,7 @@ class WaitLeaseLoader:
 # --- deduplication ids: in order of the queues' names, of each as they are forgotten
 
 
-def dedup_items(machine: Machine) -> Iterator[bytes]:
+def dedup_items(machine: MachineState) -> Iterator[bytes]:
     """All ids, those included that are past their window and still there."""
     by_name = machine.executor.queues.by_name
     for name in sorted(by_name):
@@ -232,7 +231,7 @@ def dedup_items(machine: Machine) -> Iterator[bytes]:
 class DedupLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine):
+    def __init__(self, machine: MachineState):
         self._executor = executor = machine.executor
         self._expires_ms_max = later(machine.time_ms, executor.config.ttl_ms_max)
         self._name = b""            # of the queue of the last id
@@ -251,8 +250,6 @@ class DedupLoader:
                 or not 1 <= message_id < executor.next_message_id
                 or not 1 <= expires_ms <= self._expires_ms_max):
             raise MalformedError("invalid snapshot: deduplication ids are out of order")
-        if executor.dedup_count >= executor.config.dedup_ids_max:
-            raise MalformedError("invalid snapshot: too many deduplication ids")
         self._order = order
         self._dedup.add(dedup_id, message_id, expires_ms)
         executor.dedup_count += 1

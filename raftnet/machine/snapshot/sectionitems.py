@@ -16,7 +16,7 @@ from raftnet.machine.paging.page import PagedBody
 from raftnet.machine.snapshot.bodies import SHARED_BYTES_MIN, BodyReader, BodyWriter
 
 PIECE_BYTES = 64 * KIB          # about; one large message or reply may make a piece larger
-PIECE_HEAD_BYTES = 5            # section and number of items (state.py)
+PIECE_HEAD_BYTES = 5            # section and number of items (pieces.py)
 
 _U32 = struct.Struct(">I")
 _COLUMN_ROW_BYTES = 12                      # number and length of each value

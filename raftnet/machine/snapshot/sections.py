@@ -16,10 +16,10 @@ from enum import IntEnum
 from typing import NamedTuple, Protocol
 
 from raftnet.errors import MalformedError
-from raftnet.machine.machine import Machine
+from raftnet.machine.machinestate import MachineState
 from raftnet.machine.queue import Queue
 from raftnet.machine.snapshot import (jobsections, keysections, messagesection, queuesections,
-                                      sentsection, sessionsections, tokensection)
+                                      sentsection, sessionsections, shardsection, tokensection)
 from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.queuesections import plain_of
 from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item, take_column,
@@ -29,7 +29,7 @@ from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item
 class SectionNumber(IntEnum):
     """Every section, in the order in which they are written. Part of the layout: never renumber."""
 
-    HEAD = 1            # the one item that every state begins with (state.py)
+    HEAD = 1            # the one item that every state begins with (pieces.py)
     QUEUES = 2
     WAITS = 3
     SESSIONS = 4
@@ -45,13 +45,14 @@ class SectionNumber(IntEnum):
     TOKENS = 14
     SUBSCRIPTIONS = 15
     SCHEDULES = 16
-    END = 255           # how many items there were (state.py)
+    SHARDS = 17
+    END = 255           # how many items there were (pieces.py)
 
 
 # --- queues: in order of their names, those that hold plain messages of priority 0
 
 
-def _queue_items(machine: Machine, bodies: BodyWriter) -> Iterator[bytes]:
+def _queue_items(machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
     by_name = machine.executor.queues.by_name
     for name in sorted(by_name):
         plain = plain_of(by_name[name])
@@ -61,7 +62,7 @@ def _queue_items(machine: Machine, bodies: BodyWriter) -> Iterator[bytes]:
 
 class _QueueLoader:
 
-    def __init__(self, machine: Machine, bodies: BodyReader):
+    def __init__(self, machine: MachineState, bodies: BodyReader):
         self._bodies = bodies
         self._queues = machine.executor.queues
         self._next_message_id = machine.executor.next_message_id
@@ -107,11 +108,11 @@ class Section(NamedTuple):
     loader: Callable[..., Loader]
     has_bodies: bool = False    # then they also take the snapshot's BodyWriter or BodyReader
 
-    def encode(self, machine: Machine, bodies: BodyWriter) -> Iterator[bytes]:
+    def encode(self, machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
         """Return the section's items."""
         return self.items(machine, bodies) if self.has_bodies else self.items(machine)
 
-    def make_loader(self, machine: Machine, bodies: BodyReader) -> Loader:
+    def make_loader(self, machine: MachineState, bodies: BodyReader) -> Loader:
         """Return a loader for the section's items."""
         return self.loader(machine, bodies) if self.has_bodies else self.loader(machine)
 
@@ -139,9 +140,10 @@ SECTIONS = (
     Section(SectionNumber.SUBSCRIPTIONS, 4, jobsections.subscription_items,
             jobsections.SubscriptionLoader),
     Section(SectionNumber.SCHEDULES, 4, jobsections.schedule_items, jobsections.ScheduleLoader),
+    Section(SectionNumber.SHARDS, 4, shardsection.shard_items, shardsection.ShardLoader),
 )
 
 
-def sections_of(machine: Machine) -> list[Section]:
+def sections_of(machine: MachineState) -> list[Section]:
     """Those of the machine's version of the replicated state."""
     return [section for section in SECTIONS if section.since <= machine.state_version]

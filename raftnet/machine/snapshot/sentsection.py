@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from raftnet.errors import MalformedError
-from raftnet.machine.machine import Machine
+from raftnet.machine.machinestate import MachineState
 from raftnet.machine.senttimes import no_times, runs, time_of
 from raftnet.machine.snapshot.sectionitems import name_item, take, take_name
 
@@ -18,7 +18,7 @@ RUNS_MAX = 1_000            # of an item: with more, the next one goes on
 _HEAD = struct.Struct(">BI")            # priority, count
 
 
-def sent_items(machine: Machine) -> Iterator[bytes]:
+def sent_items(machine: MachineState) -> Iterator[bytes]:
     """The times of all plain messages."""
     by_name = machine.executor.queues.by_name
     for name in sorted(by_name):
@@ -37,7 +37,7 @@ def sent_items(machine: Machine) -> Iterator[bytes]:
 class SentLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: MachineState) -> None:
         self._queues = machine.executor.queues
         self._time_ms = machine.time_ms
         self._last = (b"", 0)                   # queue and priority of the last item

@@ -10,7 +10,7 @@ from itertools import islice
 from raftnet.errors import MalformedError
 from raftnet.machine import keptleases
 from raftnet.machine.closedsessions import ROW
-from raftnet.machine.machine import SPARING_SINCE, Machine
+from raftnet.machine.machinestate import SPARING_SINCE, MachineState
 from raftnet.machine.sessions import Session
 from raftnet.machine.snapshot.queuesections import check_may_hold_back
 from raftnet.machine.snapshot.sectionitems import (
@@ -31,7 +31,7 @@ _SESSION = struct.Struct(">16sQQ")          # id, last, used_ms; column of repli
 # --- waits: in order of asking
 
 
-def wait_items(machine: Machine) -> Iterator[bytes]:
+def wait_items(machine: MachineState) -> Iterator[bytes]:
     """All requests that wait."""
     for wait in machine.executor.waits.pending.values():
         yield _WAIT.pack(wait.session, wait.first_sequence, wait.deadline_ms, wait.number,
@@ -41,7 +41,7 @@ def wait_items(machine: Machine) -> Iterator[bytes]:
 class WaitLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: MachineState) -> None:
         self._machine = machine
         self._queues = machine.executor.queues
         self._waits = machine.executor.waits
@@ -74,7 +74,7 @@ class WaitLoader:
 # --- sessions: as Sessions.in_order; the reply of a request that waits is empty
 
 
-def session_items(machine: Machine) -> Iterator[bytes]:
+def session_items(machine: MachineState) -> Iterator[bytes]:
     """All sessions with what is kept for them."""
     for session_id, session in machine.sessions.in_order():
         replies = [reply or b"" for reply in session.replies]
@@ -85,7 +85,7 @@ def session_items(machine: Machine) -> Iterator[bytes]:
 class SessionLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: MachineState) -> None:
         self._machine = machine
         self._sessions = machine.sessions
         self._pending = machine.executor.waits.pending
@@ -166,7 +166,7 @@ class SessionLoader:
 # --- closed sessions: in the order in which they were closed
 
 
-def closed_items(machine: Machine) -> Iterator[bytes]:
+def closed_items(machine: MachineState) -> Iterator[bytes]:
     """All of them, those included that have gone on since."""
     return machine.sessions.closed.rows()
 
@@ -174,9 +174,8 @@ def closed_items(machine: Machine) -> Iterator[bytes]:
 class ClosedLoader:
     """Loads them."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: MachineState) -> None:
         self._sessions = machine.sessions
-        self._closed_max = machine.executor.config.closed_sessions_max
         self._time_ms = machine.time_ms
         self._before_ms = 0         # when the one before it was closed
 
@@ -184,10 +183,9 @@ class ClosedLoader:
         """One session; the offset behind it."""
         session_id, last, closed_ms = take(ROW, piece, offset)
         closed = self._sessions.closed
-        if (not self._before_ms <= closed_ms <= self._time_ms or len(closed) >= self._closed_max
+        if (not self._before_ms <= closed_ms <= self._time_ms
                 or closed.last(session_id) or session_id in (NO_SESSION, INTERNAL_SESSION)):
-            raise MalformedError("invalid snapshot: closed sessions are out of order, or there are "
-                                 "too many")
+            raise MalformedError("invalid snapshot: closed sessions are out of order")
         if last and session_id in self._sessions.by_id:
             raise MalformedError("invalid snapshot: a session is both open and closed")
         self._before_ms = closed_ms

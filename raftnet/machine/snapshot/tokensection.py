@@ -7,14 +7,14 @@ import struct
 from collections.abc import Iterator
 
 from raftnet.errors import MalformedError
-from raftnet.machine.machine import Machine
+from raftnet.machine.machinestate import MachineState
 from raftnet.machine.snapshot.sectionitems import take
 from raftnet.wire.tokens import TOKENS_MAX, encode_row, serial_of, take_row
 
 _SERIAL = struct.Struct(">I")
 
 
-def token_items(machine: Machine) -> Iterator[bytes]:
+def token_items(machine: MachineState) -> Iterator[bytes]:
     """Yield the section's items."""
     table = machine.executor.tokens
     if table.serial:
@@ -25,7 +25,7 @@ def token_items(machine: Machine) -> Iterator[bytes]:
 class TokenLoader:
     """The loader of that section."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: MachineState) -> None:
         self._table = machine.executor.tokens
         self._name = ""             # of the last row
         self._serials: set[int] = set()

@@ -1,0 +1,256 @@
+"""MAP, PACK, CHUNK and DROP: the commands that change a shard's map and move its slots
+(protocol.md, Moves).
+
+Each is alone in its request, and is not in a slot session, which it could remove. A parcel is the
+snapshot of a scratch machine, with a length before each piece.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from zlib import crc32
+
+from raftnet.errors import MalformedError
+from raftnet.machine import eventcounts
+from raftnet.machine.handlers import (
+    EMPTY,
+    IN_USE,
+    LIMIT,
+    OK,
+    UNKNOWN,
+    Prepared,
+    Result,
+    handles,
+)
+from raftnet.machine.machinestate import MachineState
+from raftnet.machine.sharding import times, transfer
+from raftnet.machine.sharding.survey import Contents, Survey
+from raftnet.machine.sharding.table import RESTORED_TEXT, Parcel, holds_names
+from raftnet.machine.snapshot.pieces import PieceLoader, encode_state
+from raftnet.wire import fields, shards
+from raftnet.wire.operations import Operation
+from raftnet.wire.shards import (
+    CHUNK_BYTES,
+    EPOCH_MAX,
+    INSTALLED,
+    Label,
+    Obstacle,
+    Packed,
+    Reason,
+    ShardMap,
+)
+from raftnet.wire.slots import COUNTER_MASK, SLOTS, first_delivery
+
+_NO_LIMIT = 1 << 64
+_COUNTER_MAX = COUNTER_MASK - (1 << 40)     # leaves room to continue counting
+_OTHER_SHARD = b"this cluster is a different shard, or belongs to a different store"
+
+
+class ShardOperations:
+    """The handlers of the four commands."""
+
+    def __init__(self, machine: MachineState) -> None:
+        self._machine = machine
+
+    @handles(Operation.MAP)
+    def _prepare_map(self, command: bytes) -> Prepared:
+        return OK, (self._perform, _map, shards.decode_map_command(command))
+
+    @handles(Operation.PACK)
+    def _prepare_pack(self, command: bytes) -> Prepared:
+        return OK, (self._perform, _pack, shards.decode_pack(command))
+
+    @handles(Operation.CHUNK)
+    def _prepare_chunk(self, command: bytes) -> Prepared:
+        return OK, (self._perform, _chunk, shards.decode_chunk(command))
+
+    @handles(Operation.DROP)
+    def _prepare_drop(self, command: bytes) -> Prepared:
+        return OK, (self._perform, _drop, (shards.decode_drop(command),))
+
+    def _perform(self, execute: Callable[..., Result], arguments: tuple) -> Result:
+        machine, executor = self._machine, self._machine.executor
+        if executor.journal is not None:        # in a list
+            return UNKNOWN, b""
+        if not executor.is_alone:
+            return executor.text(LIMIT, b"a change of shards is alone in its request, and not in a "
+                                        b"slot session")
+        if machine.shards.is_restored and execute is not _map:
+            return LIMIT, RESTORED_TEXT.encode()
+        return execute(machine, *arguments)
+
+
+def _map(machine: MachineState, number: int, given: ShardMap, resumes: bool) -> Result:
+    table = machine.shards
+    if not table.number:
+        return _join(machine, number, given)
+    if (number, given.store_id) != (table.number, table.map.store_id):
+        return LIMIT, _OTHER_SHARD
+    if given.version > table.map.version and len(given.shards) < len(table.map.shards):
+        return LIMIT, b"the list of shards cannot become shorter"
+    merged = table.map.merged(given, number)
+    if resumes and table.is_restored:
+        if max(given.owners) > len(merged.shards):
+            return LIMIT, b"the owner of a slot is not in the list of shards"
+        merged = merged._replace(owners=given.owners, epochs=given.epochs)
+        lost = table.owned & ~merged.slots_of(number)
+        if lost:
+            _discard(machine, lost)
+            transfer.cut_links(machine, lost)
+        table.is_restored = False
+    table.set_map(number, merged)
+    table.incoming = {source: parcel for source, parcel in table.incoming.items()
+                      if table.is_new(parcel.label)}
+    return OK, b""
+
+
+def _join(machine: MachineState, number: int, given: ShardMap) -> Result:
+    """Make an unsharded cluster shard 1 with every slot, or another shard without any."""
+    executor, table = machine.executor, machine.shards
+    first = given._replace(owners=b"\1" * SLOTS, epochs=(0,) * SLOTS)
+    if number > 1:
+        if holds_names(executor):
+            return IN_USE, b"the cluster holds queues, keys or schedules"
+        _discard(machine, table.owned)          # the sessions of earlier streams
+        executor.tokens.clear()
+        table.received_index = executor.index   # the indexes of watches change
+    table.set_map(number, first.merged(given, number))
+    table.since_ms = machine.time_ms
+    return OK, b""
+
+
+def _discard(machine: MachineState, slots: int) -> None:
+    contents = Survey(machine, slots).contents(slots)
+    transfer.release(machine, contents)
+    transfer.remove(machine, contents)
+
+
+def _pack(machine: MachineState, slots: int, target: int, count: int, limit: int) -> Result:
+    table = machine.shards
+    listed = table.map.shards
+    if not 1 <= target <= len(listed) or target == table.number or listed[target - 1].is_removed:
+        return LIMIT, b"the target is not another shard of this store"
+    if table.parcel is not None:
+        return OK, shards.encode_packed(Packed(0, 0, [Obstacle(Reason.PARCEL)]))
+    slots &= table.owned
+    if any(table.map.epochs[slot] == EPOCH_MAX for slot in shards.slots_in(slots)):
+        return LIMIT, b"the epochs of a slot are used up"
+    survey = Survey(machine, slots)
+    if count:
+        slots, obstacles = survey.pick(count, limit)
+    elif obstacles := survey.obstacles(slots, limit):
+        slots = 0
+    size = _make_parcel(machine, survey.contents(slots), target) if slots else 0
+    return OK, shards.encode_packed(Packed(slots, size, obstacles))
+
+
+def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
+    """Replace the contents by a parcel, give their slots to the target, and return the size."""
+    table, index = machine.shards, machine.executor.index
+    transfer.release(machine, contents)
+    with _scratch(machine) as scratch:
+        scratch.applied_index = scratch.executor.index = index
+        scratch.time_ms, scratch.state_version = machine.time_ms, machine.state_version
+        transfer.copy(machine, scratch, contents)
+        transfer.remove(machine, contents)
+        chunks = list(_chunks(encode_state(scratch, is_parcel=True)))
+    rows = tuple((slot, table.map.epochs[slot] + 1) for slot in shards.slots_in(contents.slots))
+    table.parcel = Parcel(Label(table.map.store_id, table.number, target, index, machine.time_ms,
+                                sum(map(len, chunks)), _checksum(chunks), rows), chunks)
+    table.set_map(table.number, table.map.with_rows((slot, target, epoch) for slot, epoch in rows))
+    return table.parcel.label.size
+
+
+def _chunk(machine: MachineState, label: Label, number: int, data: bytes) -> Result:
+    table = machine.shards
+    if (label.target, label.store_id) != (table.number, table.map.store_id):
+        return LIMIT, _OTHER_SHARD
+    if not table.is_new(label):
+        return OK, shards.encode_chunk_result(INSTALLED)
+    parcel = table.incoming.get(label.source)
+    chunks = parcel.chunks if parcel is not None and parcel.label == label else []
+    if number == len(chunks):
+        chunks.append(data)
+        table.incoming[label.source] = Parcel(label, chunks)
+    if len(chunks) < label.chunks:
+        return OK, shards.encode_chunk_result(len(chunks))
+    try:
+        _install(machine, table.incoming.pop(label.source))
+    except MalformedError:
+        return LIMIT, b"the parcel is damaged, or has a newer state version"
+    return OK, shards.encode_chunk_result(INSTALLED)
+
+
+def _install(machine: MachineState, parcel: Parcel) -> None:
+    """Add the parcel's slots. Raises MalformedError, with nothing changed."""
+    table, label, index = machine.shards, parcel.label, machine.executor.index
+    if _checksum(parcel.chunks) != label.checksum:
+        raise MalformedError("the checksum does not match")
+    with _scratch(machine) as scratch:
+        loader = PieceLoader(scratch)
+        for piece in _pieces(parcel.chunks):
+            loader.feed(piece)
+        loader.finish()
+        survey = Survey(scratch, label.slots)
+        contents = survey.contents(label.slots)
+        if (scratch.state_version != machine.state_version or not _can_move(scratch)
+                or survey.obstacles(label.slots, _NO_LIMIT)):
+            raise MalformedError("no PACK has made this parcel")
+        times.shift(scratch, contents, machine.time_ms, index)
+        transfer.copy(scratch, machine, contents)
+    for name in contents.queues:
+        eventcounts.begin(machine.executor.queues.by_name[name])
+    table.set_map(table.number, table.map.with_rows(
+        (slot, table.number, epoch) for slot, epoch in label.rows))
+    table.received_index = index
+
+
+def _can_move(scratch: MachineState) -> bool:
+    """Return whether a loaded parcel keeps the rules that a snapshot need not keep."""
+    executor = scratch.executor
+    return (not executor.waits.pending and max(
+        executor.next_message_id, executor.leases.next_delivery, executor.kv.version
+    ) <= _COUNTER_MAX and all(delivery & ~COUNTER_MASK == first_delivery(lease.queue)
+                              for delivery, lease in executor.leases.by_delivery.items()))
+
+
+def _drop(machine: MachineState, label: Label) -> Result:
+    table = machine.shards
+    if table.parcel is None or table.parcel.label != label:
+        return EMPTY, b""
+    table.parcel = None
+    return OK, b""
+
+
+@contextmanager
+def _scratch(machine: MachineState) -> Iterator[MachineState]:
+    scratch = MachineState(machine.executor.config, machine.wire_config)
+    try:
+        yield scratch
+    finally:
+        scratch.executor.release()
+
+
+def _chunks(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    buffer = bytearray()
+    for piece in pieces:
+        buffer += fields.encode_counted(piece)
+        while len(buffer) > CHUNK_BYTES:
+            yield bytes(buffer[:CHUNK_BYTES])
+            del buffer[:CHUNK_BYTES]
+    yield bytes(buffer)
+
+
+def _pieces(chunks: list[bytes]) -> Iterator[bytes]:
+    buffer = bytearray()
+    for chunk in chunks:
+        buffer += chunk
+        while len(buffer) >= (end := 4 + int.from_bytes(buffer[:4])):
+            yield bytes(buffer[4:end])
+            del buffer[:end]
+
+
+def _checksum(chunks: list[bytes]) -> int:
+    checksum = 0
+    for chunk in chunks:
+        checksum = crc32(chunk, checksum)
+    return checksum

@@ -1,0 +1,144 @@
+"""Survey: the names that a machine has in some slots, and which of those slots can move.
+
+Every node must choose the same slots, so the estimates use only replicated state.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import NamedTuple
+from zlib import crc32
+
+from raftnet.machine.kv import Item
+from raftnet.machine.machinestate import MachineState
+from raftnet.machine.queue import Queue
+from raftnet.wire.pages import Cursor
+from raftnet.wire.shards import Obstacle, Reason, set_of, slots_in
+from raftnet.wire.slots import COUNTER_MASK, SLOTS, slot_of, slot_of_session
+
+# Estimated bytes in a parcel, beside those of names and bodies.
+_PLAIN_BYTES = 12           # of a plain message
+_SPECIAL_BYTES = 100        # of any other message, a queue, a session or a schedule
+_KEY_BYTES = 40             # of a key or a deduplication id
+
+
+class Contents(NamedTuple):
+    """Everything that a machine has in a set of slots. Each list is sorted."""
+
+    slots: int
+    queues: list[bytes]
+    keys: list[bytes]
+    items: list[Item]       # of those keys
+    schedules: list[Cursor]
+    sessions: list[bytes]
+    closed_sessions: list[tuple[bytes, int]]        # id, last sequence
+
+
+class Survey:
+    """One scan of all names, for the set `slots`. It is valid until the machine changes."""
+
+    def __init__(self, machine: MachineState, slots: int) -> None:
+        self._machine = machine
+        self._slots = slots
+        self._is_wanted = is_wanted = _flags(slots)
+        self._sizes = [0] * SLOTS
+        self._largest = [(0, b"")] * SLOTS          # the size and name of a slot's largest item
+        self._obstacles: dict[int, Obstacle] = {}   # by slot: its first old lease
+        self._links: defaultdict[int, list[tuple[bytes, bytes]]] = defaultdict(list)
+        self._queues: list[tuple[bytes, int]] = []
+        self._keys: list[list[bytes]] = [[] for _ in range(SLOTS)]
+        executor = machine.executor
+        for name in executor.queues.names():
+            self._add_queue(name, executor.queues.by_name[name])
+        self._add_keys()
+        for (name, _), schedule in executor.schedules.by_key.items():
+            if is_wanted[slot := slot_of(name)]:
+                self._count(slot, name, len(schedule.message) + _SPECIAL_BYTES)
+        self._sessions = sorted((session_id, home) for session_id in machine.sessions.by_id
+                                if (home := slot_of_session(session_id)) is not None
+                                and is_wanted[home])
+        for session_id, slot in self._sessions:
+            replies = machine.sessions.by_id[session_id].replies
+            self._sizes[slot] += _SPECIAL_BYTES + sum(len(reply or b"") for reply in replies)
+
+    def _add_queue(self, name: bytes, queue: Queue) -> None:
+        slot = slot_of(name)
+        dead_letter = queue.settings and queue.settings.dead_letter
+        for other in (*queue.subscribers, *filter(None, [dead_letter])):
+            if slot_of(other) != slot:
+                self._links[slot].append((name, other))
+                self._links[slot_of(other)].append((other, name))
+        if not self._is_wanted[slot]:
+            return
+        self._queues.append((name, slot))
+        plain = sum(len(level.ids) for level in (queue, *(queue.levels or {}).values()))
+        self._count(slot, name, queue.size_bytes + queue.away_bytes + _PLAIN_BYTES * plain
+                    + _SPECIAL_BYTES * (1 + queue.held() - plain)
+                    + _KEY_BYTES * len(queue.dedup or ()))
+        if queue.leased and queue.leased.first() <= COUNTER_MASK:
+            self._obstacles.setdefault(slot, Obstacle(Reason.OLD_LEASE, name))
+
+    def _add_keys(self) -> None:
+        """There may be millions, so `slot_of` and `_count` are written out."""
+        is_wanted, keys, sizes, largest = self._is_wanted, self._keys, self._sizes, self._largest
+        for key, item in self._machine.executor.kv.by_key.pairs():
+            end = key.find(b"/", 1)
+            slot = crc32((key if end < 0 else key[:end]).removesuffix(b".dead")) % SLOTS
+            if is_wanted[slot]:
+                keys[slot].append(key)
+                size = len(key) + len(item.value) + _KEY_BYTES
+                sizes[slot] += size
+                if size >= largest[slot][0] and (size, key) > largest[slot]:
+                    largest[slot] = size, key
+
+    def _count(self, slot: int, name: bytes, size: int) -> None:
+        self._sizes[slot] += size
+        self._largest[slot] = max(self._largest[slot], (size, name))
+
+    def obstacles(self, slots: int, limit: int) -> list[Obstacle]:
+        """Return the reasons why these slots cannot move together: at most one for each slot."""
+        members = slots_in(slots)
+        found = [obstacle for slot in members for obstacle in self._of_slot(slot, slots)]
+        size = sum(self._sizes[slot] for slot in members)
+        if size > limit:
+            found.append(Obstacle(Reason.SIZE, max(self._largest[slot] for slot in members)[1],
+                                  size=size))
+        return found
+
+    def _of_slot(self, slot: int, together: int) -> Iterator[Obstacle]:
+        for name, other in self._links.get(slot, ()):
+            if not together >> slot_of(other) & 1:
+                yield Obstacle(Reason.LINK, name, other)
+                return
+        if slot in self._obstacles:
+            yield self._obstacles[slot]
+
+    def pick(self, count: int, limit: int) -> tuple[int, list[Obstacle]]:
+        """Return up to `count` slots without links that fit into the limit together, the highest
+        first, and the obstacles of the slots that cannot move even alone."""
+        picked: list[int] = []
+        obstacles, room = [], limit
+        for slot in reversed(slots_in(self._slots)):
+            size = self._sizes[slot]
+            found = list(self._of_slot(slot, 1 << slot))
+            if found or size > limit:
+                obstacles += found or [Obstacle(Reason.SIZE, self._largest[slot][1], size=size)]
+            elif size <= room and len(picked) < count:
+                picked.append(slot)
+                room -= size
+        return set_of(picked), obstacles
+
+    def contents(self, slots: int) -> Contents:
+        """Return everything in these slots, which must be among those that were surveyed."""
+        is_chosen, machine = _flags(slots), self._machine
+        keys = sorted(key for slot in slots_in(slots) for key in self._keys[slot])
+        return Contents(
+            slots, [name for name, slot in self._queues if is_chosen[slot]], keys,
+            list(map(machine.executor.kv.by_key.get, keys)),
+            [key for key in machine.executor.schedules.keys if is_chosen[slot_of(key[0])]],
+            [session_id for session_id, slot in self._sessions if is_chosen[slot]],
+            sorted((session_id, last) for session_id, last in machine.sessions.closed.marked()
+                   if (home := slot_of_session(session_id)) is not None and is_chosen[home]))
+
+
+def _flags(slots: int) -> bytes:
+    return bytes(slots >> slot & 1 for slot in range(SLOTS))

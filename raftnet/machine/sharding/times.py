@@ -1,0 +1,78 @@
+"""Shifting the times of a parcel, because each shard has its own replicated time.
+
+The time between PACK and the install does not count, so no lease, lock or delay ends early.
+"""
+
+from array import array
+
+from raftnet.machine.deadlines import Deadlines
+from raftnet.machine.dedup import Dedup
+from raftnet.machine.leases import Lease
+from raftnet.machine.machinestate import MachineState
+from raftnet.machine.message import U64_MAX, Message
+from raftnet.machine.queue import Queue
+from raftnet.machine.sharding.survey import Contents
+
+_MS_NS = 1_000_000
+
+
+def shift(parcel: MachineState, contents: Contents, now_ms: int, index: int) -> None:
+    """Change the contents of a loaded parcel as if they had been packed at `now_ms`, in the entry
+    with this index. Only transfer.copy may use the parcel afterwards."""
+    clock = _Shift(now_ms - parcel.time_ms, now_ms, index)
+    for name in contents.queues:
+        clock.of_queue(parcel.executor.queues.by_name[name])
+    for item in contents.items:
+        if item.expires_ms:
+            item.expires_ms = clock.deadline(item.expires_ms)
+
+
+class _Shift:
+    """A difference between two clocks. A time of 0 means "none", and stays 0."""
+
+    def __init__(self, difference_ms: int, now_ms: int, index: int) -> None:
+        self._difference_ms = difference_ms
+        self._now_ms = now_ms
+        self._index = index
+
+    def deadline(self, time_ms: int) -> int:
+        return time_ms and min(max(time_ms + self._difference_ms, 1), U64_MAX)
+
+    def past(self, time_ms: int) -> int:
+        return min(self.deadline(time_ms), self._now_ms)
+
+    def of_queue(self, queue: Queue) -> None:
+        for times in (queue.sent, *(queue.sent_above or {}).values()):
+            times[1::2] = array("Q", map(self.past, times[1::2]))
+        if queue.free_ns:
+            queue.free_ns = max(queue.free_ns + self._difference_ms * _MS_NS, 0)
+        for entry in list((queue.by_id or {}).values()):
+            if isinstance(entry, Lease):
+                entry.deadline_ms = self.deadline(entry.deadline_ms)
+                entry.taken_ms = self.past(entry.taken_ms)
+                self._of_message(entry.message)
+            elif isinstance(entry, Message):
+                self._of_message(entry)
+            else:
+                due_ms, _, message = entry
+                queue.undo_delay(due_ms, message)
+                self._of_message(message)
+                queue.delay(self.deadline(due_ms), message)
+        if queue.expiries:
+            expiries, queue.expiries = queue.expiries, Deadlines()
+            for _, place, message in expiries:
+                queue.expiries.add((message.expires_ms, place, message))
+        if queue.dedup:
+            dedup, queue.dedup = queue.dedup, Dedup()
+            for dedup_id, (message_id, expires_ms) in dedup.by_id.items():
+                queue.dedup.add(dedup_id, message_id, self.deadline(expires_ms))
+
+    def _of_message(self, message: Message) -> None:
+        """Change it in place, which is safe because nobody else has seen it yet."""
+        message.expires_ms = self.deadline(message.expires_ms)
+        message.sent_ms, message.ready_ms = self.past(message.sent_ms), self.past(message.ready_ms)
+        if message.history:
+            message.history = tuple(
+                event._replace(taken_ms=self.past(event.taken_ms),
+                               ended_ms=self.past(event.ended_ms), index=self._index)
+                for event in message.history)

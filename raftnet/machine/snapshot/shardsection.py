@@ -1,0 +1,92 @@
+"""The section of sharding in a snapshot: the map, then the parcel, then incoming parcels by source.
+
+An unsharded cluster has no items. Each chunk is one item, which follows its parcel's label.
+"""
+
+from collections.abc import Iterator
+from struct import Struct
+
+from raftnet.errors import MalformedError
+from raftnet.machine.machinestate import MachineState
+from raftnet.machine.sharding.table import Parcel
+from raftnet.wire import fields
+from raftnet.wire.shards import (
+    CHUNK_BYTES,
+    encode_label,
+    encode_map,
+    take_label,
+    take_map,
+)
+
+_HEAD = Struct(">BQ")       # number, since
+_COUNT = Struct(">I")       # of the chunks after a label
+
+
+def shard_items(machine: MachineState) -> Iterator[bytes]:
+    """Yield the section's items."""
+    table = machine.shards
+    if not table.number:
+        return
+    yield (_HEAD.pack(table.number, table.since_ms) + bytes((table.is_restored,))
+           + encode_map(table.map))
+    for parcel in (table.parcel, *map(table.incoming.get, sorted(table.incoming))):
+        if parcel is not None:
+            yield encode_label(parcel.label) + _COUNT.pack(len(parcel.chunks))
+            yield from parcel.chunks
+
+
+class ShardLoader:
+    """The loader of that section."""
+
+    def __init__(self, machine: MachineState) -> None:
+        self._table = machine.shards
+        self._time_ms = machine.time_ms
+        self._parcel: Parcel | None = None
+        self._missing = 0           # chunks of that parcel
+
+    def item(self, piece: bytes, offset: int, first: bool) -> int:
+        """Load the map, a label or a chunk, and return the offset after it."""
+        if not self._table.number:
+            return self._load_map(piece, offset)
+        if self._parcel is None or not self._missing:
+            return self._load_label(piece, offset)
+        label, chunks = self._parcel
+        end = offset + min(CHUNK_BYTES, label.size - CHUNK_BYTES * len(chunks))
+        if end > len(piece):
+            raise MalformedError("invalid snapshot: a chunk of a parcel is truncated")
+        chunks.append(piece[offset:end])
+        self._missing -= 1
+        return end
+
+    def _load_map(self, piece: bytes, offset: int) -> int:
+        table = self._table
+        (number, table.since_ms), offset = fields.take(_HEAD, piece, offset)
+        table.is_restored, offset = fields.take_flag(piece, offset)
+        shard_map, offset = take_map(piece, offset)
+        if not 1 <= number <= len(shard_map.shards) or table.since_ms > self._time_ms:
+            raise MalformedError("invalid snapshot: the shard's number or age is invalid")
+        table.set_map(number, shard_map)
+        return offset
+
+    def _load_label(self, piece: bytes, offset: int) -> int:
+        table = self._table
+        label, offset = take_label(piece, offset)
+        (self._missing,), offset = fields.take(_COUNT, piece, offset)
+        parcel = Parcel(label, [])
+        if label.source == table.number:
+            is_valid = (self._parcel is None and self._missing == label.chunks
+                        and label.target <= len(table.map.shards))
+            table.parcel = parcel
+        else:
+            is_valid = (label.target == table.number and 0 < self._missing < label.chunks
+                        and label.source > max(table.incoming, default=0))
+            table.incoming[label.source] = parcel
+        if not is_valid or label.store_id != table.map.store_id:
+            raise MalformedError("invalid snapshot: a parcel is invalid or out of order")
+        self._parcel = parcel
+        return offset
+
+    def end(self) -> None:
+        """Check that the last parcel has its chunks."""
+        if self._missing:
+            raise MalformedError("invalid snapshot: chunks of a parcel are missing")
