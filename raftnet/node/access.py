@@ -7,6 +7,7 @@ They are closed after the turn's answers have left, a few in each turn, because 
 from itertools import islice
 
 from raftnet.errors import ErrorCode, MalformedError
+from raftnet.node.prefixes import lease_finder
 from raftnet.node.rights import PARTS_MAX, Rights, TooManyPartsError
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
@@ -125,9 +126,9 @@ class Access:
         state = self._state
         if not REQUEST_HEAD_BYTES <= len(body) <= state.config.wire.request_bytes_max:
             return body         # the gateway refuses it
-        rights, leases = self.rights[client], state.machine.executor.leases
+        rights = self.rights[client]
         try:
-            body, forbidden = rights.checked_request(body, leases.by_delivery.get)
+            body, forbidden = rights.checked_request(body, lease_finder(state.machine))
         except TooManyPartsError:
             state.refuse(client, request_id, ErrorCode.TOO_LARGE, "a request sent with a token may "
                          f"have at most {PARTS_MAX} commands and conditions: send fewer at once")

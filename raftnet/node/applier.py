@@ -124,7 +124,8 @@ class Applier:
         machine, hold, held = self._state.machine, self._watches.hold, []
 
         def work() -> None:
-            held.extend(hold(entry.index, machine.go_on()))
+            changes = machine.go_on()
+            held.extend(hold(machine.shards.first_index + entry.index, changes))
         self._under_way = entry, self._state.background.run(work), held
 
     @property
@@ -162,7 +163,10 @@ class Applier:
         if self._access.rights:
             self._access.follow_removals()
         if applied.changes:
-            self._watches.changed(index, applied.changes, held)
+            self._watches.changed(state.machine.shards.first_index + index, applied.changes, held)
+        if state.machine.shards.has_changed:
+            self._watches.follow_map()
+            state.due_ms = 0            # the server starts the mover
         if kind == _MEMBERSHIP:
             state.founded = state.founded or decode_membership(entry.payload).founded
             self._requests.membership_committed(index)

@@ -20,9 +20,11 @@ from raftnet.wire.fields import (
     take_text,
 )
 from raftnet.wire.operations import Field, Operation
+from raftnet.wire.slots import MOVED_DELIVERY, slot_of_delivery
 from raftnet.wire.transactions import LeasedCondition, TransactCondition
 
-FindLease = Callable[[int], Lease | None]       # by the number of its delivery
+# Returns the lease with this delivery number. True: only another shard can know.
+FindLease = Callable[[int], Lease | bool | None]
 
 # Looking a member up in an enum class is slow.
 _NAME, _NAME_OR_EMPTY, _PREFIX = Field.NAME, Field.NAME_OR_EMPTY, Field.PREFIX
@@ -89,7 +91,19 @@ def _own_delivery(delivery: int, prefix: bytes, find_lease: FindLease) -> int:
     """Return the number if its lease is inside the prefix. A lease that does not exist counts as
     outside, because any queue may get that number before the command is executed."""
     lease = find_lease(delivery)
-    return delivery if lease is not None and lease.queue.startswith(prefix) else _NO_DELIVERY
+    if isinstance(lease, Lease):
+        return delivery if lease.queue.startswith(prefix) else _NO_DELIVERY
+    return MOVED_DELIVERY if lease else _NO_DELIVERY
+
+
+def lease_finder(machine: Machine) -> FindLease:
+    """Return the FindLease of a machine. A receipt whose slot is not here must get MOVED even if
+    the slot arrives before the command is executed, because its queue was not checked."""
+    find, shards = machine.executor.leases.by_delivery.get, machine.shards
+    if not shards.number:
+        return find
+    return lambda delivery: find(delivery) or (
+        (slot := slot_of_delivery(delivery)) is not None and not shards.is_here[slot])
 
 
 def read_within(machine: Machine, command: bytes, prefix: bytes) -> tuple[int, bytes]:

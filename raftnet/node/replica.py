@@ -14,6 +14,7 @@ from collections.abc import Callable
 from raftnet.config import Config
 from raftnet.errors import ErrorCode
 from raftnet.machine.paging.pagestore import Scratch
+from raftnet.machine.sharding.table import RESTORED_TEXT, may_resume
 from raftnet.node import messagecheck
 from raftnet.node.access import Access
 from raftnet.node.actionlog import ActionLog
@@ -183,6 +184,8 @@ class Replica:
             refusal = state.why_not_serving()
             if refusal is not None:
                 state.refuse(client, request_id, *refusal)
+            elif state.machine.shards.is_restored and not may_resume(body):
+                state.refuse(client, request_id, ErrorCode.NOT_READY, RESTORED_TEXT)
             elif state.disk_full:
                 state.refuse(client, request_id, ErrorCode.DISK_FULL,
                              "the leader's disk is full: free up disk space on the leader")

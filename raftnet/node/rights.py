@@ -21,6 +21,7 @@ from raftnet.wire.requests import (
     REQUEST_HEAD_BYTES,
     SESSION_BYTES,
 )
+from raftnet.wire.slots import HOME_BYTES, SESSION_MARK
 from raftnet.wire.tokens import encode_forbidden
 from raftnet.wire.watches import Watch, WatchWhat
 
@@ -161,14 +162,15 @@ class Rights:
         """Return the REQUEST to execute instead, and the number of its forbidden commands.
 
         Each of those becomes the operation FORBIDDEN, so that it fails alone. The session is
-        replaced by one that no other token can name. `body` has at least a whole head. Raises
-        TooManyPartsError.
+        replaced by one that no other token can name, and that has the same home. `body` has at
+        least a whole head. Raises TooManyPartsError.
         """
         session = body[:SESSION_BYTES]
         if session != NO_SESSION and session != INTERNAL_SESSION:
             hashed = self._session_hash.copy()
             hashed.update(session)
-            session = hashed.digest()
+            home = session[:HOME_BYTES] if session.startswith(SESSION_MARK) else b""
+            session = home + hashed.digest()[len(home):]
         head = session + body[SESSION_BYTES:REQUEST_HEAD_BYTES]
         try:
             pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)

@@ -82,6 +82,7 @@ class NodeState:
         self.memory_note = ""           # a warning for people, where little is left; see memory.py
         self.disk_note = ""             # the same for disk space
         self.limits_note = ""           # the same of other limits; see serving/figures.py
+        self.mover_note = ""            # the last error of this node's mover; set by the server
         self.schedule_tables: list[Table] = []  # stuck schedules, if any; see schedulecheck.py
         self.stop_reason = ""           # why this process must end at once, with this line
         self.state_version_max = STATE_VERSION  # the highest replicated version known here
@@ -284,6 +285,12 @@ class NodeState:
             return ErrorCode.NOT_READY, ("the cluster has not formed yet: waiting for all initial "
                                          "members to confirm")
         return None
+
+    @property
+    def needs_mover(self) -> bool:
+        """Whether this node leads a shard that has a parcel to deliver."""
+        shards = self.machine.shards
+        return shards.parcel is not None and bool(self.serving_term) and not shards.is_restored
 
     def check_state_version(self, membership: Membership) -> None:
         """This process must end where it does not know the replicated state's version."""

@@ -67,10 +67,12 @@ class Ticker:
 
     def _add_new(self) -> None:
         """Add the schedules that were set since the last call. Their version is a log index."""
+        were_moved = self._state.machine.shards.received_index > self._seen_index
         for plan in self._schedules.by_next.after((0, self._seen_index + 1)):
-            if plan[0]:
+            if plan[0] and not were_moved:      # only a schedule from another shard is planned
                 break
-            heapq.heappush(self._waiting, plan)
+            if plan[1] > self._seen_index:
+                heapq.heappush(self._waiting, plan)
         self._seen_index = self._state.machine.applied_index
 
     def _collect(self) -> None:

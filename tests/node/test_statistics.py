@@ -34,6 +34,7 @@ from raftnet.wire.statistics import (
 from tests.node.test_applying_beside import Later
 from tests.support.replicas import STEP_MS, Node, Nodes, ReplicaCase
 from tests.wire.document import DOCUMENT
+from tests.wire.shardsamples import TWO_SHARDS
 
 A, B, C = "a:1", "b:1", "c:1"
 SESSION = b"s" * 16
@@ -167,6 +168,7 @@ class NumbersTest(StatisticsCase):
         for node in self.nodes.alive():
             node.replica.figures._ask_server = lambda: ServerNumbers(1, 2, 3, 4, 5, 6, syncs)
         self.nodes.answer_to(self.leader, Kind.REQUEST, b"short")
+        self.leader.replica.state.machine.shards.set_map(1, TWO_SHARDS)
         told = self.ask(Page(1))
         found = {"refused_..." if name.startswith("refused_") else name for name in told.numbers}
         self.assertEqual(found, names_under("Node statistics"))

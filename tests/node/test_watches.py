@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 from raftnet.config import Config
 from raftnet.errors import ErrorCode
+from raftnet.machine.sharding.table import Shards
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
 from raftnet.wire import commands, kvcommands, requests
@@ -30,6 +31,7 @@ class FakeMachine:
         self.sizes: dict[bytes, int] = {}
         self.version = 0
         self.executor = SimpleNamespace(queue_watch=None)
+        self.shards = Shards()
 
     def read(self, command: bytes) -> tuple[int, bytes]:
         operation, command = command[4], command[4:]

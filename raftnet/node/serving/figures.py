@@ -91,6 +91,8 @@ class Figures:
             "disk_needed_bytes": self._memory.disk_needed_bytes,
             "disk_nearly_full": int(self._memory.refuses_for_disk),
             "memory_full": int(self._memory.use.full), "schedule_late_ms": self._schedule_late_ms()}
+        if executor.shards.number:
+            numbers["shard"] = executor.shards.number
         if self._ask_server is not None:
             server = self._ask_server()
             numbers |= {"client_connections": server.clients, "peer_connections": server.peers}

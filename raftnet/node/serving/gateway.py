@@ -226,6 +226,8 @@ class Gateway:
         newest = self._sessions.get(session)
         if newest is None:
             last = self._machine.last_sequence(session)
+            if last is None and self._has_moved(client, request_id, session):
+                return True
             if last is None and acknowledged:
                 # A leader must hear a quorum before it says that a session expired: another may
                 # have opened it.
@@ -245,6 +247,14 @@ class Gateway:
         self._append(body, waiter)
         return True
 
+    def _has_moved(self, client, request_id: int, session: bytes) -> bool:
+        """Refuse a request in the session of a slot that is not here; False: it is another."""
+        shards = self._machine.shards
+        text = shards.number and shards.why_session_moved(session)
+        if text:
+            self.refuse(client, request_id, ErrorCode.MOVED, text)
+        return bool(text)
+
     def refuse_growth(self, why: Callable[[bytes], str] | None) -> None:
         """From now on `why` is asked about each new request: it gives a text for one that is to be
         refused as FULL, else "". None: all may come in again."""
@@ -259,6 +269,8 @@ class Gateway:
         if self._why_full is None or not self._is_next(body):
             return False            # the usual answer says more: it may have come before
         text = self._why_full(body)
+        if text and self._machine.shards.number and self._machine.shards.moved_reply(body):
+            return False            # its owner may have room
         if text:
             self.refuse(client, request_id, ErrorCode.FULL, text)
         return bool(text)
@@ -299,6 +311,8 @@ class Gateway:
                           confirmed: bool) -> bool:
         """A request that is not its session's next: admitted before, or too early. As `request`."""
         session, first = waiter.session, waiter.first_sequence
+        if self._has_moved(waiter.client, waiter.request_id, session):
+            return True
         if first > next_sequence:
             self.refuse(waiter.client, waiter.request_id, ErrorCode.OUT_OF_ORDER,
                         f"expected sequence number {next_sequence} in this session")

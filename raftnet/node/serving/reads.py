@@ -14,6 +14,7 @@ from raftnet import VERSION
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.machine import cost
 from raftnet.machine.machine import Machine
+from raftnet.machine.sharding.table import RESTORED_TEXT
 from raftnet.node.access import Access
 from raftnet.node.ports import Task
 from raftnet.node.prefixes import read_within
@@ -28,8 +29,10 @@ from raftnet.raft.membership import Member
 from raftnet.wire import listings, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
-from raftnet.wire.operations import Operation
-from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
+from raftnet.wire.operations import select
+from raftnet.wire.requests import READ_LOCAL, READ_PARTIAL, UNKNOWN_AGE, MemberStatus, NodeStatus
+from raftnet.wire.shards import SET_BYTES
+from raftnet.wire.slots import subjects_of
 from raftnet.wire.snapshots import decode_read_snapshot, decode_take_snapshot
 from raftnet.wire.watches import decode_unwatch, decode_watch
 
@@ -38,6 +41,7 @@ _TO_BE_DONE = (Kind.REQUEST, Kind.TAKE_SNAPSHOT)    # with these the next turn b
 _ONLY_ANSWERED = (Kind.READ, Kind.LOG, Kind.READ_SNAPSHOT)
 _READ_BYTES_MAX = 1_024         # a reading command has at most three texts and some numbers
 _OPERATION_AT = 4               # in a command, after its length
+_TIMED = select(lambda row: row.timed)
 _CONTACTS_SHOWN_MAX = 5         # in a text, and in a status
 _GONE_MAX = 100                 # clients whose questions are passed over; then these are dropped
 _STATUS_MAX = 100               # made in a millisecond; the last one serves for all others
@@ -87,14 +91,15 @@ class Reads:
             self._state.refuse(client, request_id, ErrorCode.FORBIDDEN, str(error))
 
     def _read(self, client, request_id: int, body: bytes) -> None:
-        local, command = requests.decode_read(body)
+        mode, command = requests.decode_read(body)
         if len(command) > _READ_BYTES_MAX:
             raise MalformedError(f"a READ of {len(command)} bytes is too large")
         prefix = b""
         if client in self._access.rights:
             rights = self._access.rights[client]
             command, prefix = rights.checked_read(command), rights.prefix
-        self._ask(local, (client, request_id, Kind.READ, (command, prefix)))
+        self._ask(mode & READ_LOCAL,
+                  (client, request_id, Kind.READ, (command, prefix, mode & READ_PARTIAL)))
 
     def _log(self, client, request_id: int, body: bytes) -> None:
         local, from_index, limit = requests.decode_log(body)
@@ -227,7 +232,7 @@ class Reads:
         state = self._state
         machine, found = state.machine, []
         machine.is_lent = True
-        task = state.background.run(lambda: found.append(read_within(machine, *question[3])))
+        task = state.background.run(lambda: found.append(read_within(machine, *question[3][:2])))
         self.beside = machine, found, task, question
         self.end_beside()
 
@@ -246,7 +251,9 @@ class Reads:
         client, request_id, kind, what = question
         state = self._state
         if kind == Kind.READ:
-            machine, (command, prefix) = state.machine, what
+            machine, (command, prefix, _) = state.machine, what
+            if machine.shards.number and not self._is_served_here(question):
+                return 0
             if cost.of_read(command, machine.executor) > state.config.gateway.apply_work_max:
                 self._read_beside(question)
                 return 0
@@ -270,12 +277,28 @@ class Reads:
         state.actions.say("request_log", "sent the log from index %d to a client", what[0])
         return len(body)
 
+    def _is_served_here(self, question: tuple) -> bool:
+        """Return whether this shard executes a READ. If not, answer it."""
+        machine, (command, _, is_partial) = self._state.machine, question[3]
+        piece, shards = command[_OPERATION_AT:], machine.shards
+        if shards.is_restored and subjects_of(piece):
+            self._state.refuse(*question[:2], ErrorCode.NOT_READY, RESTORED_TEXT)
+            return False
+        slot = None if is_partial else shards.missing_slot([piece])
+        if slot is not None:
+            self._answer_read(question, machine, Status.MOVED, shards.why_moved(slot).encode())
+        return slot is None
+
     def _answer_read(self, question: tuple, machine: Machine, status: int, payload: bytes) -> int:
         index, state = machine.applied_index, self._state
-        if status == Status.OK and question[3][0][_OPERATION_AT] == Operation.LIST_MESSAGES:
-            # The time of the last entry is old if the cluster is idle.
-            payload = listings.with_time(payload, state.replicated_ms)
-        body = requests.encode_read_reply(index, status, payload)
+        if status == Status.OK:
+            command, _, is_partial = question[3]
+            if command[_OPERATION_AT] in _TIMED:
+                # The time of the last entry is old if the cluster is idle.
+                payload = listings.with_time(payload, state.replicated_ms)
+            if is_partial:
+                payload = machine.shards.owned.to_bytes(SET_BYTES) + payload
+        body = requests.encode_read_reply(machine.shards.first_index + index, status, payload)
         state.answers.append((*question[:2], Kind.READ_REPLY, body))
         state.actions.say("read", "served a read at index %d", index)
         return len(body)
@@ -383,7 +406,8 @@ class Reads:
         if incoming is not None:
             doing = "verifying" if incoming.written else "receiving"
             notes.append(f"{doing} a snapshot up to entry {incoming.identity.index}")
-        notes += [note for note in (state.memory_note, state.disk_note, state.limits_note) if note]
+        notes += [note for note in (state.memory_note, state.disk_note, state.limits_note,
+                                    state.mover_note) if note]
         return "; ".join(notes)
 
     def _member_status(self, member: Member) -> MemberStatus:

@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator
 from raftnet.config import GatewayConfig
 from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
+from raftnet.machine.sharding.table import RESTORED_TEXT
 from raftnet.node.serving.gateway import Answer, Gateway
 from raftnet.node.serving.recentchanges import Held, RecentChanges
 from raftnet.wire import commands, kvcommands, queuecommands
@@ -28,6 +29,7 @@ from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 from raftnet.wire.queueresults import decode_describe_result
 from raftnet.wire.requests import encode_error
+from raftnet.wire.slots import EVERY_SLOT, INDEX_BITS, slot_of, subject_of_prefix
 from raftnet.wire.watches import (
     EVENT_OVERHEAD_BYTES, EventType, Watch, WatchWhat, encode_sizes, encode_watch_ended,
     encode_watch_event)
@@ -38,6 +40,8 @@ _BODY_BYTES_MAX = 1024 * 1024   # of one WATCH_EVENT, but for a single larger ch
 _FRAME_OVERHEAD_BYTES = 64      # of one frame, counted against what a connection may hold
 _PROGRESS_TURN_MAX = 500        # watches that are told the index in one turn, and nothing else
 _PIECE_SCANS = 20               # looking for the next piece takes as long as looking at so many
+_SPANS_SHARDS = ("a watch cannot span shards: watch one key, or a prefix that includes a slash, "
+                 "such as shop/")
 
 
 class _Topic:
@@ -107,10 +111,15 @@ class Watches:
         if not self._machine.is_lent:
             self._ring.trim(bytes_max)
 
+    @property
+    def _index(self) -> int:
+        """The applied index as clients see it, which also names the shard."""
+        return self._machine.shards.first_index + self._machine.applied_index
+
     def _new_ring(self) -> RecentChanges:
         config = self._config
         return RecentChanges(config.watch_ring_bytes_max, config.watch_ring_changes_max,
-                          self._machine.applied_index)
+                             self._index)
 
     # --- what happens
 
@@ -170,7 +179,7 @@ class Watches:
 
     def _size_change(self, topic: _Topic) -> tuple:
         ready, *rest = topic.size
-        return _SIZE, topic.name, ready, self._machine.applied_index, encode_sizes(*rest)
+        return _SIZE, topic.name, ready, self._index, encode_sizes(*rest)
 
     def _size_of(self, name: bytes) -> tuple[int, int, int, int]:
         """(ready, leased, delayed, bytes of the ready ones)."""
@@ -218,7 +227,7 @@ class Watches:
             topic.live = dict.fromkeys(watchers[:self._told_left])
             self._late.append((topic.number, watchers[self._told_left:]))
         self._told_left -= len(topic.live)
-        applied = self._machine.applied_index
+        applied = self._index
         bodies = list(_bodies(applied, pending))
         size = sum(map(len, bodies)) + _FRAME_OVERHEAD_BYTES * len(bodies)
         for watcher in list(topic.live):
@@ -299,7 +308,7 @@ class Watches:
     def _go_on(self, watcher: _Watcher) -> bytes:
         """The next piece for a watch that is behind, and it comes alive where that is the last;
         empty where nothing was found so far."""
-        topic, ring, applied = watcher.topic, self._ring, self._machine.applied_index
+        topic, ring, applied = watcher.topic, self._ring, self._index
         if topic.what == _QUEUE:
             body = encode_watch_event(applied, [self._size_change(topic)])
             index, done = applied, True
@@ -324,7 +333,7 @@ class Watches:
     def _tell_progress(self) -> None:
         """Watches that were told nothing for long are told the index: a place in this ring, and
         one that the rings of nodes that began later are more likely to hold."""
-        applied, config = self._machine.applied_index, self._config
+        applied, config = self._index, self._config
         body = b""
         for _ in range(min(len(self._quiet), _PROGRESS_TURN_MAX)):
             watcher = next(iter(self._quiet))
@@ -362,7 +371,7 @@ class Watches:
 
     def _why_not(self, client, request_id: int,
                  asked: Watch) -> tuple[ErrorCode, str] | None:
-        config, applied = self._config, self._machine.applied_index
+        config, applied = self._config, self._index
         mine = self._by_client.get(client, ())
         if request_id in mine:
             return ErrorCode.BAD_REQUEST, "a watch with this request id is already active"
@@ -373,8 +382,14 @@ class Watches:
         if self.count >= config.watches_max:
             return (ErrorCode.BUSY, f"this node already has {self.count} watches (watches_max): "
                     "use another node, or retry later")
+        if self._machine.shards.is_restored:
+            return ErrorCode.NOT_READY, RESTORED_TEXT
+        if moved := self._why_moved(asked.what, asked.name):
+            return ErrorCode.MOVED, moved
         if asked.what == _QUEUE or not asked.from_index:
             return None
+        if self._machine.shards.number and asked.from_index >> INDEX_BITS != applied >> INDEX_BITS:
+            return ErrorCode.WATCH_GONE, "that index belongs to another shard"
         if asked.from_index > applied:
             # Not local, all that any node ever told is applied here.
             return ((ErrorCode.NOT_READY, f"this node has only applied entries up to {applied}")
@@ -386,9 +401,17 @@ class Watches:
                     f"{self._ring.base_index}")
         return None
 
+    def _why_moved(self, what: int, name: bytes) -> str:
+        """Return the text of MOVED, or "" if this cluster has all that the watch is about."""
+        shards = self._machine.shards
+        slot = slot_of(subject_of_prefix(name) if what == _PREFIX else name)
+        if shards.is_here[slot]:
+            return ""
+        return _SPANS_SHARDS if slot == EVERY_SLOT else shards.why_moved(slot)
+
     def _first(self, watcher: _Watcher, from_index: int) -> bytes:
         """The body of its first event."""
-        topic, applied = watcher.topic, self._machine.applied_index
+        topic, applied = watcher.topic, self._index
         assert not topic.pending, "all that was applied has been told"
         if topic.what != _QUEUE and from_index:
             watcher.number, watcher.told = self._ring.number_after(from_index), from_index
@@ -434,7 +457,7 @@ class Watches:
         index = 0
         if watcher is not None:
             live = watcher in watcher.topic.live
-            index = self._machine.applied_index if live else watcher.told
+            index = self._index if live else watcher.told
             self._end(watcher)
         self._gateway.answers.append((client, request_id, Kind.WATCH_EVENT,
                                       encode_watch_ended(index)))
@@ -461,6 +484,19 @@ class Watches:
         if self._ending:
             self.cut_short = True
 
+    def follow_map(self) -> None:
+        """End the watches of names that have left. If slots have arrived, their earlier changes are
+        not known here, so no watch may resume from before."""
+        shards = self._machine.shards
+        shards.has_changed = False
+        for mine in list(self._by_client.values()):
+            for watcher in list(mine.values()):
+                if moved := self._why_moved(watcher.topic.what, watcher.topic.name):
+                    self._end_with(watcher, ErrorCode.MOVED, moved)
+        if shards.received_index == self._machine.applied_index:
+            self._ring.trim(0)
+            self._ring.base_index = self._index
+
     def reset(self, machine: Machine) -> None:
         """Another machine takes the place, out of a snapshot or of another cluster: how the keys
         got there is not known. Sizes of queues are what they are."""
@@ -472,6 +508,7 @@ class Watches:
         self._machine = machine
         self._ring = self._new_ring()
         self._dirty.clear()
+        self.follow_map()
         if self._topics[_QUEUE]:
             machine.executor.queue_watch = set(self._topics[_QUEUE])    # as if all were touched
 

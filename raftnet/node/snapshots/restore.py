@@ -13,6 +13,7 @@ from raftnet.config import Config
 from raftnet.errors import StorageError
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
+from raftnet.machine.sharding.table import RESTORED_TEXT
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.snapshots.rebuild import load_machine, rebuild
 from raftnet.raft.clusterid import cluster_id_of
@@ -66,9 +67,12 @@ def _restore(disk, path: str, address: str, make_node_id: Callable[[], int], con
             source.close_all()
     source_index = machine.applied_index
     numbering = _raise_counters(machine, path)
+    machine.shards.is_restored = machine.shards.number > 0
     membership = membership.with_state_version(machine.state_version)
     image = Image(numbering.log_index, term, membership, machine.digest, encode_state(machine))
     size = Store.restore(disk, make_node_id, cluster_id_of, image, address, report)
+    if machine.shards.is_restored:
+        (warn or report)(RESTORED_TEXT)
     if numbering.warning:
         (warn or report)(numbering.warning)
     report(f"{disk.path(SNAPSHOT_NAME)}: restored up to entry {source_index}, {size} bytes; the "

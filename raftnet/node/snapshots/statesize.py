@@ -26,10 +26,10 @@ class _Sum:
         self._complete = 0      # the result of the last pass
         self._partial = 0
         self._after = b""       # where the running pass continues; empty between passes
-        self._version = -1      # of the items, when the last pass began
+        self._version: object = None     # of the items, when the last pass began
         self.is_known = False
 
-    def update(self, machine: Machine, version: int) -> int:
+    def update(self, machine: Machine, version: object) -> int:
         """Add the next slice, and return the total."""
         if not self._after:
             if version == self._version:
@@ -59,8 +59,10 @@ class StateSize:
         executor, sessions = machine.executor, machine.sessions
         small = len(executor.kv.by_key) + len(sessions.by_id) + len(sessions.closed)
         special = executor.dedup_count + executor.configured + len(executor.leases.by_delivery)
+        parcels = machine.shards.parcel, *machine.shards.incoming.values()
         self.bytes = (self._queues.update(machine, machine.applied_index)
-                      + self._keys.update(machine, executor.kv.version)
+                      + self._keys.update(machine, (executor.kv.version, len(executor.kv.by_key)))
+                      + sum(len(chunk) for parcel in parcels if parcel for chunk in parcel.chunks)
                       + sessions.kept_bytes + _SMALL_BYTES * small + _SPECIAL_BYTES * special)
 
 
