@@ -263,6 +263,11 @@ def priority(text: str) -> int:
     return _whole(text, 0, highest, f"from 0 to {highest}")
 
 
+def shard(text: str) -> int:
+    """The number of a shard."""
+    return _whole(text, 1, 255, "from 1 to 255")
+
+
 def _whole(text: str, least: int, most: int, words: str) -> int:
     try:
         found = read_whole(text)

@@ -233,6 +233,6 @@ def add_commands(parser: argparse.ArgumentParser, required: bool = False, genera
             _add_secret(added, added.prog)
         for add_to in command.arguments:
             add_to(added)
-        if not command.action and not command.arguments:        # its subcommands follow
+        if name in catalog.PARENTS and not parent:      # its subcommands follow
             within[name] = added.add_subparsers(metavar="SUBCOMMAND", title="subcommands",
-                                                required=True)
+                                                required=command.action is None)

@@ -1,8 +1,10 @@
 """The properties that the blocking and the asyncio client share. None sends a request."""
 
 import weakref
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from raftnet.client.calls.routing import Router
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.core import timeouts
 from raftnet.client.core.endpoint import Endpoint
@@ -26,6 +28,7 @@ class ClientBase:
         self._nodes = nodes
         self._client_state = ClientState(nodes, None if resume is None else Resumed(*resume))
         self._client_state.client = weakref.ref(self)
+        self._routes = self._client_state.routes
         self._pipelines: set[AckPipeline] = set()       # those with unconfirmed acknowledgements
         self.timeout_s = timeout_s
 
@@ -49,6 +52,10 @@ class ClientBase:
     def longest_s(self) -> float:
         """The time limit of a call on the slowest network."""
         return self._timeout_s + (timeouts.EXTRA_S_MAX if self._nodes.timeouts.follows else 0.0)
+
+    def _router(self, wait_s: float = 0.0, is_stopped: Callable[[], bool] = bool) -> Router:
+        """Return the router for one call. A `wait_s` below 0 shortens its time limit."""
+        return Router(self._caller, self._timeout_s, self._timeout_s + min(wait_s, 0.0), is_stopped)
 
     # --- state of the current thread or task
 

@@ -107,7 +107,8 @@ class Client(Runner):
     def keep_replies(self) -> None:
         """Let the cluster keep the replies until the sessions expire, 10 minutes: whoever lost the
         newest one can ask again (`resume_token`)."""
-        self._pool.leave_sessions()
+        for pool in (self._pool, *self._shard_pools.values()):
+            pool.leave_sessions()
 
     # --- queues
 
@@ -234,7 +235,7 @@ class Client(Runner):
         does, or that is not known. This writes to the log. `timeout_s` can shorten the limit."""
         wait_s = min(0.0, to_seconds(timeout_s, "timeout_s") - self._timeout_s)
         return self._perform(keys.time_left_ms(key, item.expires_ms if item else 0,
-                                               self.read_index or 0, wait_s, self._nodes.grant))
+                                               self.read_index or 0, wait_s, self._routes))
 
     @property
     def kv(self) -> KeyMapping:
@@ -355,7 +356,7 @@ class Client(Runner):
         """Create a token and return its URL. Needs the secret file. `role` is "read", "write" or
         "admin". `prefix` limits the token to the queues, keys and locks whose names begin with it.
         `expires` is its lifetime. Raises StateRefusedError if the name is taken."""
-        return self._perform(tokens.create(self.endpoint, name, role, prefix, expires, time.time(),
+        return self._perform(tokens.create(self._router(), name, role, prefix, expires, time.time(),
                                            int.from_bytes(os.urandom(4))))
 
     def token_url(self, name: str) -> str:
@@ -366,7 +367,7 @@ class Client(Runner):
     def revoke_token(self, name: str) -> bool:
         """Delete a token and end its connections. Returns whether it existed. Needs the role
         admin."""
-        return self._perform(tokens.revoke(name))
+        return self._perform(tokens.revoke(self._router(), name))
 
     # --- snapshots
 

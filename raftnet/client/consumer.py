@@ -35,6 +35,7 @@ class Consumer:
                  ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
                  auto_ack: bool = True) -> None:
         self._client = client
+        self._queue = queue
         self._auto_ack = auto_ack
         self._stop = Stop() if stop is None else stop
         self._new_loop = lambda: ConsumeLoop(
@@ -51,7 +52,7 @@ class Consumer:
         loop, changed = self._new_loop(), Wakeup()
         if not self._auto_ack:
             loop.held.on_change = changed.set
-        acks = BlockingAcks(self._client, loop.held, warn)
+        acks = BlockingAcks(self._client, loop.held, warn, self._queue)
         keeper, steps = _LeaseKeeper(self._client, loop), loop.steps(acks)
         limit_s = END_S                     # after Ctrl-C, or if the loop has just waited in vain
         try:

@@ -122,7 +122,7 @@ class Queue:
         may be in the queue. Between two answers at most `timeout_s` pass.
         """
         encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
-        return Stream(self._client, encode, refusals).ids(messages)
+        return Stream(self._client, self._name, encode, refusals).ids(messages)
 
     def dequeue(self, wait_s: Time = 0.0, lease_s: Time | None = None) -> Message | None:
         """Take the first message; None where none came within `wait_s` seconds. With `lease_s` it

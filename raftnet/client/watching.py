@@ -6,7 +6,7 @@ told last; an event that was told before is left out by its version, which rises
 of the store. Where the changes since that index are gone, the caller is given an event GONE
 (what it knew may be old), then all that is there now, as `listed`, by a read as fresh as the watch,
 and what follows that read. The time limit counts until the first answer; after that a watch is
-patient for ever.
+patient for ever. If its name moves to another shard, it goes on there, with a GONE.
 
 Going on later: a new watch that begins at `Event.index`, of the event that was dealt with last, or
 at `Watching.index` is told everything behind that event. Some of it may come twice: changes of the
@@ -24,16 +24,20 @@ from collections.abc import Callable, Generator, Iterator
 from typing import NamedTuple
 
 from raftnet.client.blocking.link import Link
+from raftnet.client.calls.routing import PAUSE_S_MAX
+from raftnet.client.calls.steps import Steps, pause
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import Refusal
 from raftnet.client.values.checks import key_name, queue_name, short_text
 from raftnet.client.values.statuses import check_status
 from raftnet.client.values.times import Time, to_seconds
-from raftnet.errors import ErrorCode, MalformedError
+from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import frames, kvcommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
+from raftnet.wire.slots import EVERY_SLOT, slot_of, subject_of_prefix
 from raftnet.wire.watches import (Change, EventType, WatchWhat, decode_sizes, decode_watch_event,
                                   encode_watch)
 
@@ -268,6 +272,25 @@ class Outages:
         """Whether more of a listing follows, without which the events of it are worth nothing."""
         return bool(self._exchange.listing)
 
+    def _follow(self, client, error: RefusedError, nodes: Nodes, end: float,
+                deadline: float) -> Steps[Nodes]:
+        """Return the shard to ask after this error from `nodes`, by the time `end`; or raise the
+        error. Before its first answer, a watch gives up at `deadline`."""
+        exchange = self._exchange
+        slot = slot_of_watch(client, exchange._what, exchange._name)
+        if exchange._local or slot == EVERY_SLOT or not client._routes.should_follow(error):
+            raise error
+        exchange.connection_lost()
+        limit_s = min(min(end, deadline) - clock(), OUTAGE_S)
+        try:
+            return (yield from client._router(limit_s - client.timeout_s).follow([slot], nodes))
+        except NoAnswerError:
+            if clock() + OUTAGE_S / 10 >= deadline:
+                raise
+            self._tell_outage()
+            yield pause(max(0.0, min(end - clock(), PAUSE_S_MAX)))
+            return client._routes.owner_of(slot)
+
     def _tell_outage(self) -> None:
         now = clock()
         if self._lost_at is None:
@@ -288,8 +311,9 @@ class Watching(Outages):
     """
 
     def __init__(self, link: Link, what: int, name: bytes, from_index: int, local: bool,
-                 timeout_s: float, say: Callable[[str], None]):
+                 timeout_s: float, say: Callable[[str], None], client=None):
         self._link = link
+        self._client = client                       # None: it does not follow moves
         self._what = what
         self._name = name
         self._local = local
@@ -323,10 +347,18 @@ class Watching(Outages):
         while not exchange.changes and not exchange.listing:
             if clock() >= end:
                 return None
-            if exchange.gone:
-                self._list_again()
-            else:
-                self._turn(end)
+            try:
+                if exchange.gone:
+                    self._list_again()
+                else:
+                    self._turn(end)
+            except RefusedError as error:
+                if self._client is None:
+                    raise
+                nodes = self._client._perform(
+                    self._follow(self._client, error, self._link.nodes, end, self._deadline))
+                self._link.close()
+                self._link = Link(nodes)
         return exchange.take()
 
     def _turn(self, end: float) -> None:
@@ -373,9 +405,17 @@ def named(key: str | bytes | None, prefix: str | bytes | None,
     return (KEY, key_name(key)) if key is not None else (PREFIX, short_text(prefix, "prefix"))
 
 
+def slot_of_watch(client, what: int, name: bytes) -> int:
+    """The slot of what is watched, or EVERY_SLOT. A node narrows a prefix to that of a token."""
+    if what != PREFIX:
+        return slot_of(name)
+    return slot_of(subject_of_prefix(max(name, client._nodes.grant.prefix, key=len)))
+
+
 def watch(client, what: int, name: bytes, from_index: int = 0, local: str | None = None,
           say: Callable[[str], None] = lambda text: None) -> Watching:
     """Watch a key, a prefix (0 to 255 bytes) or a queue, from now on, or the changes after an
     index. `local`: that node's own state, leader or not. Of a queue, its size is told."""
-    return Watching(client._template.sibling(local), what, name, from_index, local is not None,
-                    client.timeout_s, say)
+    link = (Link(client._routes.owner_of(slot_of_watch(client, what, name))) if local is None
+            else client._template.sibling(local))
+    return Watching(link, what, name, from_index, local is not None, client.timeout_s, say, client)

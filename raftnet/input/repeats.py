@@ -13,7 +13,7 @@ from raftnet.input.redaction import hide_tokens
 
 # These were added after a release, so they yield to other options: --se still means --servers.
 _NEWER_OPTIONS = ("--secret", "--https", "--setup", "--time-limit", "--quiet", "--log-format",
-                  "--max-leased", "--rate", "--result", "--state", "--aws")
+                  "--max-leased", "--rate", "--result", "--state", "--aws", "--shards")
 
 
 class RepeatWarningParser(argparse.ArgumentParser):

@@ -24,7 +24,7 @@ from raftnet.input.paths import read_path
 from raftnet.input.redaction import hide_tokens
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.words import meant_words, names_of
-from raftnet.localcluster import rollingrestart
+from raftnet.localcluster import rollingrestart, shards
 from raftnet.localcluster.processes import (
     HOST, ROOT, LocalCluster, NodeProcess, default_directory, port_is_taken)
 from raftnet.localcluster.webprocess import DEFAULT_PORT, WebProcess, choose_port, secret_options
@@ -36,6 +36,7 @@ from raftnet.storage.defaultpaths import relative_path_warning
 from raftnet.storage.disk import Disk
 from raftnet.storage.metafile import IDENTITY_NAME
 from raftnet.wire.address import PORT_MAX
+from raftnet.wire.shards import SHARDS_MAX
 
 _PROGRAM = CLUSTER_COMMAND.removeprefix("python3 tools/")
 NODES_MAX = 100
@@ -109,10 +110,12 @@ class Runner:
     """The nodes, from the start to the end."""
 
     def __init__(self, cluster: LocalCluster, terminal: Terminal, restart: bool,
-                 web: WebProcess | None):
+                 web: WebProcess | None, others: Sequence[LocalCluster] = ()):
         self._cluster = cluster
+        self._clusters = [cluster, *others]     # the shards
+        self._nodes = [node for each in self._clusters for node in each.nodes]
         self._web = web
-        self._processes = [*cluster.nodes, *([web] if web else [])]
+        self._processes = [*self._nodes, *([web] if web else [])]
         self._terminal = terminal
         self._restart = restart
         self._down: dict[str, float] = {}       # by address: when to look at it again
@@ -123,7 +126,7 @@ class Runner:
 
     def check_ports(self) -> None:
         """Raises RaftnetError where somebody listens at a node's address."""
-        for node in self._cluster.nodes:
+        for node in self._nodes:
             if port_is_taken(node.address):
                 raise RaftnetError(f"{node.address} is already in use: stop the process that uses "
                                    "it, or choose other ports with --port")
@@ -138,9 +141,10 @@ class Runner:
 
     def _tell_nodes(self) -> None:
         say, cluster = self._terminal.say, self._cluster
-        say(f"raftnet: starting {len(cluster.nodes)} node{'s' * (len(cluster.nodes) > 1)} on this "
-            f"machine. Data and full logs: {cluster.directory}")
-        for node in cluster.nodes:
+        each = f"{len(self._clusters)} shards of " if self._clusters[1:] else ""
+        say(f"raftnet: starting {each}{len(cluster.nodes)} node{'s' * (len(cluster.nodes) > 1)} on "
+            f"this machine. Data and full logs: {cluster.directory}")
+        for node in self._nodes:
             say(f"  {node.address}  pid {node.pid}  log {os.path.basename(node.log_path)}")
             say(f"    {node.command_line}")
         if self._web:
@@ -152,17 +156,31 @@ class Runner:
         hint = time.monotonic() + READY_HINT_S
         while not self.stopping:
             self._look()
-            leader = self._cluster.find_leader()
-            if leader is not None:
-                self._tell_use(leader)
+            leaders = [cluster.find_leader() for cluster in self._clusters]
+            if all(leaders):
+                self._form_store()
+                self._tell_use(leaders[0])
                 return
-            if not self._restart and not any(node.running for node in self._cluster.nodes):
-                raise RaftnetError("all nodes have exited; see their messages above")
+            if not self._restart and not all(any(node.running for node in cluster.nodes)
+                                             for cluster in self._clusters):
+                whose = " of a shard" if self._clusters[1:] else ""
+                raise RaftnetError(f"all nodes{whose} have exited; see their messages above")
             if time.monotonic() >= hint:
                 hint = time.monotonic() + READY_HINT_S
                 self._terminal.say("raftnet: there is no leader yet; see the node logs for the "
                                    "reason")
             time.sleep(LOOK_S)
+
+    def _form_store(self) -> None:
+        """Make the clusters one store, or warn if shards of their store are missing."""
+        count = shards.count_shards(self._cluster)
+        if count > len(self._clusters):
+            self._terminal.say(f"raftnet: this store has {count} shards: start the others too, or "
+                               f"pass --shards {count} if they were started by this command")
+        elif self._clusters[1:]:
+            for row in shards.form_store(self._clusters):
+                self._terminal.say(f"raftnet: shard {row['number']} has {row['slots']} slots: "
+                                   f"{','.join(row['addresses'])}")
 
     def _tell_use(self, leader: NodeProcess) -> None:
         say, cluster = self._terminal.say, self._cluster
@@ -176,7 +194,7 @@ class Runner:
         say(f"raftnet: ready, {leader.address} is the leader. Try this in a second terminal:")
         say(f"  {client} enqueue hello world")
         say(f"  {client} dequeue -n 2")
-        say(f"  {client} status")
+        say(f"  {client} {'shards' if self._clusters[1:] else 'status'}")
         if self._web and secrets:
             say(f"  {client} token create me")
             say("That prints a URL for RAFTNET_URL (raftnet://TOKEN@...). Use its TOKEN for HTTP:")
@@ -201,7 +219,8 @@ class Runner:
     def _roll(self) -> None:
         """Restart all nodes, one after the other."""
         self.restart_asked = False      # asked again from here on: once more
-        self._rolling = rollingrestart.Rolling(self._cluster, self._terminal.say, self._meanwhile)
+        self._rolling = rollingrestart.Rolling(self._cluster, self._terminal.say, self._meanwhile,
+                                               self._clusters[1:])
         self._rolling.run()
         self._rolling = None
 
@@ -246,7 +265,9 @@ class Runner:
                 if self._web:           # first: it gives back what its clients were to get
                     self._web.stop()
             finally:
-                self._cluster.stop()
+                with contextlib.ExitStack() as stack:
+                    for cluster in self._clusters:
+                        stack.callback(cluster.stop)
         for node in self._processes:
             self._terminal.show(node)
         self._terminal.say("raftnet: all nodes have stopped; run the same command to restart them "
@@ -262,9 +283,11 @@ def _ending(node: NodeProcess) -> str:
     return f"exited with status {status}"
 
 
-def build_cluster(arguments: argparse.Namespace) -> LocalCluster:
-    """The nodes; one without a directory joins a cluster that exists without it."""
-    cluster = LocalCluster(arguments.nodes, arguments.port, arguments.data,
+def build_cluster(arguments: argparse.Namespace, place: int = 0) -> LocalCluster:
+    """The nodes of the shard at this place, from 0; one without a directory joins a cluster that
+    exists without it."""
+    port = arguments.port + place * arguments.nodes
+    cluster = LocalCluster(arguments.nodes, port, arguments.data,
                            ["--quorum", arguments.quorum] if arguments.quorum else [], False,
                            secret=arguments.secret)
     existing = {}
@@ -273,6 +296,12 @@ def build_cluster(arguments: argparse.Namespace) -> LocalCluster:
             membership = readable_membership(Disk(cluster.data_of(address)))
             existing[address] = {m.address for m in membership.members} if membership else set()
     known = set().union(*existing.values()) | set(existing)
+    others = {f"{HOST}:{arguments.port + each}"
+              for each in range(arguments.nodes * arguments.shards)}
+    if mixed := known & (others - set(cluster.addresses)):
+        raise RaftnetError(f"{min(existing)} and {min(mixed)} are one cluster in {arguments.data}, "
+                           "but would be different shards: use the same --nodes as before, or "
+                           "another --data")
     for address in cluster.addresses:
         start = ["--cluster", ",".join(cluster.addresses)] if len(cluster.addresses) > 1 else []
         if existing and address not in known:
@@ -285,7 +314,7 @@ def main(argv: list[str]) -> int:
     """Run until Ctrl-C; gives the exit status."""
     parser = _parser()
     arguments = parser.parse_args(meant_words(argv, lambda: names_of(parser)))
-    if arguments.port + arguments.nodes - 1 > PORT_MAX:
+    if arguments.port + arguments.nodes * arguments.shards - 1 > PORT_MAX:
         _parser().error(f"the nodes would need ports above {PORT_MAX}: use a lower --port or fewer "
                         "--nodes")
     arguments.data = arguments.data or default_directory(
@@ -299,10 +328,12 @@ def main(argv: list[str]) -> int:
             return 0
         warnings = _check_secrets(arguments.secret)
         with contextlib.ExitStack() as stack:
-            cluster = stack.enter_context(build_cluster(arguments))
+            cluster, *others = [stack.enter_context(build_cluster(arguments, place))
+                                for place in range(arguments.shards)]
             web = None if arguments.no_web else stack.enter_context(
                 WebProcess(cluster, choose_port(arguments.web_port)))
-            runner = Runner(cluster, Terminal(arguments.verbose, warnings), arguments.restart, web)
+            runner = Runner(cluster, Terminal(arguments.verbose, warnings), arguments.restart, web,
+                            others)
 
             def on_signal(number, frame):
                 runner.stopping = True
@@ -350,6 +381,8 @@ def _parser() -> argparse.ArgumentParser:
                         "node to catch up and shows the progress")
     parser.add_argument("--nodes", metavar="N", type=_whole(1, NODES_MAX), default=3,
                         help="number of nodes (default: 3)")
+    parser.add_argument("--shards", metavar="N", type=_whole(1, SHARDS_MAX), default=1,
+                        help="number of shards, each a cluster of --nodes nodes (default: 1)")
     parser.add_argument("--port", metavar="PORT", type=_whole(1, PORT_MAX), default=5001,
                         help=f"port of the first node on {HOST}; the other nodes use the next "
                         "ports (default: 5001)")

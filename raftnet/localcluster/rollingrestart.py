@@ -12,7 +12,7 @@ import contextlib
 import os
 import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND
 from raftnet.errors import RaftnetError
@@ -134,8 +134,9 @@ class Rolling:
     down on purpose."""
 
     def __init__(self, cluster: LocalCluster, say: Callable[[str], None],
-                 meanwhile: Callable[[], None]):
-        self._cluster = cluster
+                 meanwhile: Callable[[], None], others: Sequence[LocalCluster] = ()):
+        self._cluster = cluster         # the shard that is being restarted
+        self._clusters = [cluster, *others]
         self._say = say
         self._meanwhile = meanwhile
         self._leader: NodeProcess | None = None     # at the last look; known once a node caught up
@@ -149,10 +150,11 @@ class Rolling:
                 steps.write(text + "\n")
                 self._say(f"raftnet: restart {text}")
             began = time.monotonic()
-            nodes = self._cluster.nodes
+            nodes = [node for cluster in self._clusters for node in cluster.nodes]
             tell(f"{BEGINS}{len(nodes)} nodes, one at a time, the leader last")
             try:
-                self._restart_all(tell)
+                for self._cluster in self._clusters:
+                    self._restart_all(tell)
             except (RaftnetError, OSError) as error:
                 tell(f"{FAILED}{error}")
                 return False

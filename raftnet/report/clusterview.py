@@ -43,6 +43,7 @@ class Finding:
     advice: str = ""        # what to do
     wrong: bool = True      # False: worth knowing, but nothing stands still for it
     address: str | None = None      # of the node that it is about
+    shard: int = 0          # the number of the shard that it is about, in a sharded store
 
     @property
     def line(self) -> str:
@@ -52,7 +53,7 @@ class Finding:
     def as_object(self) -> dict:
         """For --json."""
         return {"kind": self.kind, "wrong": self.wrong, "text": self.text, "advice": self.advice,
-                "address": self.address}
+                "address": self.address} | ({"shard": self.shard} if self.shard else {})
 
 
 class ClusterView:

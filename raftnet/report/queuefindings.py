@@ -8,8 +8,8 @@ statistics.
 from collections import Counter
 from collections.abc import Iterator
 
+from raftnet.input.shellwords import queue_option
 from raftnet.report.clusterview import ClusterView, Finding
-from raftnet.report.shellwords import queue_option
 from raftnet.report.statusview import duration
 from raftnet.wire.queuenotes import NoteKind, QueueNote, notes_in
 from raftnet.wire.queueresults import Reason

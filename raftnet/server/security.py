@@ -19,11 +19,11 @@ class Security:
         self.secrets = list(secrets)
         self.allows_plain = allows_plain
         self.certificates = Certificates(secrets)
-        self._credentials = [secret.credential() for secret in secrets]
+        self.credentials = [secret.credential() for secret in secrets]
 
     def dial(self) -> Tls:
         """Return the client's end of a new connection to another node."""
-        return Tls.client(self._credentials)
+        return Tls.client(self.credentials)
 
     def auth_frame(self, tls: Tls) -> bytes:
         """Return the first frame of a connection that `dial` began."""

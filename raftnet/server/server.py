@@ -28,6 +28,7 @@ from raftnet.server.foreignprotocol import Foreign, ForeignProtocol
 from raftnet.server.listener import Listener
 from raftnet.server.loop import Loop
 from raftnet.server.memory import process_memory
+from raftnet.server.moverprocess import MoverProcess
 from raftnet.server.peers import Peer, Peers
 from raftnet.server.ports import ServerDisk, ServerLinks
 from raftnet.server.snapshotprocess import SnapshotProcess
@@ -74,6 +75,8 @@ class Server:
         self._snapshots = SnapshotProcess(
             self._loop, config, store.disk.directory,
             lambda text: self.replica.snapshots.progress(text), self._snapshot_ended)
+        self._mover = MoverProcess(self._loop, actions, lambda: reachable_here(self.listening()[0]),
+                                   security.credentials if security else [])
         self._disk = ServerDisk(self._worker, self._snapshots)
         self._background = BackgroundThread(self._loop.wake)
         memory = process_memory()
@@ -185,6 +188,7 @@ class Server:
         """Sync what was begun, close everything. Raises StorageError, after that, where the disk
         failed or the files are gone: not all that was acknowledged may be kept."""
         self._snapshots.close()
+        self._mover.close()
         if self._handover is not None:
             self._handover.close()
         self._background.close()
@@ -249,6 +253,7 @@ class Server:
     def _tick(self, now_ms: int) -> int:
         """Deadlines that are no replica's; when the next one is."""
         self._disk.begin_snapshot()
+        self._mover.follow(self.replica.state)
         if self.replica.state.raft is not None:
             self._set_patience(self.replica.state.raft.election_timeout_ms)
         if now_ms >= self._look_ms:

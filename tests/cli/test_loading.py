@@ -54,7 +54,7 @@ class TestShortCommand(CommandLineCase):
                     if name.startswith(f"{package}.")}
 
         self.assertEqual(within("raftnet.cli.commands"), {"catalog", "helptopics", "messages"})
-        self.assertEqual(within("raftnet.report"), {"jsonforms", "shellwords", "textrows"})
+        self.assertEqual(within("raftnet.report"), {"jsonforms", "textrows"})
         self.assertEqual(within("raftnet.raft"), {"entry"})
         for package in ("client.aio", "client.workers", "machine", "node", "server", "web", "zatt"):
             self.assertNotIn(f"raftnet.{package}", modules)

@@ -24,6 +24,7 @@ if TYPE_CHECKING:       # for the check of import cycles, and for tools like PyI
         results,
         schedules,
         security,
+        shards,
         singlemessages,
         topics,
         watch,
@@ -49,12 +50,15 @@ FILES = {
                 "transfer", "snapshot", "backup", "why"),
     "security": ("secret", "secret new", "token", "token create", "token list", "token url",
                  "token revoke", "pipe"),
+    "shards": ("shards", "shards add", "shards where", "shards move", "shards rebalance",
+               "shards remove", "shards sync"),
     "work": ("work",),
     "zatt": ("zatt", "zatt import"),
     "helptopics": ("help",),
     "completion": ("completion",),
 }
 NAMES = tuple(name for names in FILES.values() for name in names)
+PARENTS = {name.split()[0] for name in NAMES if " " in name}
 _COLUMNS = 79
 
 

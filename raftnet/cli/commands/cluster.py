@@ -15,9 +15,10 @@ from raftnet.client.admin.backup import HeldSnapshot
 from raftnet.client.admin.changes import Changed
 from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
-from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
-from raftnet.report import statusview, why as reasons
-from raftnet.report.clusterview import ClusterView, Look
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
+from raftnet.report import shardfindings, statusview, why as reasons
+from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.wire.requests import NodeStatus
 
 COMMANDS = Commands()
@@ -240,36 +241,14 @@ def _snapshot_object(held: HeldSnapshot) -> dict:
     "Check all nodes for problems and suggest fixes. Prints one finding per line, the most "
     "important first. Exits with status 0 if all is well, 1 if there is a problem, and 4 if no "
     "node responds. Also prints notes about new dead letters, queues without a consumer, and jobs "
-    "that have been running for over an hour; notes do not change the exit status.",
+    "that have been running for over an hour; notes do not change the exit status. In a sharded "
+    "store, it checks every shard.",
     asks_all_nodes=True,
     examples=("why", "why -s 10.0.0.1:5001"))
 def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Say why something stands still. Where it seems so, a second look tells what moves. A member
-    that has just stopped answering is looked at until the leader hears it, or gives it up."""
-    deadline = clock() + client.longest_s
-    halftime = deadline - client.longest_s / 2
-    each_s = min(client.timeout_s / LOOK_PARTS, STATUS_TIMEOUT_S)
-    known = client.known_nodes
-    first = look = reasons.look_around(client.endpoint, each_s, halftime, known)
-    statusview.check_credential(look.found)
-    first_at = clock()
-    has_run = known != client.servers or bool(look.answered)
-    earlier = None
-    findings = reasons.explain(look, earlier, has_run)
-    again = bool(look.answered) and (any(finding.wrong for finding in findings)
-                                     or reasons.may_have_died(look, 0.0))
-    while again:
-        time.sleep(max(0.0, min(SECOND_LOOK_S, (deadline - clock()) / 2)))
-        since_s = clock() - first_at
-        look = reasons.look_around(client.endpoint, each_s, deadline, known)
-        earlier = first
-        findings = reasons.explain(look, earlier, has_run)
-        again = clock() < halftime and reasons.may_have_died(look, since_s)
-    try:
-        if (noted := reasons.with_queue_notes(look, client.endpoint, each_s, deadline)) is not look:
-            findings = reasons.explain(noted, earlier, has_run)
-    except RaftnetError as error:
-        output.say(f"the queues were not checked ({error}): run why again, or raise --timeout")
+    """Say why something stands still, in the cluster or in any shard of its store."""
+    look, findings = _diagnose(client, client.endpoint, client.known_nodes, output)
+    findings = _with_shards(client, look, findings, output)
     if output.as_json:
         output.document([finding.as_object() for finding in findings])
     else:
@@ -277,3 +256,56 @@ def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     if not look.answered:
         return NO_ANSWER
     return REFUSED if any(finding.wrong for finding in findings) else DONE
+
+
+def _diagnose(client: Client, endpoint: Endpoint, known: list[str], output: Output,
+              has_run: bool = False) -> tuple[Look, list[Finding]]:
+    """Look at one cluster. Where something seems to stand still, a second look tells what moves. A
+    member that has just stopped answering is looked at until the leader hears it or gives up."""
+    deadline = clock() + client.longest_s
+    halftime = deadline - client.longest_s / 2
+    each_s = min(client.timeout_s / LOOK_PARTS, STATUS_TIMEOUT_S)
+    first = look = reasons.look_around(endpoint, each_s, halftime, known)
+    statusview.check_credential(look.found)
+    first_at = clock()
+    has_run = has_run or known != list(endpoint.servers) or bool(look.answered)
+    earlier = None
+    findings = reasons.explain(look, earlier, has_run)
+    again = bool(look.answered) and (any(finding.wrong for finding in findings)
+                                     or reasons.may_have_died(look, 0.0))
+    while again:
+        time.sleep(max(0.0, min(SECOND_LOOK_S, (deadline - clock()) / 2)))
+        since_s = clock() - first_at
+        look = reasons.look_around(endpoint, each_s, deadline, known)
+        earlier = first
+        findings = reasons.explain(look, earlier, has_run)
+        again = clock() < halftime and reasons.may_have_died(look, since_s)
+    try:
+        if (noted := reasons.with_queue_notes(look, endpoint, each_s, deadline)) is not look:
+            findings = reasons.explain(noted, earlier, has_run)
+    except RaftnetError as error:
+        output.say(f"the queues were not checked ({error}): run why again, or raise --timeout")
+    return look, findings
+
+
+def _with_shards(client: Client, look: Look, findings: list[Finding],
+                 output: Output) -> list[Finding]:
+    """If the cluster is a shard, return the findings of all shards, each with its number."""
+    each_s = min(client.timeout_s / LOOK_PARTS, STATUS_TIMEOUT_S)
+    home = shardfindings.ShardLook(look, client.endpoint, each_s, clock() + each_s)
+    if home.view is None or not home.view.number:
+        return findings
+
+    def diagnose(number: int) -> tuple[shardfindings.ShardLook, list[Finding]]:
+        endpoint = client.endpoint.at(newest.shards[number - 1].addresses)
+        try:
+            look, found = _diagnose(client, endpoint, list(endpoint.servers), output, has_run=True)
+        except RefusedError as error:       # it does not know the client's token
+            look, found = Look([], {}), [Finding("shard_refuses", str(error), shardfindings.SYNC)]
+        return shardfindings.ShardLook(look, endpoint, each_s, clock() + each_s), found
+
+    newest, told = home.view.map, {home.view.number: (home, findings)}
+    while left := [number for number in newest.in_use() if number not in told]:
+        told |= statusview.ask_each(left, diagnose)
+        newest = shardfindings.merged(newest, [each for each, _ in told.values()])
+    return shardfindings.of_store(told, newest)

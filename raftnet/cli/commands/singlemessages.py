@@ -15,8 +15,8 @@ from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.client.values.messages import IdOutcomes
 from raftnet.config import MachineConfig
 from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
+from raftnet.input.shellwords import queue_option
 from raftnet.report.jsonforms import id_outcome_objects
-from raftnet.report.shellwords import queue_option
 from raftnet.wire.messagecommands import encode_cancel_messages, encode_promote
 
 COMMANDS = Commands()

@@ -11,8 +11,8 @@ from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RaftnetError
+from raftnet.input.shellwords import queue_option
 from raftnet.report.jsonforms import default_dead_letter
-from raftnet.report.shellwords import queue_option
 from raftnet.wire.queuecommands import Setting
 
 

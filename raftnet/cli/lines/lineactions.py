@@ -111,7 +111,8 @@ class _Lines:
         self._ask_for_earlier(given)
         if self._interrupts.count:
             return
-        self._stream = Stream(self._client, self._encode, True, self._check_interrupts)
+        self._stream = Stream(self._client, queue_name(self._arguments.queue), self._encode, True,
+                              self._check_interrupts)
         for outcome in self._stream.ids(self._printing_between(given)):
             self._take(outcome)
 

@@ -13,7 +13,7 @@ from typing import Any
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.slots import CallSlot
 from raftnet.client.calls import returns
-from raftnet.client.calls.acks import AckPipeline, fail_next_call
+from raftnet.client.calls.acks import AckPipeline, fail_next_call, is_moved
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.steps import Command, result_of
 from raftnet.client.core.clocks import clock, session_clock
@@ -26,9 +26,11 @@ _Reading = asyncio.Task[RaftnetError | None]        # its result is the error th
 class AsyncAcks(AckPipeline):
     """The unconfirmed acknowledgements of one AsyncConsumer's loop."""
 
-    def __init__(self, client: AsyncRunner, held: HeldLeases, say: Callable[[str], None]) -> None:
-        super().__init__(client, held, say)
+    def __init__(self, client: AsyncRunner, held: HeldLeases, say: Callable[[str], None],
+                 queue: bytes) -> None:
+        super().__init__(client, held, say, queue)
         self._cancelled = client._for_this_loop
+        self._there = self._cancelled       # of the shard that has the slot
         self._link = self._cancelled.link
         self._taken: tuple[CallSlot, _Reading] | None = None
 
@@ -41,7 +43,7 @@ class AsyncAcks(AckPipeline):
         """Send the new acknowledgements. Return whether all of them are written to the socket."""
         if self._unsent:
             self._send()
-        return self._taken is None or self._link.has_written(self._taken[0])
+        return self._taken is None or self._link.has_written(self._taken[0]) and not self._moved
 
     async def confirm(self, lease: Command[Any] | None = None) -> Any:
         """Wait for all acknowledgements, and return the result of `lease`."""
@@ -60,6 +62,8 @@ class AsyncAcks(AckPipeline):
                 self._client._precede_next_call(
                     self._cancelled.start(self._give_back(reading, lease, replies)))
             raise
+        if lease is not None and is_moved(replies[0]):
+            return await self._client._send(lease)
         return None if lease is None else result_of(lease, replies[0])
 
     async def finish(self, limit_s: float = math.inf) -> None:
@@ -87,15 +91,16 @@ class AsyncAcks(AckPipeline):
 
     def _send(self, lease: Command[Any] | None = None,
               replies: list[Reply] | None = None) -> _Reading:
-        link, limit_s = self._link, self._client._timeout_s
         if self._taken is not None and self._taken[1].done():   # cancelled before it began
             self._free(self._taken[0], is_intact=False)
         if self._taken is None:
-            slot = link.take()
+            self._there = self._cancelled.at(self._shard())
+            self._link = self._there.link
+            slot = self._link.take()
             slot.future = None          # that of its last call
-            self._cancelled.internal.add(slot.number)
+            self._there.internal.add(slot.number)
             self._taken = slot, self._cancelled.start(self._read_all(slot))
-        slot, reading = self._taken
+        (slot, reading), link, limit_s = self._taken, self._link, self._client._timeout_s
         self._submit(slot.session, lease, replies)
         if slot.number in link.in_flight:
             slot.deadline = clock() + limit_s
@@ -108,10 +113,14 @@ class AsyncAcks(AckPipeline):
     async def _read_all(self, slot: CallSlot) -> RaftnetError | None:
         session = slot.session
         try:
-            while session.unanswered:
-                assert slot.future is not None
-                await slot.future
-            self._read(session)
+            while True:
+                while session.unanswered:
+                    assert slot.future is not None
+                    await slot.future
+                self._read(session)
+                if not self._moved:
+                    break
+                await self._cancelled.run_internal(self._ack_moved())
         except BaseException as error:
             with contextlib.suppress(RaftnetError):
                 self._read(session)
@@ -124,7 +133,7 @@ class AsyncAcks(AckPipeline):
 
     def _free(self, slot: CallSlot, is_intact: bool) -> None:
         self._taken = None
-        self._cancelled.internal.discard(slot.number)
+        self._there.internal.discard(slot.number)
         if is_intact:
             slot.used = session_clock()
             self._link.give_back(slot)

@@ -19,15 +19,20 @@ from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.slots import CallSlot
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls import returns
+from raftnet.client.calls.routing import Router
+from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import (
     OPERATION_AT,
+    PAUSE,
     Command,
+    Question,
     Result,
     Steps,
     follow,
     result_of,
 )
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.exchange import Read
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import RESEND_S
 from raftnet.errors import NoAnswerError, RaftnetError
@@ -44,9 +49,13 @@ class _Parked(NamedTuple):
 
 
 class CancelledCalls:
-    """The cancelled calls of one link, which it creates. `give_up_s` limits returning messages."""
+    """The cancelled calls of one link, which it creates. `give_up_s` limits returning messages.
+    A client has one for each shard; `home` is that of the cluster which it was given."""
 
-    def __init__(self, nodes: Nodes, give_up_s: float) -> None:
+    def __init__(self, client_state: ClientState, nodes: Nodes, give_up_s: float,
+                 home: "CancelledCalls | None" = None) -> None:
+        self.shards: dict[Nodes, CancelledCalls] = {nodes: self} if home is None else home.shards
+        self._client_state = client_state
         self.link = AsyncLink(nodes, self._on_abandoned)
         self._nodes = nodes
         self._give_up_s = give_up_s
@@ -55,6 +64,15 @@ class CancelledCalls:
         self._tasks: set[asyncio.Task[Any]] = set()
         self.internal: set[int] = set()        # slot numbers of internal commands
         self._park_s = PARK_S
+
+    def at(self, nodes: Nodes) -> "CancelledCalls":
+        """Return the one for that shard, creating it if necessary."""
+        found = self.shards.get(nodes)
+        if found is None:
+            found = self.shards[nodes] = CancelledCalls(self._client_state, nodes, self._give_up_s,
+                                                        self)
+            found._park_s, found.link.is_closed = self._park_s, self.link.is_closed
+        return found
 
     # --- cancelling a call
 
@@ -207,14 +225,28 @@ class CancelledCalls:
     # --- internal commands
 
     async def run_internal(self, command: Command, limit_s: float | None = None) -> Any:
-        """Run a command and return its result. `end_calls` does not interrupt it."""
+        """Run a command at its shard and return its result. `end_calls` does not interrupt it."""
+        limit_s = self._give_up_s if limit_s is None else limit_s
+        router = Router(CallerState(self._client_state), limit_s, limit_s)
+        return await follow(router.send(command), lambda request: self.at(
+            request.nodes or self._nodes)._run(request, limit_s + request.wait_s))
+
+    async def _run(self, request: Command | Question, limit_s: float) -> Any:
+        """Run one request of an internal command on this link."""
+        if isinstance(request, Question) and request.kind == PAUSE:
+            return await asyncio.sleep(request.wait_s)
         link = self.link
         slot = link.take()
         self.internal.add(slot.number)
         try:
-            slot.session.submit(command.command)
-            await link.begin(slot, slot.session, self._give_up_s if limit_s is None else limit_s)
-            found = result_of(command, slot.reply())
+            if isinstance(request, Question):
+                read: Any = Read(request.kind, request.body, request.reply_kind, slot.next_id())
+                await link.begin(slot, read, limit_s)
+                found = request.read(CallerState(self._client_state), read.answer)
+            else:
+                slot.session.submit(request.command)
+                await link.begin(slot, slot.session, limit_s)
+                found = result_of(request, slot.reply())
         except BaseException:
             link.discard(slot)
             raise
@@ -285,17 +317,18 @@ class CancelledCalls:
                 await asyncio.sleep(0.001)
 
     def close(self) -> None:
-        """Cancel the remaining work, which reports any messages that may be lost."""
-        if self._timer is not None:
-            self._timer.cancel()
-        for task in self._tasks:
-            task.cancel()
-        self.link.close()
+        """Cancel the remaining work of all shards, which reports any messages that may be lost."""
+        for each in self.shards.values():
+            if each._timer is not None:
+                each._timer.cancel()
+            for task in each._tasks:
+                task.cancel()
+            each.link.close()
 
     async def wait_closed(self) -> None:
         """Wait until the tasks that `close` cancelled have made their reports."""
-        if self._tasks:
-            await asyncio.wait(self._tasks)
+        if tasks := [task for each in self.shards.values() for task in each._tasks]:
+            await asyncio.wait(tasks)
 
 
 def _payload(slot: CallSlot) -> bytes:

@@ -84,7 +84,8 @@ class AsyncClient(AsyncRunner):
         """Let the cluster keep the replies until the sessions expire, 10 minutes: whoever lost the
         newest one can ask again (`resume_token`)."""
         if self._cancelled is not None:
-            self._cancelled.link.leave_sessions()
+            for each in self._cancelled.shards.values():
+                each.link.leave_sessions()
 
     def keep_connections(self) -> None:
         """Keep the connections of questions to single nodes open, for a program that asks often."""

@@ -31,6 +31,7 @@ class AsyncConsumer:
     def __init__(self, client: AsyncRunner, queue: bytes, lease_s: Time, prefetch: int,
                  wait_s: Time | None, consumer: str | None, auto_ack: bool = True) -> None:
         self._client = client
+        self._queue = queue
         self._is_stopped = False
         self._loop: asyncio.AbstractEventLoop | None = None     # of the latest `async for`
         self._waits: set[asyncio.Timeout] = set()
@@ -76,7 +77,7 @@ class _MessageIterator:
         self._consumer = consumer
         self._client = consumer._client
         self._consuming = consumer._begin()
-        self._acks = AsyncAcks(self._client, self._consuming.held, warn)
+        self._acks = AsyncAcks(self._client, self._consuming.held, warn, consumer._queue)
         self._steps = self._consuming.steps(self._acks)
         self._current: Any = None           # the message of this iteration
         self._keeper = _LeaseKeeper(self._client, self._consuming, self._acks)

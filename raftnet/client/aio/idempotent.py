@@ -5,6 +5,11 @@ because the reply is never acknowledged and the cluster keeps it until the sessi
 leader answers only the latest sender, so each sender repeats it every REPEAT_S until it is
 answered.
 
+On a sharded store, the session moves with the command's slot. A process that has not noticed the
+sharding yet still uses the plain session, at shard 1. So for a while the others first put a command
+into that session which only gets MOVED: then either the earlier reply is found, or no process can
+execute the command there any more.
+
 Rules: a repeated command must be decoded like the first one, so IdempotentClient always uses the
 oldest form of a command, whichever forms the nodes support.
 """
@@ -18,17 +23,40 @@ from raftnet.client.aio.cancelled import CancelledCalls
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.calls import dequeues, leases
+from raftnet.client.calls.acks import is_moved
 from raftnet.client.calls.state import CallerState, ClientState
-from raftnet.client.calls.steps import Command, Question
+from raftnet.client.calls.steps import OPERATION_AT, Command, Question
+from raftnet.client.core.clocks import clock
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import ClientSession
 from raftnet.client.values.checks import check_count
 from raftnet.client.values.messages import Message
 from raftnet.client.values.receipts import AsyncLeasedMessage
+from raftnet.client.values.statuses import is_too_old
 from raftnet.client.values.times import Time, to_seconds
-from raftnet.errors import MalformedError, RaftnetError
+from raftnet.errors import (
+    ErrorCode,
+    MalformedError,
+    NoAnswerError,
+    RaftnetError,
+    RefusedError,
+)
+from raftnet.wire import queuecommands
 from raftnet.wire.requests import Reply
+from raftnet.wire.slots import (
+    HOME_BYTES,
+    MOVED_DELIVERY,
+    SLOTS,
+    Subject,
+    slot_of,
+    slot_session,
+    subjects_of,
+)
 
 REPEAT_S = 2.0
+LOOK_S = 60.0               # how long a process may assume that its cluster is still unsharded
+TRANSITION_S = 600.0 + 2 * LOOK_S       # after that, no plain session has a reply any more
+_ONLY_MOVED = Command(queuecommands.encode_ack([(0, MOVED_DELIVERY)]), lambda *_: None)
 
 
 class _NamedSession(ClientSession):
@@ -53,12 +81,68 @@ async def send_idempotent(client: AsyncClient, session: bytes, command: Command[
 
     Raises RefusedError if the command was not executed, and NoAnswerError if the outcome is
     unknown. That error's `resume` is None if this call sent nothing."""
-    link = client._for_this_loop.link
+    routes, subjects = client._routes, subjects_of(command.command[OPERATION_AT:])
+    if routes.map is None and clock() >= routes.unsharded_until:
+        await _read_map(client)
+    if routes.map is None:
+        reply = await _send(client, routes.home, session, command, only_asks)
+        if not is_moved(reply):
+            return reply
+        await _read_map(client)
+    slot = slot_of(subjects[0]) if subjects else SLOTS
+    if slot >= SLOTS:
+        return await _send(client, routes.nodes_of(1), session, command, only_asks)
+    if clock() < routes.sharded_at + TRANSITION_S:
+        try:
+            reply = await _send(client, routes.nodes_of(1), session, _ONLY_MOVED, only_asks,
+                                command.wait_s)
+            if not is_moved(reply):
+                return reply
+        except RefusedError as error:
+            if error.code != ErrorCode.SESSION_EXPIRED:
+                raise
+    return await _send_to_owner(client, slot_session(slot, session[HOME_BYTES:]), command,
+                                only_asks, subjects)
+
+
+async def _read_map(client: AsyncClient) -> None:
+    routes, asked = client._routes, clock()
+    try:
+        await client._route(client._router().view(routes.home))
+    except NoAnswerError as error:      # another process may have sent the command
+        raise NoAnswerError(str(error), False, problem=error.problem) from None
+    except RefusedError as error:
+        if not is_too_old(error):
+            raise
+    routes.unsharded_until = asked + LOOK_S
+
+
+async def _send_to_owner(client: AsyncClient, session: bytes, command: Command[Any],
+                         only_asks: bool, subjects: list[Subject]) -> Reply:
+    router = client._router()
+    nodes = await client._route(router.owner(slot_of(subjects[0])))
+    while True:
+        try:
+            return await _send(client, nodes, session, command, only_asks)
+        except RaftnetError as error:
+            if not client._routes.should_follow(error):
+                raise
+        try:
+            nodes = await client._route(router.follow(subjects, nodes))
+        except NoAnswerError as error:
+            raise NoAnswerError(f"the request timed out (outcome unknown): {error.problem}", False,
+                                f"{session.hex()}:1", error.problem) from None
+
+
+async def _send(client: AsyncClient, nodes: Nodes, session: bytes, command: Command[Any],
+                only_asks: bool, earlier_wait_s: float = 0.0) -> Reply:
+    """Send the command to one shard. An earlier command of the session may still be waiting."""
+    link, wait_s = client._for_this_loop.at(nodes).link, max(command.wait_s, earlier_wait_s)
     slot = link.take()
     own = slot.session          # restored below, or the next call would open a new session
     slot.session = _NamedSession(session, 1, slot.ids, late=only_asks)
     slot.session.submit(command.command)
-    future = link.begin(slot, slot.session, command.wait_s + client.timeout_s, command.wait_s > 0)
+    future = link.begin(slot, slot.session, wait_s + client.timeout_s, wait_s > 0)
     try:
         while not (await asyncio.wait([future], timeout=REPEAT_S))[0]:
             link.repeat(slot)
@@ -93,6 +177,7 @@ class IdempotentClient(AsyncClient):
         self._timeout_s = client.timeout_s
         self._cancelled = None
         self._client_state = _OldestForms(client._nodes)
+        self._routes = self._client_state.routes = client._routes
         self._client_state.client = client._client_state.client     # acknowledges the messages
         self._own = CallerState(self._client_state)
 

@@ -47,7 +47,7 @@ class AsyncLink(LoopOwner, SlotPool):
                  on_abandoned: Callable[[CallSlot, RaftnetError | None], None] | None = None,
                  half_close: bool = False) -> None:
         LoopOwner.__init__(self)
-        SlotPool.__init__(self)
+        SlotPool.__init__(self, nodes.shard)
         self.nodes = nodes
         self.search = LeaderSearch(nodes)
         self.has_moved_calls = False        # calls sent here have moved to another connection
@@ -162,7 +162,7 @@ class AsyncLink(LoopOwner, SlotPool):
                 slot.future.exception()     # mark as retrieved: the caller checks it later
 
     def _out_of_time(self, slot: CallSlot) -> None:
-        trouble = slot.trouble or self.search.trouble
+        trouble, self.nodes.is_suspect = slot.trouble or self.search.trouble, True
         if self._connection is None and self._dialled and not trouble.problem:
             trouble.problem = f"{self._dialled}: timed out"
         self.end(slot, trouble.out_of_time(slot.exchange))

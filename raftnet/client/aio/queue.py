@@ -78,7 +78,7 @@ class AsyncQueue:
                        keep_s: Time = 0.0) -> AsyncIterator[int | RefusedError]:
         """As Queue.enqueue_stream; the messages may come from an asynchronous iterable."""
         encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
-        return AsyncStream(self._client, encode, refusals).ids(messages)
+        return AsyncStream(self._client, self._name, encode, refusals).ids(messages)
 
     # --- dequeueing
 

@@ -17,9 +17,11 @@ from raftnet.client.aio.connection import IdleConnections, ask_node
 from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.slots import CallSlot
 from raftnet.client.base import ClientBase
+from raftnet.client.blocking import pool
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import (
+    PAUSE,
     Command,
     Items,
     ItemSteps,
@@ -34,11 +36,13 @@ from raftnet.client.core.exchange import NextChange, Read
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume, Resumed
 from raftnet.client.values.times import Time
-from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
+from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire import commands
 from raftnet.wire.frames import Kind
+from raftnet.wire.slots import slot_of
+from raftnet.wire.watches import decode_watch
 
-_WATCH = int(Kind.WATCH)
+_READ, _WATCH = int(Kind.READ), int(Kind.WATCH)
 
 
 class _TaskState(CallerState):
@@ -69,13 +73,16 @@ class AsyncRunner(ClientBase):
         if self._cancelled is None:
             return
         cancelled, self._cancelled = self._for_this_loop, None
-        cancelled.end_calls()
+        for each in cancelled.shards.values():
+            each.end_calls()
         with contextlib.suppress(TimeoutError):
             try:
                 await self._finish_pipelines()
                 async with asyncio.timeout(min(limit_s, self._timeout_s)):
-                    await cancelled.settle()
-                    await _end_sessions(cancelled.link, limit_s)
+                    for each in list(cancelled.shards.values()):
+                        await each.settle()
+                    for each in list(cancelled.shards.values()):
+                        await _end_sessions(each.link, limit_s)
             finally:
                 cancelled.close()
                 await cancelled.wait_closed()
@@ -102,7 +109,8 @@ class AsyncRunner(ClientBase):
         if old is not None and old.link.belongs_to_other_loop:
             raise MalformedError("this AsyncClient is in use by another event loop: create one "
                                  "client per loop, or close the other loop first")
-        cancelled = self._cancelled = CancelledCalls(self._nodes, self._timeout_s)
+        cancelled = self._cancelled = CancelledCalls(self._client_state, self._nodes,
+                                                     self._timeout_s)
         self._nodes.awaited = cancelled.link.awaited
         self._pipelines.clear()         # they belong to the old loop
         return cancelled
@@ -170,9 +178,14 @@ class AsyncRunner(ClientBase):
     async def _send(self, request: Command) -> Any:
         """Run a command in the session of a slot and return its result."""
         cancelled, caller, client_state = self._for_this_loop, self._caller, self._client_state
-        if caller.unsettled:
-            await self._settle()
-        command, _, wait_s, marked = request
+        command, _, wait_s, marked, nodes = request
+        if nodes is not None:
+            cancelled = cancelled.at(nodes)
+        else:
+            if caller.unsettled:
+                await self._settle()
+            if self._routes.is_needed:
+                return await self._route(self._router(wait_s).command(request))
         if marked is None:
             marked = command
         limit_s = wait_s + self._timeout_s
@@ -202,13 +215,17 @@ class AsyncRunner(ClientBase):
             if resumed is None:
                 raise
             raise client_state.keep_resumed(resumed, error) from error
-        except RaftnetError:
+        except RaftnetError as error:
             if slot.future is not future:   # `close` has taken over the slot
                 pass
             elif slot.session.unanswered:
                 link.discard(slot)
             else:                           # the error was the answer: the session is intact
                 link.give_back(slot)
+            if nodes is None and isinstance(error, RefusedError) and (
+                    self._routes.should_follow(error)):
+                return await self._route(
+                    self._router(wait_s).command(request, error, resumed is not None))
             raise
         except BaseException:
             cancelled.abandon(slot, future)
@@ -216,6 +233,17 @@ class AsyncRunner(ClientBase):
         slot.used = session_clock()
         link.give_back(slot)
         return found
+
+    async def _route(self, steps: Operation) -> Any:
+        """Run the steps of a Router. They end if the client is closed during a pause."""
+        cancelled = self._for_this_loop
+
+        def perform(request: Any) -> Any:
+            if self._cancelled is not cancelled:
+                raise NoAnswerError("the client was closed during the call", True)
+            return self._perform(request)
+
+        return await follow(steps, perform)
 
     def _resume(self, link: AsyncLink, slot: CallSlot, marked: bytes) -> Resumed | None:
         """Give the slot the session of the resumed request, unless another call took it."""
@@ -231,22 +259,35 @@ class AsyncRunner(ClientBase):
 
     async def _ask(self, question: Question) -> Any:
         """Ask the leader, or the node that the question names, and return the result."""
-        kind, body, reply_kind, read, address, of_leader, wait_s = question
+        kind, body, reply_kind, read, address, of_leader, wait_s, shard, _ = question
         caller, limit_s = self._caller, wait_s + self._timeout_s
         if kind == _WATCH:
-            value = await _next_change(self._for_this_loop.link, body, wait_s)
+            owner = self._routes.owner_of(slot_of(decode_watch(body).name))
+            value = await _next_change(self._for_this_loop.at(owner).link, body, wait_s)
             return None if value is None else read(caller, value)
+        if kind == PAUSE:
+            return await asyncio.sleep(wait_s)
         if address is None:
-            link = self._for_this_loop.link
-            if caller.unsettled:
-                await self._settle()
+            if shard is not None:
+                link = self._for_this_loop.at(shard).link
+            else:
+                link = self._for_this_loop.link
+                if caller.unsettled:
+                    await self._settle()
+                if self._routes.is_needed and kind == _READ:
+                    return await self._route(self._router(wait_s).question(question))
             slot = link.take()
             exchange = Read(kind, body, reply_kind, slot.next_id(), of_leader)
             try:
                 await link.begin(slot, exchange, limit_s)
             finally:
                 link.give_back(slot)
-            return read(caller, exchange.answer)        # type: ignore[arg-type]
+            try:
+                return read(caller, exchange.answer)    # type: ignore[arg-type]
+            except RefusedError as error:
+                if shard is None and self._routes.should_follow(error):
+                    return await self._route(self._router(wait_s).question(question, error))
+                raise
         nodes = self._nodes
         way = nodes.way_to(address)
         try:
@@ -285,5 +326,9 @@ async def _end_sessions(link: AsyncLink, limit_s: float) -> None:
     for slot in link.used_sessions():
         slot.session.submit(commands.encode_close())
         futures.append(link.begin(slot, slot.session, limit_s))
+    for session in link.slot_sessions.closing(pool.SESSION_IDLE_S):
+        slot = link.take()
+        session.reconnect(slot.ids)
+        futures.append(link.begin(slot, session, limit_s))
     # a session that is not closed expires by itself
     await asyncio.gather(*futures, return_exceptions=True)

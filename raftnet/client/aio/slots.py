@@ -8,7 +8,8 @@ from raftnet.client.calls.steps import Command
 from raftnet.client.core.clocks import session_clock
 from raftnet.client.core.exchange import Exchange
 from raftnet.client.core.leadersearch import FailureState
-from raftnet.client.core.session import ClientSession
+from raftnet.client.core.session import ClientSession, new_session
+from raftnet.client.core.slotsessions import SlotSessions
 from raftnet.wire.requests import Reply
 
 SLOTS_MAX = 1 << 20         # most calls in flight; also the step between a slot's request ids
@@ -29,16 +30,18 @@ class CallSlot:
         "number",
         "request",
         "session",
+        "shard",
         "streaming",
         "trouble",
         "used",
         "waits",
     )
 
-    def __init__(self, number: int) -> None:
+    def __init__(self, number: int, shard: int = 0) -> None:
         self.number = number
+        self.shard = shard
         self.ids = itertools.count(number, SLOTS_MAX)
-        self.session = ClientSession(request_ids=self.ids)
+        self.session: ClientSession = new_session(shard, self.ids)
         self.used = session_clock()             # when the session was last used
         self.exchange: Exchange = self.session
         self.request: Command | None = None     # the command in flight
@@ -55,7 +58,7 @@ class CallSlot:
 
     def new_session(self) -> None:
         """Start a new session. The old one expires by itself."""
-        self.session = ClientSession(request_ids=self.ids)
+        self.session = new_session(self.shard, self.ids)
         self._reply = None
 
     def reply(self) -> Reply:
@@ -68,7 +71,9 @@ class CallSlot:
 class SlotPool:
     """The slots of one link, both free and in flight."""
 
-    def __init__(self) -> None:
+    def __init__(self, shard: int = 0) -> None:
+        self.slot_sessions = SlotSessions()     # of streams; named after slots of the store
+        self._shard = shard
         self.in_flight: dict[int, CallSlot] = {}        # by slot number
         self._numbers = itertools.count(1)
         self._free: list[CallSlot] = []             # most recently used last
@@ -76,7 +81,7 @@ class SlotPool:
     def take(self) -> CallSlot:
         """Return a free slot, or a new one."""
         if not self._free:
-            return CallSlot(next(self._numbers))
+            return CallSlot(next(self._numbers), self._shard)
         slot = self._free.pop()
         if session_clock() - slot.used >= pool.SESSION_IDLE_S:
             slot.new_session()
@@ -103,5 +108,6 @@ class SlotPool:
 
     def leave_sessions(self) -> None:
         """Replace the sessions of the free slots, so that closing the client leaves them open."""
+        self.slot_sessions.clear()
         for slot in self._free:
             slot.new_session()

@@ -9,9 +9,13 @@ import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
 
 from raftnet.client.aio.runner import AsyncRunner
+from raftnet.client.blocking import pool
 from raftnet.client.blocking.stream import reply_ids
+from raftnet.client.core.clocks import session_clock
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.checks import message_data
-from raftnet.errors import RefusedError
+from raftnet.errors import RaftnetError, RefusedError
+from raftnet.wire.slots import slot_of
 
 MessagesAndNone = Iterable[str | bytes | None] | AsyncIterable[str | bytes | None]
 _YIELD_EVERY = 1_000        # messages after which other tasks may run
@@ -20,20 +24,22 @@ _YIELD_EVERY = 1_000        # messages after which other tasks may run
 class AsyncStream:
     """The work behind AsyncQueue.enqueue_stream. `encode` makes the command for one message."""
 
-    def __init__(self, client: AsyncRunner, encode: Callable[[bytes], bytes],
+    def __init__(self, client: AsyncRunner, queue: bytes, encode: Callable[[bytes], bytes],
                  refusals: bool) -> None:
         self._client = client
         self._encode = encode
         self._refusals = refusals
+        self._home = slot_of(queue)         # the queue's slot in the store
+        self._used = 0.0
 
     async def ids(self, messages: MessagesAndNone) -> AsyncIterator[int | RefusedError]:
         """Yield the id of each message, in order."""
         client, encode = self._client, self._encode
         unsettled = client._caller.unsettled
-        link = self._link = client._for_this_loop.link
-        slot = self._slot = link.take()
-        slot.future = None
-        session = slot.session
+        self._links = client._for_this_loop
+        self._connect(await client._route(client._router().owner(self._home)))
+        session = self._session = self._link.slot_sessions.take(self._home, self._slot.ids,
+                                                                pool.SESSION_IDLE_S)
         unsettled.append(self.settle)
         try:
             async for message in _each(messages):
@@ -41,7 +47,7 @@ class AsyncStream:
                     session.submit(encode(message_data(message)))
                     if not session.full:
                         continue
-                    self._push()
+                    await self._progress(waits=False)
                     while session.full:         # no room for more: wait for answers
                         await self._progress()
                 else:
@@ -54,21 +60,24 @@ class AsyncStream:
                     yield found
             for found in self._take_ids():      # answered while another call waited
                 yield found
-        except BaseException:
-            # The requests in flight continue, and their answers are ignored.
-            slot.new_session()
-            raise
+            self._link.slot_sessions.give_back(self._home, session, self._used)
         finally:
+            # The requests in flight continue, and their answers are ignored.
             unsettled.remove(self.settle)
-            link.give_back(slot)
+            self._link.give_back(self._slot)
+
+    def _connect(self, nodes: Nodes) -> None:
+        self._link = self._links.at(nodes).link
+        self._slot = self._link.take()
+        self._slot.future = None
 
     def _take_ids(self) -> Iterator[int | RefusedError]:
-        for reply in self._slot.session.take_answers():
+        for reply in self._session.take_answers():
             yield from reply_ids(reply, self._refusals)
 
     async def settle(self) -> None:
         """Wait until all messages so far are answered."""
-        while self._slot.session.unanswered:
+        while self._session.unanswered:
             await self._progress()
 
     def _push(self) -> None:
@@ -82,14 +91,25 @@ class AsyncStream:
             link.expect(slot, limit_s)
             link.send(slot)
         else:
-            link.begin(slot, slot.session, limit_s, streaming=True)
+            link.begin(slot, self._session, limit_s, streaming=True)
 
-    async def _progress(self) -> None:
-        """Send, and wait for the next answer."""
-        self._push()
-        future = self._slot.future
-        assert future is not None
-        await future
+    async def _progress(self, waits: bool = True) -> None:
+        """Send, and wait for the next answer. After MOVED, the same frames go to the new owner."""
+        client, session, self._used = self._client, self._session, session_clock()
+        try:
+            self._push()
+            assert self._slot.future is not None
+            if waits:
+                await self._slot.future
+        except RaftnetError as error:
+            if not client._routes.should_follow(error):
+                raise
+            session.connection_lost()
+            nodes = await client._route(
+                client._router().follow_session(self._home, self._link.nodes, session))
+            self._link.give_back(self._slot)
+            self._connect(nodes)
+            session.reconnect(self._slot.ids)
 
 
 async def _each(messages: MessagesAndNone) -> AsyncIterator[str | bytes | None]:

@@ -18,8 +18,14 @@ from raftnet.client.core.exchange import Read
 from raftnet.client.core.session import Refusal
 from raftnet.client.values.statuses import check_status
 from raftnet.client.values.times import Time, to_seconds
-from raftnet.client.watching import OUTAGE_S, Event, Outages, WatchExchange
-from raftnet.errors import NoAnswerError, RaftnetError
+from raftnet.client.watching import (
+    OUTAGE_S,
+    Event,
+    Outages,
+    WatchExchange,
+    slot_of_watch,
+)
+from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire import frames, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.watches import encode_unwatch
@@ -53,6 +59,12 @@ class _Exchange(WatchExchange):
                                            encode_unwatch(self._request_id)))
         self.connection_lost()
 
+    def move_to(self, link: AsyncLink) -> None:
+        """Continue on the link of another shard."""
+        self.close()
+        self._link, self.slot = link, link.take()
+        self._request_ids = self.slot.ids
+
     def close(self) -> None:
         """End the watch and free its slot."""
         self.end()
@@ -73,7 +85,8 @@ class AsyncWatching(Outages):
         self._timeout_s = client.timeout_s
         self._local = local is not None
         self._own_link = None if local is None else AsyncLink(client._nodes.only(local))
-        self._link = self._own_link or client._for_this_loop.link
+        self._link = self._own_link or client._for_this_loop.at(
+            client._routes.owner_of(slot_of_watch(client, what, name))).link
         self._exchange = _Exchange(self._link, what, name, from_index, self._local)
         self._until = clock() + self._timeout_s     # for the first answer
         self._lost_at: float | None = None          # start of the outage; None if there is none
@@ -102,10 +115,15 @@ class AsyncWatching(Outages):
         exchange = self._exchange
         while not exchange.changes and not exchange.listing:
             exchange.held_bytes = 0
-            if exchange.gone:
-                await self._list_again()
-            else:
-                await self._progress()
+            try:
+                await (self._list_again() if exchange.gone else self._progress())
+            except RefusedError as error:
+                client = self._client
+                nodes = await client._route(
+                    self._follow(client, error, self._link.nodes, math.inf, self._until))
+                if not self._is_closed:
+                    self._link = client._for_this_loop.at(nodes).link
+                    exchange.move_to(self._link)
         return exchange.take()
 
     async def take(self, wait_s: Time | None = math.inf) -> Event | None:

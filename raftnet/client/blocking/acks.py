@@ -15,7 +15,7 @@ from raftnet.client.blocking.pool import Channel, Pool
 from raftnet.client.blocking.repeating import RepeatingThread
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls import returns
-from raftnet.client.calls.acks import AckPipeline, fail_next_call
+from raftnet.client.calls.acks import AckPipeline, fail_next_call, is_moved
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.steps import Command, result_of
 from raftnet.client.core import forks
@@ -30,8 +30,9 @@ WATCH_S = 0.1       # how often the thread checks whether the loop has stopped r
 class BlockingAcks(AckPipeline):
     """The unconfirmed acknowledgements of one Consumer's loop."""
 
-    def __init__(self, client: Any, held: HeldLeases, say: Callable[[str], None]) -> None:
-        super().__init__(client, held, say)
+    def __init__(self, client: Any, held: HeldLeases, say: Callable[[str], None],
+                 queue: bytes) -> None:
+        super().__init__(client, held, say, queue)
         self._lock = threading.RLock()
         self._is_busy = False           # with the lock: a signal handler has interrupted this code
         self._taken: tuple[Pool, Channel] | None = None
@@ -58,7 +59,7 @@ class BlockingAcks(AckPipeline):
                 link.turn(session, clock() + self._client._timeout_s, block=False)
                 if session.acknowledged != before:
                     self._read(session)
-                self._is_written = not session.has_unsent
+                self._is_written = not (session.has_unsent or self._moved)
         except RaftnetError:            # `confirm` tries again, and raises the error
             self._discard()
         except BaseException:
@@ -74,6 +75,8 @@ class BlockingAcks(AckPipeline):
         replies: list[Reply] = []
         try:
             self._wait(self._client._timeout_s, lease, replies)
+            if lease is not None and is_moved(replies[0]):
+                return self._client._send(lease)
             return None if lease is None else result_of(lease, replies[0])
         except BaseException:
             if lease is not None and replies:
@@ -127,6 +130,8 @@ class BlockingAcks(AckPipeline):
             if channel.session.unanswered:
                 self._client._run(channel, channel.session, deadline)
             self._read(channel.session)
+            if self._moved:
+                self._client._route(self._ack_moved(), None)
         except RaftnetError:
             self._discard()
             raise
@@ -153,7 +158,7 @@ class BlockingAcks(AckPipeline):
 
     def _channel(self) -> Channel:
         if self._taken is None:
-            pool = self._client._pool
+            pool = self._client._pool_of(self._shard())
             self._taken = pool, pool.take()
         return self._taken[1]
 

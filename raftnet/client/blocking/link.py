@@ -266,6 +266,7 @@ class Link:
     # --- ends
 
     def _out_of_time(self, exchange) -> None:
+        self.nodes.is_suspect = True
         self.close()
         raise self.search.trouble.out_of_time(exchange)
 

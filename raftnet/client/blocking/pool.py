@@ -17,7 +17,8 @@ from collections import deque
 from raftnet.client.blocking.link import Link
 from raftnet.client.core import forks
 from raftnet.client.core.clocks import clock, session_clock
-from raftnet.client.core.session import ClientSession
+from raftnet.client.core.session import ClientSession, new_session
+from raftnet.client.core.slotsessions import SlotSessions
 from raftnet.errors import RaftnetError
 from raftnet.wire import commands
 
@@ -38,15 +39,18 @@ class Channel:
         self.used = used            # session_clock() when it was last taken or returned
         self.session_used = used    # when it was last returned after using the session
 
-    def end(self, deadline: float, wait: bool = True) -> None:
+    def end(self, deadline: float, wait: bool = True, others: SlotSessions | None = None) -> None:
         """Close the session, if connected, and the connection. `wait` waits for the node's answer.
-        A session that is not closed expires by itself."""
+        A session that is not closed expires by itself. The `others` are closed too."""
         link, session = self.link, self.session
         with contextlib.suppress(RaftnetError):
-            if (link.connection is not None and session.acknowledged
-                    and session_clock() - self.session_used < SESSION_IDLE_S):
+            sessions = others.closing(SESSION_IDLE_S) if others and link.connection else []
+            if session.acknowledged and session_clock() - self.session_used < SESSION_IDLE_S:
                 session.submit(commands.encode_close())
-                link.turn(session, deadline, block=wait)
+                sessions.insert(0, session)
+            for session in sessions:
+                if link.connection is not None:
+                    link.turn(session, deadline, block=wait)
                 while wait and session.unanswered and link.connection is not None:
                     link.turn(session, deadline)
         link.close()
@@ -61,6 +65,7 @@ class Pool:
         self._link = link
         self._request_ids = request_ids
         self._free: deque[Channel] = deque()        # the most recently used is on the right
+        self.slot_sessions = SlotSessions()
         self._closed = False
         _pools.add(self)
 
@@ -80,7 +85,7 @@ class Pool:
 
     def new_session(self) -> ClientSession:
         """Return an unused session."""
-        return ClientSession(request_ids=self._request_ids)
+        return new_session(self._link.nodes.shard, self._request_ids)
 
     def give_back(self, channel: Channel, in_session: bool = True) -> None:
         """Return a channel whose requests are all answered. `in_session` says whether the call used
@@ -96,6 +101,7 @@ class Pool:
 
     def leave_sessions(self) -> None:
         """Abandon the sessions used so far, so that their replies are kept until they expire."""
+        self.slot_sessions.clear()
         for _ in range(len(self._free)):
             with contextlib.suppress(IndexError):       # a call has taken it
                 channel = self._free.popleft()
@@ -107,7 +113,7 @@ class Pool:
         self._closed = True
         while self._free:
             with contextlib.suppress(IndexError):       # another thread closes it
-                self._free.pop().end(deadline)
+                self._free.pop().end(deadline, others=self.slot_sessions)
 
     def _end_idle(self) -> None:
         """Close the least recently used channel if it has been idle for CHANNEL_IDLE_S."""
@@ -125,6 +131,7 @@ _pools: "weakref.WeakSet[Pool]" = weakref.WeakSet()
 def _forget_in_child() -> None:
     for pool in list(_pools):
         pool._free.clear()
+        pool.slot_sessions.clear()
 
 
 if hasattr(os, "register_at_fork"):

@@ -17,7 +17,7 @@ from raftnet.client.blocking.link import Link, ask_node
 from raftnet.client.blocking.pool import END_S, Channel, Pool
 from raftnet.client.blocking.stopping import Stop
 from raftnet.client.calls.state import CallerState, ClientState
-from raftnet.client.calls.steps import Command, Items, Question, result_of
+from raftnet.client.calls.steps import PAUSE, Command, Items, Question, result_of
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import NextChange, Read
 from raftnet.client.core.networkerrors import is_foreign
@@ -28,8 +28,10 @@ from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import Reply
+from raftnet.wire.slots import slot_of
+from raftnet.wire.watches import decode_watch
 
-_WATCH = int(Kind.WATCH)
+_READ, _WATCH = int(Kind.READ), int(Kind.WATCH)
 
 
 class _ThreadState(CallerState):
@@ -57,13 +59,22 @@ class Runner(ClientBase):
         self._request_ids = itertools.count(1)
         self._template = Link(nodes)
         self._pool = Pool(self._template, self._request_ids)
+        self._shard_pools: dict[Nodes, Pool] = {}       # of all shards but the client's home
         self._caller = _thread_local(threading.local)(self._client_state)
 
     def _close_pool(self, limit_s: float) -> None:
         for acks in list(self._pipelines):
             acks.finish()
         pool, self._pool = self._pool, Pool(self._template, self._request_ids)
-        pool.close(clock() + limit_s)
+        others, self._shard_pools, deadline = self._shard_pools, {}, clock() + limit_s
+        for each in (pool, *others.values()):
+            each.close(deadline)
+
+    def _pool_of(self, nodes: Nodes) -> Pool:
+        if nodes is self._nodes:
+            return self._pool
+        return self._shard_pools.get(nodes) or self._shard_pools.setdefault(
+            nodes, Pool(Link(nodes), self._request_ids))
 
     def _perform(self, operation: Any, send: Callable[[Command], Any] | None = None) -> Any:
         """Send all requests of an operation and return its result. `send` replaces `_send`."""
@@ -112,9 +123,14 @@ class Runner(ClientBase):
     def _send(self, request: Command, stop: Stop | None = None) -> Any:
         """Send a command in the session of a channel, and return its result."""
         caller, client_state, pool = self._caller, self._client_state, self._pool
-        if caller.unsettled:
-            self._settle()
-        command, _, wait_s, marked = request
+        command, _, wait_s, marked, nodes = request
+        if nodes is not None:
+            pool = self._pool_of(nodes)
+        else:
+            if caller.unsettled:
+                self._settle()
+            if self._routes.is_needed:
+                return self._route(request, stop)
         if marked is None:
             marked = command
         taken = (client_state.take_resumed(marked, self._request_ids) if client_state.resumed
@@ -139,11 +155,13 @@ class Runner(ClientBase):
                 session.submit(command)
                 self._run(channel, session, deadline)
             found = result_of(request, reply or session.take_answers()[0])
-        except RefusedError:
+        except RefusedError as error:
             if session.unanswered:
                 channel.link.close()
             else:                       # the refusal was the reply, so the session is fine
                 pool.give_back(channel)
+            if nodes is None and self._routes.should_follow(error):
+                return self._route(request, stop, error, resumed is not None)
             raise
         except MalformedError as error:
             # the session is not used again: the next request would acknowledge that reply
@@ -157,6 +175,14 @@ class Runner(ClientBase):
         pool.give_back(channel)
         return found
 
+    def _route(self, request: Command, stop: Stop | None, refusal: RefusedError | None = None,
+               was_resumed: bool = False) -> Any:
+        """Send a command to the shard that has its names."""
+        router = self._router(request.wait_s,
+                              lambda: stop is not None and stop.asked and request.wait_s > 0)
+        return self._perform(router.command(request, refusal, was_resumed),
+                             functools.partial(self._send, stop=stop))
+
     def _settle(self) -> None:
         """Wait for this thread's unfinished work, which must precede its next request."""
         for settle in list(self._caller.unsettled):
@@ -164,16 +190,26 @@ class Runner(ClientBase):
 
     def _ask(self, question: Question) -> Any:
         """Send a question and return its result."""
-        kind, body, reply_kind, read, address, of_leader, wait_s = question
+        kind, body, reply_kind, read, address, of_leader, wait_s, shard, _ = question
+        if kind == PAUSE:
+            return time.sleep(wait_s)
         if kind == _WATCH:
             value = self._next_change(body, clock() + wait_s)
             return None if value is None else read(self._caller, value)
         deadline = clock() + wait_s + self._timeout_s
         if address is None:
+            if self._routes.is_needed and kind == _READ and shard is None:
+                self._settle()
+                return self._perform(self._router(wait_s).question(question))
             exchange: Any = Read(kind, body, reply_kind, next(self._request_ids) & 0xFFFFFFFF,
                                  of_leader)
-            self._exchange(exchange, deadline)
-            return read(self._caller, exchange.answer)
+            self._exchange(exchange, deadline, shard)
+            try:
+                return read(self._caller, exchange.answer)
+            except RefusedError as error:
+                if shard is None and self._routes.should_follow(error):
+                    return self._perform(self._router(wait_s).question(question, error))
+                raise
         nodes = self._nodes
         way = nodes.way_to(address)
         try:
@@ -188,7 +224,7 @@ class Runner(ClientBase):
 
     def _next_change(self, watch: bytes, deadline: float) -> bytes | None:
         """Return the answer to a NextChange, or None at the deadline."""
-        pool = self._pool
+        pool = self._pool_of(self._routes.owner_of(slot_of(decode_watch(watch).name)))
         channel = pool.take()
         link, exchange = channel.link, NextChange(watch, next(self._request_ids) & 0xFFFFFFFF)
         try:
@@ -204,11 +240,11 @@ class Runner(ClientBase):
         pool.give_back(channel, in_session=False)
         return exchange.answer
 
-    def _exchange(self, exchange: Any, deadline: float) -> None:
-        """Run an exchange that needs no session."""
-        if self._caller.unsettled:
+    def _exchange(self, exchange: Any, deadline: float, nodes: Nodes | None = None) -> None:
+        """Run an exchange that needs no session, at that shard or else at the client's home."""
+        if self._caller.unsettled and nodes is None:
             self._settle()
-        pool = self._pool
+        pool = self._pool if nodes is None else self._pool_of(nodes)
         channel = pool.take()
         try:
             self._run(channel, exchange, deadline)

@@ -1,24 +1,28 @@
 """A stream of messages into one queue, pipelined: many are in flight at once.
 
-Rules: a stream has its own channel. Each message is a separate command, so its sequence does not
-depend on how commands are packed into requests. The stream's thread may call the client between two
-ids, and so may the iterator of the messages: the messages so far are then enqueued first. The lock
-is held whenever the session is used, never while the caller's code runs.
+Rules: a stream has its own channel, and a session that moves with its queue's slot. Each
+message is a separate command, so its sequence does not depend on how commands are packed into
+requests. The stream's thread may call the client between two ids, and so may the iterator of the
+messages: the messages so far are then enqueued first. The lock is held whenever the session is
+used, never while the caller's code runs.
 """
 
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
+from raftnet.client.blocking import pool
 from raftnet.client.blocking.runner import Runner
-from raftnet.client.core.clocks import clock
+from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import EarlierRequest
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.checks import message_data
 from raftnet.client.values.messages import read_ids
 from raftnet.client.values.statuses import check_status
-from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
+from raftnet.errors import ErrorCode, NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire import queueresults
 from raftnet.wire.requests import Reply, decode_reply
+from raftnet.wire.slots import slot_of, slot_of_session
 
 OUTCOME_LOST = (ErrorCode.SESSION_EXPIRED, ErrorCode.ALREADY_ACKNOWLEDGED)
 _PLAIN_ID_BYTES = 8         # the size of an ENQUEUE's result; an ENQUEUE_WITH's is longer
@@ -36,9 +40,10 @@ class Stream:
     """The body of Queue.enqueue_stream. `encode` makes the command for one message.
     `after_turn` is called after each wait for the node, and may raise to end the stream."""
 
-    def __init__(self, client: Runner, encode: Callable[[bytes], bytes], refusals: bool,
-                 after_turn: Callable[[], None] = lambda: None):
-        self._pool = client._pool
+    def __init__(self, client: Runner, queue: bytes, encode: Callable[[bytes], bytes],
+                 refusals: bool, after_turn: Callable[[], None] = lambda: None):
+        self._client = client
+        self._slot = slot_of(queue)
         self._unsettled = client._caller.unsettled
         self._timeout_s = client.timeout_s      # between two answers
         self._encode = encode
@@ -49,9 +54,11 @@ class Stream:
     def ids(self, messages: Iterable[str | bytes | None]) -> Iterator[int | RefusedError]:
         """Yield the id of each message, in order."""
         encode, lock = self._encode, self._lock
-        channel = self._pool.take()
-        self._link = channel.link
-        self._session = session = channel.session
+        client = self._client
+        self._connect(client._perform(client._router().owner(self._slot)))
+        self._session = session = self._pool.slot_sessions.take(self._slot, client._request_ids,
+                                                                pool.SESSION_IDLE_S)
+        self._used = 0.0
         self._unsettled.append(self._settle)
         try:
             for message in messages:
@@ -69,13 +76,15 @@ class Stream:
                 for reply in answers:
                     yield from reply_ids(reply, self._refusals)
             yield from self._drain()
-        except BaseException:
-            # The requests in flight continue, and the next user of the link ignores their answers.
-            channel.session = self._pool.new_session()
-            raise
+            self._pool.slot_sessions.give_back(self._slot, session, self._used)
         finally:
+            # The requests in flight continue, and the next user of the link ignores their answers.
             self._unsettled.remove(self._settle)
-            self._pool.give_back(channel)
+            self._pool.give_back(self._channel, in_session=False)
+
+    def _connect(self, nodes: Nodes) -> None:
+        self._pool = self._client._pool_of(nodes)
+        self._channel = self._pool.take()
 
     def take_ids(self) -> Iterator[int | RefusedError]:
         """Yield the ids that had arrived when `ids` ended with an error."""
@@ -94,7 +103,9 @@ class Stream:
         """Wait until all messages so far are answered, unless the stream is waiting already."""
         if self._lock.acquire(blocking=False):
             try:
-                self._link.finish(self._session, clock() + self._timeout_s)
+                deadline = clock() + self._timeout_s
+                while self._session.unanswered:
+                    self._exchange(deadline)
             finally:
                 self._lock.release()
 
@@ -118,13 +129,25 @@ class Stream:
             self._turn(deadline)
 
     def _turn(self, deadline: float, block: bool = True) -> None:
-        link = self._link
-        link.nodes.awaited = link.awaited
-        try:
-            link.turn(self._session, deadline + link.timeouts.extra_s, block)
-        finally:
-            link.nodes.awaited = None
+        self._exchange(deadline, block)
         self._after_turn()
+
+    def _exchange(self, deadline: float, block: bool = True) -> None:
+        """Run one turn of the link. After MOVED, the same frames go to the queue's new owner."""
+        client, link, session = self._client, self._channel.link, self._session
+        client._nodes.awaited, self._used = link.awaited, session_clock()
+        try:
+            link.turn(session, deadline + link.timeouts.extra_s, block)
+        except RaftnetError as error:
+            if not client._routes.should_follow(error):
+                raise
+            session.connection_lost()
+            router = client._router(deadline - clock() - self._timeout_s)
+            nodes = client._perform(router.follow_session(self._slot, link.nodes, session))
+            self._pool.give_back(self._channel, in_session=False)
+            self._connect(nodes)
+        finally:
+            client._nodes.awaited = None
 
 
 def resume_stream(client: Runner, session: bytes, sequence: int, late: bool,
@@ -137,13 +160,18 @@ def resume_stream(client: Runner, session: bytes, sequence: int, late: bool,
     can tell any more."""
     request = EarlierRequest(session, sequence, late, commands,
                              next(client._request_ids) & 0xFFFFFFFF)
-    try:
-        client._exchange(request, clock() + client.timeout_s)
-    except NoAnswerError as error:
-        if request.refused in OUTCOME_LOST:
-            raise RefusedError(request.refused, str(error)) from error
-        raise
-    assert request.answer is not None
+    deadline, router = clock() + client.timeout_s, client._router()
+    client._settle()
+    nodes, slot = client._nodes, slot_of_session(session)
+    while request.answer is None:
+        try:
+            client._exchange(request, deadline, nodes)
+        except NoAnswerError as error:
+            if request.refused in OUTCOME_LOST:
+                raise RefusedError(request.refused, str(error)) from error
+            if slot is None or not client._routes.should_follow(error):
+                raise
+            nodes = client._perform(router.follow_session(slot, nodes, request))
     return list(reply_ids(decode_reply(request.answer), True))
 
 

@@ -3,7 +3,8 @@
 They share one session, so they are executed in order and once, also after a leader change. The
 loop's next lease follows them in that session, in the same request as the last of them. Commands of
 a request are independent, so a stale receipt does not affect the lease. If the session fails, the
-acknowledgements are repeated in a new one, which is harmless.
+acknowledgements are repeated in a new one, which is harmless. After MOVED, they and the lease are
+routed like single calls.
 
 While any is unconfirmed, the next call of the loop's thread or task waits for it, and so does
 closing the client. blocking/acks.py and aio/acks.py add the I/O.
@@ -19,6 +20,7 @@ from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.steps import Command
 from raftnet.client.core import forks
 from raftnet.client.core.networkerrors import NO_ANSWER
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import ClientSession
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.statuses import check_status
@@ -27,6 +29,7 @@ from raftnet.wire import queuecommands, queueresults
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.requests import Reply
+from raftnet.wire.slots import slot_of
 
 _RECEIPT = struct.Struct(">QQ")
 _ACK_OF_ONE = queuecommands.encode_ack([(0, 0)])[:-_RECEIPT.size]       # without its receipt
@@ -44,21 +47,24 @@ class AckPipeline(abc.ABC):
     """The unconfirmed acknowledgements of one loop; false if there are none, and in a forked
     child. Their messages stay in `held`. `say` gets a line if some cannot be confirmed."""
 
-    def __init__(self, client: Any, held: HeldLeases, say: Callable[[str], None]) -> None:
+    def __init__(self, client: Any, held: HeldLeases, say: Callable[[str], None],
+                 queue: bytes) -> None:
         self._client = client
+        self._slot = slot_of(queue)
         self._held = held
         self._say = say
         self._forks = forks.count
         self._unsent: list[LeasedMessage] = []
         self._sent: dict[int, list[LeasedMessage]] = {}     # by sequence
         self._leases: dict[int, list[Reply]] = {}           # by sequence: where the reply goes
+        self._moved: list[LeasedMessage] = []   # refused with MOVED
         self._maybe_settled: set[int] = set()   # deliveries for which STALE is no news
         # A thread or task is identified by its list of what must precede its next call.
         self._owner: list[Any] = []
         self._registered: list[Any] | None = None           # the list that contains `_settle`
 
     def __bool__(self) -> bool:
-        return bool(self._unsent or self._sent) and self._forks == forks.count
+        return bool(self._unsent or self._sent or self._moved) and self._forks == forks.count
 
     @property
     def has_unsent(self) -> bool:
@@ -102,6 +108,10 @@ class AckPipeline(abc.ABC):
 
     # --- the session
 
+    def _shard(self) -> Nodes:
+        """Return the shard of the loop's queue, as far as the client knows."""
+        return self._client._routes.owner_of(self._slot)
+
     def _submit(self, session: ClientSession, lease: Command[Any] | None = None,
                 replies: list[Reply] | None = None) -> None:
         """Submit the new acknowledgements, and then the lease, whose reply is put in `replies`."""
@@ -126,12 +136,25 @@ class AckPipeline(abc.ABC):
             messages = self._sent[sequence]
             if result == _ONE_DONE and len(messages) == 1:
                 self._note(messages[0], False)
+            elif result[0] == Status.MOVED:
+                self._moved += messages
             else:
                 for message, outcome in zip(messages, _outcomes(*result, len(messages))):
                     self._note(message, outcome == Outcome.STALE)
             del self._sent[sequence]
         if not session.unanswered and (self._sent or self._leases):
             raise MalformedError("unexpected reply: it has no result for an acknowledgement")
+
+    def _ack_moved(self) -> Command[None]:
+        """Return the command that acknowledges the messages whose queue has moved."""
+        messages = self._moved[:]
+
+        def read(status: int, payload: bytes) -> None:
+            for message, outcome in zip(messages, _outcomes(status, payload, len(messages))):
+                self._note(message, outcome == Outcome.STALE)
+            del self._moved[:len(messages)]
+
+        return Command(_encode_ack(messages), read)
 
     def _note(self, message: LeasedMessage, is_stale: bool) -> None:
         message.note_end(is_stale)
@@ -142,7 +165,8 @@ class AckPipeline(abc.ABC):
 
     def _forget_session(self, was_interrupted: bool = False) -> None:
         """Have the unanswered acknowledgements sent again, in a new session."""
-        messages = [message for some in self._sent.values() for message in some]
+        messages = [message for some in (self._moved, *self._sent.values()) for message in some]
+        self._moved = []
         if was_interrupted:                 # a second acknowledgement will find them stale
             self._maybe_settled.update(message.delivery for message in messages + self._unsent)
         self._unsent[:0] = messages
@@ -175,6 +199,11 @@ class AckPipeline(abc.ABC):
         if registered is not None:
             registered.remove(self._settle)
             self._client._pipelines.discard(self)
+
+
+def is_moved(reply: Reply) -> bool:
+    """Return whether a request got the status MOVED, so that nothing of it was executed."""
+    return reply.results is not None and reply.results[0][0] == Status.MOVED
 
 
 def fail_next_call(error: RaftnetError) -> None:

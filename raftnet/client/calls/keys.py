@@ -3,6 +3,7 @@
 from raftnet.client.calls.cluster import read_log
 from raftnet.client.calls.steps import Command, Items, ItemSteps, Question, Steps, read
 from raftnet.client.calls.transactions import ABSENT, key_condition
+from raftnet.client.core.routes import Routes
 from raftnet.client.values.checks import (
     check_count,
     key_name,
@@ -15,10 +16,11 @@ from raftnet.client.values.times import Time
 from raftnet.errors import ErrorCode, RefusedError
 from raftnet.raft.entry import EntryKind
 from raftnet.wire import kvcommands, requests
-from raftnet.wire.auth import Grant, Role
+from raftnet.wire.auth import Role
 from raftnet.wire.commands import Status, batch_stamp
 from raftnet.wire.frames import Kind
 from raftnet.wire.kvcommands import Condition, ConditionKind
+from raftnet.wire.slots import INDEX_BITS, INDEX_MASK
 
 KEYS_PAGE = 1_000
 _LOG_PAGE = 100             # entries; the first one would be enough
@@ -72,18 +74,21 @@ def page(prefix: str | bytes, after: str | bytes, limit: int,
 
 
 def time_left_ms(key: str | bytes, expires_ms: int, index: int, wait_s: float,
-                 grant: Grant) -> Steps[int | None]:
+                 routes: Routes) -> Steps[int | None]:
     """Return the remaining life of a key that was read at `index`. Reads do not advance the time of
     an idle cluster, so this sends a request and takes its timestamp from the log. Returns None for
     a token that may not do both."""
+    grant, nodes = routes.home.grant, routes.nodes_of((index >> INDEX_BITS) + 1)
     if not expires_ms or grant.prefix or grant.role == Role.READ:
         return None
     try:
-        yield Command(kvcommands.encode_kv_get(key_name(key)), lambda status, _: status, wait_s)
-        _, _, entries = yield Question(Kind.LOG, requests.encode_log(False, index + 1, _LOG_PAGE),
-                                       Kind.LOG_REPLY, read_log, wait_s=wait_s)
+        yield Command(kvcommands.encode_kv_get(key_name(key)), lambda status, _: status, wait_s,
+                      nodes=nodes)
+        _, _, entries = yield Question(
+            Kind.LOG, requests.encode_log(False, (index & INDEX_MASK) + 1, _LOG_PAGE),
+            Kind.LOG_REPLY, read_log, wait_s=wait_s, nodes=nodes)
     except RefusedError as error:       # after a local read, the grant may not have been known
-        if error.code != ErrorCode.FORBIDDEN:
+        if error.code not in (ErrorCode.FORBIDDEN, ErrorCode.MOVED):
             raise
         return None
     stamps = [batch_stamp(entry.payload) for entry in entries if entry.kind == EntryKind.BATCH]

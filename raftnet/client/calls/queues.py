@@ -74,7 +74,7 @@ def page(caller: CallerState, after: str | bytes, limit: int,
     """Return up to `limit` queues after the name `after`, possibly none, and the `after` of the
     next page, which is empty at the end."""
     command = commands.encode_queues(short_text(after, "after"), check_count(limit, "limit"))
-    found = yield read(command, _read_names, local)
+    _, found = yield read(command, _read_names, local)
     if not found:               # a page may end early, so only an empty one is the last
         return [], b""
     last = found[-1][0]
@@ -84,8 +84,10 @@ def page(caller: CallerState, after: str | bytes, limit: int,
     return found, last
 
 
-def _read_names(status: int, payload: bytes) -> list[tuple[bytes, int]]:
-    return commands.decode_queue_list(payload) if status == Status.OK else []
+def _read_names(status: int, payload: bytes) -> tuple[bool, Names]:
+    """Return whether more may follow, and the rows, like the other listings."""
+    found = commands.decode_queue_list(payload) if status == Status.OK else []
+    return bool(found), found
 
 
 def _is_listed(found: Description) -> bool:

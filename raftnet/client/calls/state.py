@@ -11,9 +11,11 @@ from collections.abc import Callable, Iterator
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resumed
+from raftnet.client.core.routes import Routes
 from raftnet.client.core.session import ClientSession
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.errors import MalformedError
+from raftnet.wire.slots import SESSION_MARK
 
 NEWEST_AGAIN_S = 30.0       # how long older forms are used after the newest was refused
 
@@ -23,6 +25,9 @@ class ClientState:
 
     def __init__(self, nodes: Nodes, resumed: Resumed | None = None) -> None:
         self.nodes = nodes
+        self.routes = Routes(nodes)
+        self.routes.is_needed = (resumed is not None and nodes.endpoint.redirect
+                                 and resumed.session_id.startswith(SESSION_MARK))
         self.resumed = [] if resumed is None else [resumed]
         # The client whose ack, nack and extend its leased messages call. The reference is weak, so
         # that no cycle keeps the connections open.

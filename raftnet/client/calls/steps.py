@@ -8,15 +8,18 @@ from collections.abc import Awaitable, Callable, Generator, Iterable
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from raftnet.client.calls.state import CallerState
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.statuses import check_status, is_too_old
 from raftnet.errors import MalformedError, RaftnetError, RefusedError
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation as Code
-from raftnet.wire.requests import Reply
+from raftnet.wire.requests import READ_LOCAL, READ_PARTIAL, Reply
+from raftnet.wire.shards import SET_BYTES
 
 OPERATION_AT = 4            # offset in a command, after its length
+PAUSE = 0                   # the kind of a Question that sends nothing
 
 Result = TypeVar("Result")
 
@@ -28,6 +31,7 @@ class Command(NamedTuple, Generic[Result]):
     read: Callable[[int, bytes], Result]    # (status, payload); the first id for an ENQUEUE
     wait_s: float = 0.0             # how long it may wait at the node, added to the time limit
     marked: bytes | None = None     # the part that is the same on resumption; None: all of it
+    nodes: Nodes | None = None      # of the shard to send it to; None: routing.py decides
 
 
 class Question(NamedTuple, Generic[Result]):
@@ -43,12 +47,18 @@ class Question(NamedTuple, Generic[Result]):
     address: str | None = None
     of_leader: bool = False         # a STATUS that only the leader's answer satisfies
     wait_s: float = 0.0             # added to the time limit
+    nodes: Nodes | None = None      # as for a Command
+    about: bytes = b""              # a listing needs only the shard of this name
 
 
 class Items(NamedTuple):
     """Results that the user receives while the operation is still running."""
 
     items: Iterable[Any]
+
+
+class OwnPart(str):
+    """The address of a shard's node, as `local`: a listing returns only that shard's names."""
 
 
 Request = Command[Any] | Question[Any]
@@ -61,6 +71,11 @@ def read(command: bytes, result: Callable[[int, bytes], Result],
          local: str | None = None) -> Question[Result]:
     """Return the Question for a read command: linearizable, or from the node at the address
     `local`. `result` decodes the status and payload."""
+    if type(local) is OwnPart:
+        whole = read(command, result, str(local))
+        return whole._replace(body=requests.encode_read(READ_LOCAL | READ_PARTIAL, command),
+                              read=lambda caller, body: whole.read(caller, split_part(body)[1]))
+
     def read_reply(caller: CallerState, body: bytes) -> Result:
         caller.read_index, status, payload = requests.decode_read_reply(body)
         check_status(status, payload)
@@ -68,6 +83,20 @@ def read(command: bytes, result: Callable[[int, bytes], Result],
 
     return Question(Kind.READ, requests.encode_read(local is not None, command), Kind.READ_REPLY,
                     read_reply, local)
+
+
+def split_part(body: bytes) -> tuple[int, bytes]:
+    """Return the set of slots in the reply to a partial READ, and the reply without it."""
+    index, status, payload = requests.decode_read_reply(body)
+    if status != Status.OK:
+        return 0, body
+    return (int.from_bytes(payload[:SET_BYTES]),
+            requests.encode_read_reply(index, status, payload[SET_BYTES:]))
+
+
+def pause(seconds: float) -> Question[None]:
+    """Return a request that only takes time."""
+    return Question(PAUSE, b"", 0, lambda *_: None, wait_s=seconds)
 
 
 def read_id(_: int, payload: bytes) -> int:

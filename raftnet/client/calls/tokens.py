@@ -3,6 +3,7 @@
 from typing import TYPE_CHECKING, Any
 
 from raftnet.client.calls.cluster import leader_status
+from raftnet.client.calls.routing import Router
 from raftnet.client.calls.steps import (
     Command,
     Question,
@@ -11,10 +12,11 @@ from raftnet.client.calls.steps import (
     needing_version_4,
     read,
 )
+from raftnet.client.calls.store import Store
 from raftnet.client.core.endpoint import SECRET_VARIABLE, Endpoint
 from raftnet.client.values.checks import milliseconds, short_text
 from raftnet.client.values.times import Time
-from raftnet.errors import MalformedError, RefusedError, StateRefusedError
+from raftnet.errors import MalformedError, RaftnetError, RefusedError, StateRefusedError
 from raftnet.input.redaction import hide_tokens
 from raftnet.security.credentials import format_url
 from raftnet.wire import tokens
@@ -44,10 +46,10 @@ def listing() -> Steps[list[TokenRow]]:
     return rows
 
 
-def create(endpoint: Endpoint, name: str, role: str | Role, prefix: str | bytes,
+def create(router: Router, name: str, role: str | Role, prefix: str | bytes,
            expires: Time | None, now_s: float, random: int) -> Steps[str]:
     """Create a token and return its URL. `now_s` is Unix time, and `random` a u32."""
-    secret, its_prefix = _secret_of(endpoint), short_text(prefix, "prefix")
+    secret, its_prefix = _secret_of(router.routes.home.endpoint), short_text(prefix, "prefix")
     its_role = role if isinstance(role, Role) else Role.__members__.get(str(role).upper())
     if its_role is None:
         raise MalformedError(f"role must be read, write or admin, not {role!r}")
@@ -57,6 +59,7 @@ def create(endpoint: Endpoint, name: str, role: str | Role, prefix: str | bytes,
         raise MalformedError(f"expires must be greater than 0, not {expires!r}; omit it for a "
                              "token that never expires")
     members = (yield leader_status()).members
+    store = yield from _store_if_sharded(router)
     expires_ms = life_ms and round(now_s * 1000) + life_ms
     try:
         token_id = yield from _send(Command(
@@ -68,6 +71,7 @@ def create(endpoint: Endpoint, name: str, role: str | Role, prefix: str | bytes,
             raise
         raise StateRefusedError(Status.IN_USE, f"a token named {name} already exists: revoke it, "
                                 "choose another name, or print its URL with `token url`") from None
+    yield from _sync(store, f"the token {name} was created, and `token url {name}` prints its URL")
     return format_url([member.address for member in members], secret.credential(name, token_id))
 
 
@@ -83,10 +87,27 @@ def url(endpoint: Endpoint, name: str) -> Steps[str]:
     return format_url([member.address for member in members], secret.credential(name, row.id))
 
 
-def revoke(name: str) -> Steps[bool]:
+def revoke(router: Router, name: str) -> Steps[bool]:
     """Delete a token, and return whether it existed."""
     _check(name)
-    return _send(Command(tokens.encode_token_delete(name), lambda status, _: status == Status.OK))
+    store = yield from _store_if_sharded(router)
+    existed = yield from _send(Command(tokens.encode_token_delete(name),
+                                       lambda status, _: status == Status.OK))
+    yield from _sync(store, f"the token {name} is revoked on shard 1")
+    return existed
+
+
+def _store_if_sharded(router: Router) -> Steps[Store | None]:
+    """Ask before the change, because a token may revoke itself."""
+    view = yield from _send(router.view(router.routes.home))
+    return Store(router) if view.number else None
+
+
+def _sync(store: Store | None, done: str) -> Steps[None]:
+    """Copy shard 1's tokens to the other shards."""
+    if store is not None and (unsynced := (yield from store.look_and_sync())):
+        raise RaftnetError(f"{done}, but {'; '.join(unsynced)}: run `raftnet shards sync` when all "
+                           "shards are up")
 
 
 def _check(name: str, role: Role = Role.WRITE, prefix: bytes = b"") -> None:
@@ -102,5 +123,5 @@ def _secret_of(endpoint: Endpoint) -> "Secret":
     return Secret("", endpoint.credentials[0].pin, endpoint.secret_key)
 
 
-def _send(request: Request) -> Steps[Any]:
+def _send(request: Request | Steps[Any]) -> Steps[Any]:
     return needing_version_4(request, "tokens require")

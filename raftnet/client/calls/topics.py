@@ -39,7 +39,7 @@ def read_pages(encode: Callable[[Cursor, int], bytes], decode: Callable[[bytes],
     after = first, b""
     while True:
         more, page = yield read(encode(after, _FILTERED_ROWS if first else ROWS_MAX),
-                                lambda _, payload: decode(payload), local)
+                                lambda _, payload: decode(payload), local)._replace(about=first)
         rows += [row for row in page if not first or row[0] == first]
         if not more or first and page[-1][0] != first:
             return rows

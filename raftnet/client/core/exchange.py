@@ -117,7 +117,7 @@ class NextChange(Read):
                 self.answer, self._is_over = changes[0].value, True
             return None
         refusal = super().receive(kind, request_id, body)
-        self._is_over = self.refused == ErrorCode.WATCH_GONE
+        self._is_over = self.refused in (ErrorCode.WATCH_GONE, ErrorCode.MOVED)
         return None if self._is_over else refusal
 
     def unwatch(self, request_id: int) -> bytes:

@@ -37,6 +37,7 @@ _PAUSE_PART = 4             # a pause is the length of the outage so far, divide
 STAY_S = 0.25               # a node without a leader for this long may itself be cut off
 DIALS_MAX = 10              # in DIAL_SPAN_S
 DIAL_SPAN_S = 1.0
+_ADVISING = ErrorCode.UNAUTHENTICATED, ErrorCode.FORBIDDEN, ErrorCode.MOVED     # in their texts
 _MEANING = {int(code): text for code, text in ERROR_MEANING.items()}
 
 
@@ -89,7 +90,7 @@ class FailureState:
     def final(self, exchange: Exchange, refusal: Refusal) -> RaftnetError:
         """Return the error for a permanent refusal, which `note` has recorded."""
         text = self.problem
-        if refusal.code not in (ErrorCode.UNAUTHENTICATED, ErrorCode.FORBIDDEN):    # these advise
+        if refusal.code not in _ADVISING:
             text += f" ({_MEANING.get(refusal.code, 'refused')})"
         return permanent_error(exchange, refusal.code, text, refusal.leader or None)
 
@@ -216,6 +217,7 @@ class LeaderSearch:
             return None
         problem = (f"{met.address} belongs to cluster {theirs.hex()}, but this client was "
                    f"connected to cluster {pinned.hex()}")
+        nodes.is_suspect = True
         if met.address not in nodes.servers:        # a former member's address
             return FrameError(problem)
         raise RefusedError(ErrorCode.WRONG_CLUSTER, f"{problem}: check the list of servers")

@@ -8,7 +8,7 @@ address, and uses one that it was given instead. Each greeting shows which name 
 address.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.timeouts import Timeouts
@@ -37,6 +37,8 @@ class Nodes:
         self.timeouts = Timeouts()
         self.awaited: Callable[[], str] | None = None       # see Client.awaited
         self.grant = ROOT_GRANT                 # the rights of the newest connection
+        self.shard = 0                          # its number, unless the client was given it
+        self.is_suspect = False                 # a call found no leader, or another cluster
         self.learned: list[str] = []            # members that are not among the servers
         self._pinned: dict[str, bytes] = {}     # "cluster" -> the id that was seen first
         self._left: dict[str, float] = {}       # address -> when it last failed or was left
@@ -48,6 +50,13 @@ class Nodes:
         """Return the node with that name alone, with the same cluster id and round trips."""
         nodes = Nodes(self.endpoint.only(self.way_to(address)))
         nodes.timeouts, nodes._pinned = self.timeouts, self._pinned
+        return nodes
+
+    def of_other_cluster(self, addresses: Iterable[str]) -> "Nodes":
+        """Return the nodes of another cluster, with the same credentials and time limits. Its
+        outages do not go to `nobody`, whose advice is about the given servers."""
+        nodes = Nodes(self.endpoint.at(addresses), self.redirected, self.redirected)
+        nodes.timeouts = self.timeouts
         return nodes
 
     @property

@@ -49,7 +49,7 @@ class Resumed:
     """The earlier request that a token names, kept until a call asks for its outcome."""
 
     def __init__(self, session: bytes, sequence: int, number: int | None = None):
-        self._session = session
+        self.session_id = session
         self._sequence = sequence
         self._number = number
         self._forks = forks.count
@@ -70,5 +70,5 @@ class Resumed:
         if not is_of(self._number, marked):
             raise MalformedError("the resume token belongs to a different request, so nothing was "
                                  "sent: repeat the original command with the same arguments")
-        return ClientSession(self._session, self._sequence, request_ids, resumed=True,
+        return ClientSession(self.session_id, self._sequence, request_ids, resumed=True,
                              late=self.sent > 0 and time.time() - self.sent > LATE_S)

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from raftnet.errors import ErrorCode, MalformedError
-from raftnet.wire import frames, requests
+from raftnet.wire import frames, requests, slots
 from raftnet.wire.operations import Operation, Per, select
 from raftnet.wire.requests import Reply
 
@@ -260,6 +260,11 @@ class ClientSession:
         self._sendings.clear()
         self._resend = True
 
+    def reconnect(self, request_ids: Iterator[int]) -> None:
+        """Continue on another connection, whose frames have these numbers."""
+        self._request_ids = request_ids
+        self.connection_lost()
+
     def heard(self, asked: float) -> None:
         """Everything unanswered waits for a message, and the node that it was sent to last gave a
         sign of life, for which it was asked at `asked` (seconds, as in output())."""
@@ -302,6 +307,9 @@ class ClientSession:
         frame.open -= 1
         if refusal.code in _OUTCOME_OPEN:
             frame.unknown = True
+        if refusal.code == ErrorCode.MOVED:     # of a slot session: it continues at the owner
+            self._resend = True
+            return refusal
         if refusal.code not in RETRY_HERE and refusal.code not in RETRY_ELSEWHERE:
             self.dead = True
             return refusal
@@ -341,6 +349,14 @@ class ClientSession:
     def resume(self) -> str:
         """`session:sequence` under which the outcome of the first unanswered can be asked for."""
         return f"{self.session.hex()}:{self.lowest_unanswered}"
+
+
+def new_session(shard: int, request_ids: Iterator[int]) -> ClientSession:
+    """Return a session for single calls. Its id names its shard, so that it can be resumed there;
+    0 is the cluster that the client was given."""
+    rest = requests.SESSION_BYTES - slots.HOME_BYTES
+    return ClientSession(slots.shard_session(shard, os.urandom(rest)) if shard else None,
+                         request_ids=request_ids)
 
 
 def request_checksum(command: bytes) -> int:

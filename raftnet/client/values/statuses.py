@@ -21,6 +21,7 @@ _STATUS_MEANING = {
                         "once"),
     Status.FORBIDDEN: (ErrorCode.FORBIDDEN, "the token does not allow this, because a name is "
                        "outside its prefix or its role is too low: use a token with more rights"),
+    Status.MOVED: (ErrorCode.MOVED, "another shard has this name"),
 }
 
 STALE_MEANING = ("the lease has expired, or the message was already acknowledged or returned to "

@@ -2,18 +2,24 @@
 
 The cluster executes them in order and independently. Unlike in a transaction, a stale receipt
 therefore undoes nothing, and consumers that already wait are served between an acknowledgement and
-the lease that follows it.
+the lease that follows it. Only the first command must be executed: the others get the status MOVED
+if their shard is not that of the first.
 """
 
 import time
 from typing import NamedTuple
 
 from raftnet.client.aio.runner import AsyncRunner
+from raftnet.client.calls.steps import OPERATION_AT, Command
 from raftnet.client.core.clocks import session_clock
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import FRAME_COMMAND_BYTES_MAX, FRAME_COMMANDS_MAX
 from raftnet.errors import MalformedError
+from raftnet.wire.commands import Status
+from raftnet.wire.slots import shard_of_session, slot_of, subjects_of
 
 Result = tuple[int, bytes]      # a command's status and payload
+_MOVED: Result = Status.MOVED, b""
 
 
 class Combined(NamedTuple):
@@ -30,12 +36,34 @@ class Combined(NamedTuple):
     async def send(self, runner: AsyncRunner) -> list[Result]:
         """Return the result of each command. Errors and resumption are as for a single command,
         but if this call is cancelled, the leases that it has taken are left to expire."""
-        link, marked, sent = runner._for_this_loop.link, self.commands[0], time.time()
+        routes, first = runner._routes, self.commands[0]
+        if not routes.is_needed:
+            results = await self._send(runner, routes.home, self.commands)
+        else:
+            owners = [{routes.owner_of(slot_of(subject))
+                       for subject in subjects_of(command[OPERATION_AT:])}
+                      for command in self.commands]
+            results = [_MOVED] * len(owners)
+            if len(owners[0]) == 1:
+                places = [place for place, some in enumerate(owners) if some == owners[0]]
+                found = await self._send(runner, next(iter(owners[0])),
+                                         [self.commands[place] for place in places])
+                for place, result in zip(places, found, strict=True):
+                    results[place] = result
+        if results[0][0] == Status.MOVED:
+            results[0] = await runner._send(Command(first, lambda *result: result))
+        return results
+
+    async def _send(self, runner: AsyncRunner, nodes: Nodes, commands: list[bytes]) -> list[Result]:
+        if runner._client_state.resumed:        # only the shard that has the session knows it
+            nodes = runner._routes.nodes_of(
+                shard_of_session(runner._client_state.resumed[-1].session_id))
+        link, marked, sent = runner._for_this_loop.at(nodes).link, b"".join(commands), time.time()
         slot = link.take()
         if runner._client_state.resumed and (resumed := runner._resume(link, slot, marked)):
             sent = resumed.sent
         session = slot.session
-        runner._caller.newest = session.session, session.submit_many(self.commands), marked, sent
+        runner._caller.newest = session.session, session.submit_many(commands), marked, sent
         try:
             await link.begin(slot, session, runner._timeout_s)
             results = slot.reply().results

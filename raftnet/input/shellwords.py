@@ -20,3 +20,11 @@ def shell_word(text: str) -> str:
     return "$'" + "".join(chr(byte) if 32 <= byte < 127 and byte not in b"'\\`!"
                           else f"\\{byte:03o}"
                           for byte in text.encode("utf-8", "surrogateescape")) + "'"
+
+
+def name_words(names: list[bytes], options: str) -> str:
+    """Return names and options as the arguments of a command, quoted for a shell."""
+    words = " ".join(shell_word(name.decode("utf-8", "surrogateescape")) for name in names)
+    if any(name.startswith(b"-") for name in names):
+        return f"{options} -- {words}"
+    return f"{words} {options}"

@@ -1,0 +1,157 @@
+"""The commands that spread a store over several clusters: `shards` and its subcommands."""
+
+import argparse
+import os
+from collections.abc import Callable
+
+from raftnet.cli import arguments as kinds
+from raftnet.cli.commands import Commands, Section, argument
+from raftnet.cli.exitstatus import DONE, REFUSED
+from raftnet.cli.output import Output
+from raftnet.client.admin import shards
+from raftnet.client.calls.moves import MAX_SIZE, Move
+from raftnet.client.client import Client
+from raftnet.wire.describevalues import describe_name, readable_size
+from raftnet.wire.slots import slot_of
+
+COMMANDS = Commands()
+_NAMES = argument("names", metavar="QUEUE", nargs="+", type=kinds.key,
+                  help="the name of a queue or a key")
+_MAX_SIZE = argument(
+    "--max-size", metavar="SIZE", type=kinds.size, default=MAX_SIZE, help="the most data to move "
+    f"at once; more data means a longer pause (default: {readable_size(MAX_SIZE)})")
+_RUN_AGAIN = " If it is interrupted, run it again."
+
+
+@COMMANDS.add(
+    "shards", (Section.CLUSTER, 10, "list, add and rebalance shards, and move names"),
+    "List the shards of the store. A shard is a cluster that owns some of the 1,024 slots, and "
+    "each queue or key belongs to one slot. -s may name any shard.",
+    examples=("shards", "shards add 10.0.0.4:5001", "shards rebalance"))
+def list_shards(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Print a row for each shard."""
+    rows = shards.table(client)
+    if output.as_json:
+        output.document({"shards": rows})
+    else:
+        output.table(shards.TITLES, list(map(shards.cells, rows)))
+    return DONE
+
+
+@COMMANDS.add(
+    "shards add", None, "Add a cluster as a new shard, and print its number. The cluster must hold "
+    "no queues or keys, and must use the same secret file. It owns nothing until you run `shards "
+    "rebalance` or `shards move`. The original cluster becomes shard 1." + _RUN_AGAIN,
+    argument("addresses", metavar="ADDRESS,...", type=kinds.server_list,
+             help="one or more nodes of the new cluster, as host:port"),
+    examples=("shards add 10.0.0.4:5001",))
+def add(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Add a shard and print its number."""
+    number, unsynced = shards.add(client, arguments.addresses)
+    if output.as_json:
+        output.document({"number": number})
+    else:
+        output.line(str(number))
+    _warn(unsynced, output)
+    return DONE
+
+
+@COMMANDS.add(
+    "shards where", None, "Print the number of the shard that owns each name.", _NAMES,
+    examples=("shards where orders mail",))
+def where(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Print one number for each name."""
+    numbers = shards.where(client, list(map(os.fsencode, arguments.names)))
+    if output.as_json:
+        output.document(numbers)
+    else:
+        output.lines(list(map(str, numbers)))
+    return DONE
+
+
+@COMMANDS.add(
+    "shards move", None, "Move queues and keys to another shard, with everything else in their "
+    "slots. Calls for these names wait during the move. Once it has started, the move completes "
+    "even if this command is interrupted.", _NAMES,
+    argument("--to", metavar="N", type=kinds.shard, required=True,
+             help="the number of the target shard"), _MAX_SIZE,
+    examples=("shards move orders mail --to 2",))
+def move(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Move names, and print each move."""
+    names = list(map(os.fsencode, arguments.names))
+    return _run_moves(
+        lambda tell: shards.move(client, names, arguments.to, arguments.max_size, tell), output,
+        f"nothing to move: shard {arguments.to} already has {'them' if names[1:] else 'it'}", names)
+
+
+@COMMANDS.add(
+    "shards rebalance", None, "Give all shards the same number of slots, moving as few as "
+    "possible. This counts slots, not their size or load." + _RUN_AGAIN, _MAX_SIZE,
+    examples=("shards rebalance",))
+def rebalance(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Even out the slots, and print each move."""
+    return _run_moves(lambda tell: shards.rebalance(client, arguments.max_size, tell), output,
+                      "nothing to move: the slots are spread evenly")
+
+
+@COMMANDS.add(
+    "shards remove", None, "Move all slots of a shard to the others, and remove it from the store. "
+    "Keep its nodes running for 10 more minutes, so that it can answer retries. Shard 1 cannot be "
+    "removed." + _RUN_AGAIN,
+    argument("shard", metavar="N", type=kinds.shard, help="the shard's number"), _MAX_SIZE,
+    examples=("shards remove 2",))
+def remove(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Empty a shard, and print each move."""
+    _run_moves(lambda tell: shards.remove(client, arguments.shard, arguments.max_size, tell),
+               output, "")
+    output.say(f"shard {arguments.shard} is removed: you can stop its nodes in 10 minutes")
+    return DONE
+
+
+@COMMANDS.add(
+    "shards sync", None, "Give every shard the newest map, member addresses and tokens. Run this "
+    "after a shard's members have changed, after it has missed a change while it was down, and "
+    "after it was restored from a backup.",
+    argument("addresses", metavar="ADDRESS", nargs="*", type=kinds.node_address,
+             help="a node of a shard whose addresses have all changed, or that was restored"),
+    argument("--accept-loss", action="store_true", help="let a restored shard serve although slots "
+             "have moved since its backup; the slots that it had received start empty"),
+    examples=("shards sync", "shards sync 10.0.0.7:5001 --accept-loss"))
+def sync(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+    """Update all shards, and name those that could not be updated."""
+    losses, unsynced = shards.sync(client, arguments.addresses, arguments.accept_loss)
+    if output.as_json:
+        output.document({"losses": losses, "problems": unsynced})
+    else:
+        output.lines([*losses])
+    _warn(unsynced, output)
+    return REFUSED if unsynced else DONE
+
+
+def _run_moves(run: Callable[[shards.OnMove], list[str]], output: Output, nothing: str,
+               names: list[bytes] | None = None) -> int:
+    moves: list[dict[str, object]] = []
+
+    def tell(move: Move) -> None:
+        count = move.slots.bit_count()
+        moves.append({"from": move.source, "to": move.target, "slots": count, "bytes": move.size,
+                      "seconds": round(move.seconds, 3)})
+        shown = " ".join(describe_name(name) for name in names or ()
+                         if move.slots >> slot_of(name) & 1)
+        if not output.as_json:
+            output.line(f"moved {shown + ' in ' if shown else ''}{count} slot{'s' * (count > 1)} "
+                        f"({move.size:,} bytes) from shard {move.source} to shard {move.target} "
+                        f"in {move.seconds:.1f} s")
+
+    unsynced = run(tell)
+    if output.as_json:
+        output.document({"moves": moves})
+    elif nothing and not moves:
+        output.line(nothing)
+    _warn(unsynced, output)
+    return DONE
+
+
+def _warn(unsynced: list[str], output: Output) -> None:
+    for line in unsynced:
+        output.say(f"{line}: run `raftnet shards sync` when it is back")

@@ -1,0 +1,45 @@
+"""The mover: the child process that delivers a shard's parcel (server/moverprocess.py).
+
+It uses the ordinary client, and retries until the parcel is gone or its node ends.
+"""
+
+import json
+import os
+import sys
+import threading
+import time
+
+from raftnet.client.blocking.runner import Runner
+from raftnet.client.calls.moves import deliver
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.nodes import Nodes
+from raftnet.errors import RaftnetError
+from raftnet.security.credentials import Credential
+
+TIMEOUT_S = 8.0     # so that there is an error to show when `why` reports an old parcel
+RETRY_S = 0.5
+
+
+def main() -> None:
+    """Deliver the parcel of the node that stdin names."""
+    order = json.loads(sys.stdin.buffer.readline())
+    threading.Thread(target=_end_with_parent, daemon=True).start()
+    endpoint = Endpoint((order["address"],),
+                        credentials=tuple(Credential(*each) for each in order["credentials"]))
+    runner = Runner(Nodes(endpoint), TIMEOUT_S, None)
+    while True:
+        try:
+            if not runner._perform(deliver(runner._router())):
+                os._exit(0)
+        except RaftnetError as error:
+            print(error, flush=True)
+            time.sleep(RETRY_S)
+
+
+def _end_with_parent() -> None:
+    sys.stdin.buffer.read()
+    os._exit(1)
+
+
+if __name__ == "__main__":
+    main()
