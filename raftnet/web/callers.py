@@ -201,6 +201,7 @@ class Callers:
 
 async def _close(service: Service) -> None:
     await service.acks.settled(Limits().stop_s)
+    await service.shards.close()
     await service.client.close()
 
 

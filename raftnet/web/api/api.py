@@ -77,6 +77,8 @@ class Api:
             if route.body and "content-range" in request.headers:
                 raise Problem(400, "Content-Range is not supported, and nothing was changed: send "
                               "the whole body in one request (curl without -C)")
+            if "shard" in given and (other := await self._service.shards.get(call.given["shard"])):
+                call.service, call.client = other, other.client
             if once.HEADER in request.headers and route.method != "GET":
                 call.client, call.has_key = self._service.once.client_of(request), True
             if not route.takes or call.has_key:

@@ -1,7 +1,9 @@
 """`Call` is the argument of a route handler; `Service` is the state that calls share."""
 
+import functools
 import re
 from collections import Counter
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -13,6 +15,7 @@ from raftnet.web.metrics.scraper import Scraper
 from raftnet.web.observer.observer import Observer
 from raftnet.web.once import Once
 from raftnet.web.page.stream import Stream
+from raftnet.web.shardservices import ShardServices
 from raftnet.web.streams.streams import Streams
 from raftnet.wire.auth import Grant
 
@@ -32,6 +35,7 @@ class Service:
     streams: Streams = field(init=False)
     requests: Counter[tuple[str, int]] = field(default_factory=Counter)     # by route and status
     scraper: Scraper = field(init=False)
+    shards: ShardServices = field(init=False)   # for the parameter `shard`
 
     def __post_init__(self) -> None:
         self.once = Once(self.client)
@@ -39,15 +43,29 @@ class Service:
         self.observer = Observer(self.client)
         self.streams = Streams(self.client)
         self.scraper = Scraper(self.observer, self.requests)
+        self.shards = ShardServices(self.client, self._of_shard)
 
     def for_token(self, client: AsyncClient, grant: Grant, scope: str) -> "Service":
         """Return the service of a token, whose `client` it uses for everything. Only a token
         without a prefix shares this service's view of the cluster. `scope`: see Once."""
         service = Service(client, grant=grant, requests=self.requests)
         service.once = Once(client, scope, self.once)
+        service.shards = ShardServices(client, functools.partial(self._of_token, grant))
         if not grant.prefix:
             service.observer, service.scraper, service.page = self.observer, self.scraper, self.page
         return service
+
+    async def _of_shard(self, client: AsyncClient, _: int, stack: AsyncExitStack) -> "Service":
+        """Return the service of another shard. Its plots are kept in memory only."""
+        service = Service(client, requests=self.requests)
+        if self.page is not None:
+            service.page = await stack.enter_async_context(self.page.of_shard(service.observer))
+        return service
+
+    async def _of_token(self, grant: Grant, client: AsyncClient, number: int,
+                        _: AsyncExitStack) -> "Service":
+        """Return a token's service of another shard, which shares this process's view of it."""
+        return (await self.shards.get(number) or self).for_token(client, grant, "")
 
 
 @dataclass(slots=True)

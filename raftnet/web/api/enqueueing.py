@@ -109,7 +109,8 @@ async def _enqueue_lines(call: Call, options: _Options, dedup: bytes | None) -> 
     if dedup is None:
         stream = queue.enqueue_stream(_lines(body), refusals=True, **options)
     else:
-        stream = AsyncStream(call.client, _encoder(queue, options, dedup), True).ids(_lines(body))
+        stream = AsyncStream(call.client, call.names["queue"], _encoder(queue, options, dedup),
+                             True).ids(_lines(body))
     ids: list[int | None] = []
     refusal: RefusedError | None = None
     try:

@@ -27,12 +27,13 @@ OF_CODE: dict[int, int] = {
     ErrorCode.GREETING_REQUIRED: 502, ErrorCode.OLD_COPY: 502, ErrorCode.REMOVED: 502,
     ErrorCode.NOT_A_MEMBER: 404, ErrorCode.QUORUM_AT_RISK: 409, ErrorCode.NOT_EMPTY: 409,
     ErrorCode.TRANSFER_FAILED: 503, ErrorCode.NO_SNAPSHOT: 404, ErrorCode.WATCH_GONE: 410,
-    ErrorCode.FULL: 409, ErrorCode.UNAUTHENTICATED: 401, ErrorCode.FORBIDDEN: 403}
+    ErrorCode.FULL: 409, ErrorCode.UNAUTHENTICATED: 401, ErrorCode.FORBIDDEN: 403,
+    ErrorCode.MOVED: 409}
 # Of a command that was executed, and did nothing. The others are no errors.
 OF_STATUS: dict[int, int] = {
     Status.MALFORMED: 400, Status.UNKNOWN: 501, Status.LIMIT: 400, Status.REPLY_FULL: 400,
     Status.STALE: 410, Status.FULL: 409, Status.CONFLICT: 409, Status.IN_USE: 409,
-    Status.ABORTED: 409, Status.FORBIDDEN: 403, Status.WRONG_STATE: 409}
+    Status.ABORTED: 409, Status.FORBIDDEN: 403, Status.WRONG_STATE: 409, Status.MOVED: 409}
 _BODY_LIMITS = ("message_bytes_max", "request_bytes_max")       # passed by a body that is too large
 
 

@@ -25,7 +25,8 @@ RULES = {name: rule for rule, names in {
     Rule(Role.READ): (
         "GET /queues", "GET /queues/{queue}", "GET /kv/", "GET /kv/{key*}", "GET /watch",
         "GET /queues/{queue}/jobs/{id}", "GET /subscriptions", "GET /schedules",
-        "GET /queues/{queue}/messages", "GET /queues/{queue}/messages/{id}", "GET /openapi.json"),
+        "GET /queues/{queue}/messages", "GET /queues/{queue}/messages/{id}", "GET /openapi.json",
+        "GET /shards"),
     Rule(Role.READ, allows_prefix=False): (
         "GET /status", "GET /metrics", "GET /log", "GET /", PAGE),
     Rule(Role.WRITE): (

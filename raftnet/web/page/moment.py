@@ -27,7 +27,12 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
         "news": events.news(report.moment.time) if leader is not None else None,
         "events": events.number,
         "join": new_node_command(NEW_ADDRESS, contact, is_secured=report.look.has_credential),
-        "nodes": nodes(report, events)}
+        "nodes": nodes(report, events)} | ({"shard": shard} if (shard := shard_of(report)) else {})
+
+
+def shard_of(report: ClusterReport) -> int:
+    """Return the number of the shard that the report is about, or 0 if it is no shard."""
+    return max((told.numbers.get("shard", 0) for told in report.told.values()), default=0)
 
 
 def nodes(report: ClusterReport, events: Events) -> list[Object]:

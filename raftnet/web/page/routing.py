@@ -6,6 +6,7 @@ from typing import Any
 from raftnet.errors import MalformedError
 from raftnet.web.api.call import Call
 from raftnet.web.api.routes import Parameter, Route
+from raftnet.web.api.shards import SHARD
 from raftnet.web.http.messages import Problem
 from raftnet.web.page.stream import Stream
 
@@ -29,4 +30,5 @@ def stream_of(call: Call) -> Stream:
 
 def page_route(path: str, answer: Any, *parameters: Parameter) -> Route:
     """Return a GET route that serves data for the dashboard."""
-    return Route("GET", path, answer, "data for the dashboard", {200: "the data"}, parameters)
+    return Route("GET", path, answer, "data for the dashboard", {200: "the data"},
+                 (*parameters, SHARD))

@@ -14,12 +14,13 @@ import time
 from collections.abc import AsyncGenerator
 from typing import Self
 
+from raftnet.client.calls.steps import OwnPart
 from raftnet.report.jsonforms import Object
 from raftnet.web.http.messages import Problem
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.observer.observer import Observer
 from raftnet.web.page.events import Events
-from raftnet.web.page.moment import moment_object
+from raftnet.web.page.moment import moment_object, shard_of
 from raftnet.web.page.rings import ALL, STEPS, Point, Rings
 from raftnet.wire.statistics import DEAD_READY
 
@@ -51,6 +52,10 @@ class Stream:
         self._next: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._cluster_id = b""                  # of the first leader that was seen
         self.replaced: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+
+    def of_shard(self, observer: Observer) -> "Stream":
+        """Return a stream with the same settings for another shard."""
+        return Stream(observer, None, self.is_read_only, bool(self._login))
 
     async def __aenter__(self) -> Self:
         self._task = asyncio.create_task(self._run())
@@ -129,7 +134,8 @@ class Stream:
         report = await self.newest()
         if report.view.leader is None:
             raise Problem(503, "The cluster has no leader. Retrying automatically.")
-        return report.view.leader.address
+        address = report.view.leader.address
+        return OwnPart(address) if shard_of(report) else address
 
     # --- sending to dashboards
 

@@ -77,6 +77,8 @@ def of_library(error: RaftnetError, has_token: bool) -> SqsError:
         return SqsError("UnsupportedOperation", str(error))
     if isinstance(error, RefusedError) and error.status == Status.LIMIT:
         return SqsError("OverLimit", str(error))        # the request itself was checked before
+    if isinstance(error, RefusedError) and error.code == ErrorCode.MOVED:
+        return invalid(str(error))      # a RedrivePolicy names a queue of another shard
     problem = problem_of(error)
     if problem.status == 504:       # without the advice about an Idempotency-Key
         return SqsError("ServiceUnavailable", str(error))

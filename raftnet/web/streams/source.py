@@ -17,6 +17,7 @@ from raftnet.client.watching import QUEUE, Event
 from raftnet.errors import RaftnetError
 from raftnet.report.jsonforms import watched_object
 from raftnet.web.http.messages import json_line
+from raftnet.wire.slots import INDEX_BITS
 
 HELD_BYTES = 1024 * 1024        # of events, and one more
 STALLS_S = 5.0                  # a reader that took nothing for so long is not waited for
@@ -194,7 +195,8 @@ class Source:
         found, size = [], 0
         for place, data in islice(self._events, reader.number - self._first, None):
             reader.number += 1
-            if place is None or place > reader.start:
+            if place is None or place > reader.start or (       # or the queue has moved
+                    place.entry >> INDEX_BITS < reader.start.entry >> INDEX_BITS):
                 found.append(data)
                 size += len(data)
                 if size >= _PIECE_BYTES:

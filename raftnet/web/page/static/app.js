@@ -83,7 +83,7 @@ function drawAll() {
   document.documentElement.classList.toggle("stale", !isLive && moment !== null);
   draw(
     bar,
-    h("b", {}, "raftnet"),
+    h("b", {}, moment?.shard ? `raftnet shard ${moment.shard}` : "raftnet"),
     h(
       "nav",
       {"aria-label": "Views"},

@@ -2,6 +2,7 @@
 // answer of the last one, so a slow server is never asked more.
 
 import {draw, h} from "./dom.js";
+import {SHARD_QUERY} from "./stream.js";
 import {clock} from "./text.js";
 
 const NOTICE_MS = 10000;
@@ -26,9 +27,13 @@ export const outdated = (moment, time) =>
   !isLed(moment) &&
   h("p", {class: "error"}, `Last updated at ${clock(time)}. The cluster has no leader.`);
 
+// Directs a request to the shard that is shown.
+export const ofShard = path =>
+  path + (path.includes("?") ? SHARD_QUERY.replace("?", "&") : SHARD_QUERY);
+
 export async function read(path, headers) {
   try {
-    return await fetch(path, {headers, signal: AbortSignal.timeout(ANSWER_MS)});
+    return await fetch(ofShard(path), {headers, signal: AbortSignal.timeout(ANSWER_MS)});
   } catch {
     throw new Error("The web process is not responding.");
   }
@@ -139,7 +144,11 @@ export async function act(method, path, {body, headers, done, refused} = {}) {
   underWay.add(what);
   let response;
   try {
-    response = await fetch(path, {method, body, headers});
+    response = await fetch(path.startsWith("cluster/") ? ofShard(path) : path, {
+      method,
+      body,
+      headers,
+    });
   } catch {
     say("No response. The action may have succeeded, so check before you retry.", true);
     return null;

@@ -2,7 +2,7 @@
 // refused where somebody else was faster.
 
 import {h} from "./dom.js";
-import {act, feed, problemOf, question, read as request, say, sure} from "./ask.js";
+import {act, feed, ofShard, problemOf, question, read as request, say, sure} from "./ask.js";
 import {keySearch} from "./keysearch.js";
 import {count, encode, name, readable, size} from "./text.js";
 
@@ -178,7 +178,7 @@ function editor(path, redraw, changed) {
             "p",
             {class: "empty"},
             "This value is binary data. ",
-            h("a", {href: url(), download: readable(path).split("/").at(-1)}, "Download"),
+            h("a", {href: ofShard(url()), download: readable(path).split("/").at(-1)}, "Download"),
           ),
       conflict(),
       isOwn &&

@@ -1,6 +1,6 @@
 // The moments of the cluster, as they come. `told` gets each, and null when the stream is down.
 
-import {follow} from "./stream.js";
+import {follow, SHARD_QUERY} from "./stream.js";
 
 export function listen(told) {
   if (!window.SharedWorker) {
@@ -8,7 +8,7 @@ export function listen(told) {
     return;
   }
   const policy = window.trustedTypes?.createPolicy("raftnet", {createScriptURL: url => url});
-  const url = new URL("worker.js", import.meta.url).href;
+  const url = new URL("worker.js" + SHARD_QUERY, import.meta.url).href;
   let port;
   const begin = () => {
     const worker = new SharedWorker(policy ? policy.createScriptURL(url) : url, {type: "module"});
@@ -26,9 +26,10 @@ export function listen(told) {
 
 // A hidden tab lets its connection go, so that the others have one.
 function listenAlone(told) {
+  const url = new URL(`stream${SHARD_QUERY}`, import.meta.url);
   let end = null;
   const look = () => {
-    if (!document.hidden && !end) end = follow(new URL("stream", import.meta.url), told);
+    if (!document.hidden && !end) end = follow(url, told);
     else if (document.hidden && end) end = end();
   };
   document.addEventListener("visibilitychange", look);

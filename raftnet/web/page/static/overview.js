@@ -3,6 +3,7 @@
 import {h} from "./dom.js";
 import {command} from "./ask.js";
 import {queueTable} from "./queues.js";
+import {shardTable} from "./shards.js";
 import {clock, count, duration, number, moment as time} from "./text.js";
 
 export const termFill = term => (term ? `term-${term % 6}` : "");
@@ -140,11 +141,12 @@ const tiles = moment =>
 
 export function open(_, redraw) {
   const table = queueTable(redraw, 25, "Queues");
+  const shards = shardTable(redraw);
   return {
     title: "Overview",
-    look: table.look,
-    end: table.end,
+    look: moment => [shards, table].forEach(part => part.look(moment)),
+    end: () => [shards, table].forEach(part => part.end()),
     keys: table.keys,
-    draw: moment => [tiles(moment), table.draw(moment)],
+    draw: moment => [tiles(moment), shards.draw(moment), table.draw(moment)],
   };
 }

@@ -4,6 +4,10 @@
 const SILENT_MS = 5000; // the server says something every second
 const AGAIN_MS = 1000;
 
+// The query that selects the shard of this page or worker; empty for that of the web process.
+const shard = new URLSearchParams(self.location.search).get("shard");
+export const SHARD_QUERY = /^\d+$/.test(shard) ? `?shard=${shard}` : "";
+
 // `tell` gets each moment, whole, and null when the stream is down. Returns what ends it.
 export function follow(url, tell) {
   let source, timer, moment;

@@ -1,7 +1,7 @@
 // One stream for all tabs of a browser, which has six connections for each server. A tab gets the
 // next moment when it has taken the last one, so nothing piles up at one that the browser froze.
 
-import {follow} from "./stream.js";
+import {follow, SHARD_QUERY} from "./stream.js";
 
 const tabs = new Set(); // port, what it was told last, whether it has taken that
 let last;
@@ -23,7 +23,7 @@ self.onconnect = ({ports: [port]}) => {
   tell(tab);
 };
 
-follow(new URL("stream", self.location), moment => {
+follow(new URL(`stream${SHARD_QUERY}`, self.location), moment => {
   last = moment;
   tabs.forEach(tell);
 });
