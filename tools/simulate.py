@@ -12,6 +12,7 @@ course, to the bit, everywhere: its hash says so.
 """
 
 import argparse
+import dataclasses
 import os
 import subprocess
 import sys
@@ -29,6 +30,7 @@ from tools.simulation.invariants import InvariantError
 from tools.simulation.jobinvariants import FEATURES
 from tools.simulation.network import NetworkProfile
 from tools.simulation.scratch import READ
+from tools.simulation.sharded.store import STORE_DURATION_MS, SimulatedStore
 
 _SIZES = (3, 5, 3, 5, 7)        # drawn by the seed, where --nodes does not say
 # One seed in 32 does not use groups, limits, results, topics or schedules. These seeds also cover
@@ -54,6 +56,9 @@ repaired. The cluster must then have a leader, reply to every client and bring
 every node up to date. No acknowledged message may be lost, duplicated or
 reordered.
 
+With --shards, each seed simulates a sharded store whose slots keep moving,
+while its nodes, movers and commands fail. Members and clock speeds stay fixed.
+
 A seed produces exactly the same run on every machine. The trace hash in the
 output lets you verify that.
 """
@@ -61,6 +66,7 @@ _EPILOG = """\
 examples:
   python3 tools/simulate.py --seeds 100
   python3 tools/simulate.py --seed 7 --verbose
+  python3 tools/simulate.py --shards 3 --seeds 20
 
 Exit status: 0 if all checks passed, 1 if one failed, 2 for invalid arguments.
 """
@@ -76,9 +82,11 @@ def _parser() -> argparse.ArgumentParser:
                         help="number of consecutive seeds to run (default: 1)")
     parser.add_argument("--steps", type=int, metavar="COUNT",
                         help="stop injecting faults after this many events (default: unlimited)")
-    parser.add_argument("--seconds", type=wait, default=DURATION_MS / 1000, metavar="TIME",
+    parser.add_argument("--seconds", type=wait, metavar="TIME",
                         help="how long to inject faults, in simulated seconds (default: "
-                        "%(default)s)")
+                        f"{DURATION_MS // 1000}, or {STORE_DURATION_MS // 1000} with --shards)")
+    parser.add_argument("--shards", type=int, metavar="N", help="simulate a store of N shards, "
+                        "2 to 9, of 3 nodes each unless --nodes is given (default: one cluster)")
     parser.add_argument("--nodes", type=int, metavar="N", help="number of initial members, 1 to 9 "
                         "(default: 3, 5 or 7, depending on the seed)")
     parser.add_argument("--clients", type=int, metavar="N", help="number of clients that use "
@@ -141,29 +149,15 @@ class Campaign:
                                    echo=print if arguments.verbose else None,
                                    workers=arguments.workers, with_jobs=with_jobs,
                                    tiny_pages=tiny_pages)
-        violation = ""
-        try:
-            cluster.run(int(arguments.seconds * 1000), arguments.steps)
-        except BrokenPipeError:
-            raise                       # who reads --verbose has seen enough
-        except Exception as error:      # whatever it is: the program may not do that
-            violation = _describe(error)
-            if arguments.verbose:
-                traceback.print_exception(error)
-        self.done += 1
-        self.simulated_ms += cluster.scheduler.now_ms
-        self.events += cluster.scheduler.happened
-        self.elections += cluster.invariants.elections
-        self.entries += cluster.invariants.highest_commit
-        self.faults.update(cluster.faults.counts)
+        violation = self._violation(cluster, DURATION_MS)
+        self._count(cluster)
         self.used.update(cluster.job_invariants.used)
         self.used_all += all(cluster.job_invariants.used[name] for name in FEATURES)
-        self.paging.update(cluster.paging_counts)
         self.paged += cluster.paging_counts[READ] > 0
         self.stuck += cluster.is_stuck
         if violation:
-            self.failed.append(seed)
-            self._tell_failure(seed, count, cluster, violation)
+            self._tell_failure(seed, cluster, violation,
+                               f"{count} nodes, faults: {_counted(cluster.faults.counts)}")
         elif arguments.seeds == 1:
             print(f"seed {seed}: clean. {count} nodes, {cluster.scheduler.now_ms / 1000:.1f} "
                   f"simulated seconds, {cluster.scheduler.happened} events, "
@@ -171,6 +165,48 @@ class Campaign:
                   f"{cluster.invariants.highest_commit} entries, "
                   f"trace {cluster.trace.hash:08x}")
             self._tell_course(cluster)
+
+    def run_store(self, seed: int) -> None:
+        """The same with several shards."""
+        arguments = self._arguments
+        store = SimulatedStore(seed, arguments.shards, arguments.nodes or 3,
+                               network=self._network and dataclasses.replace(self._network),
+                               echo=print if arguments.verbose else None,
+                               tiny_pages=arguments.tiny_pages or seed % 2 == 1)
+        violation = self._violation(store, STORE_DURATION_MS)
+        for shard in store.shards:
+            self._count(shard)
+        self.used.update(store.used)
+        if violation:
+            self._tell_failure(seed, store, violation, _counted(store.used))
+        elif arguments.seeds == 1:
+            print(f"seed {seed}: clean. {arguments.shards} shards, "
+                  f"{store.scheduler.now_ms / 1000:.1f} simulated seconds, {self.events} events, "
+                  f"trace {store.trace.hash:08x}\n  faults: {_counted(self.faults) or 'none'}\n"
+                  f"  used: {_counted(store.used)}")
+
+    def _violation(self, simulated, default_ms: int) -> str:
+        """Run a cluster or a store; "" where nothing is wrong."""
+        arguments, violation = self._arguments, ""
+        try:
+            simulated.run(int(arguments.seconds * 1000) if arguments.seconds else default_ms,
+                          arguments.steps)
+        except BrokenPipeError:
+            raise                       # who reads --verbose has seen enough
+        except Exception as error:      # whatever it is: the program may not do that
+            violation = _describe(error)
+            if arguments.verbose:
+                traceback.print_exception(error)
+        self.done += 1
+        self.simulated_ms += simulated.scheduler.now_ms
+        self.events += simulated.scheduler.happened
+        return violation
+
+    def _count(self, cluster: SimulatedCluster) -> None:
+        self.elections += cluster.invariants.elections
+        self.entries += cluster.invariants.highest_commit
+        self.faults.update(cluster.faults.counts)
+        self.paging.update(cluster.paging_counts)
 
     def _tell_course(self, cluster: SimulatedCluster) -> None:
         network = cluster.profile.network
@@ -180,10 +216,11 @@ class Campaign:
         print(f"  network: delay {network.delay_ms} ms +- {network.jitter_ms} ms at the end of the "
               f"run; frames: {_counted(cluster.network.counts)}")
 
-    def _tell_failure(self, seed: int, count: int, cluster: SimulatedCluster, violation: str):
+    def _tell_failure(self, seed: int, cluster, violation: str, course: str):
+        self.failed.append(seed)
         print(f"seed {seed}: VIOLATION after {cluster.scheduler.now_ms / 1000:.3f} simulated "
               f"seconds, commit {_commit()}: {violation}")
-        print(f"  {count} nodes, faults: {_counted(cluster.faults.counts)}; the last events:")
+        print(f"  {course}; the last events:")
         for line in cluster.trace.last(_LAST_EVENTS):
             print(f"  {line}")
         again = " ".join([f"--seed {seed}", *_options(self._arguments)])
@@ -207,9 +244,13 @@ class Campaign:
         print(f"{self.done} seeds in {seconds:.0f} s: {hours:.2f} simulated hours, "
               f"{self.events} events, {self.elections} elections, {self.entries} entries; "
               f"faults: {_counted(self.faults)}")
-        print(f"{self.used_all} seeds used all of groups, limits, results, topics and schedules; "
-              f"in all: {_counted(self.used) or 'none'}")
-        print(f"{self.paged} seeds read paged messages; in all: {_counted(self.paging) or 'none'}")
+        if self._arguments.shards:
+            print(f"in all: {_counted(self.used + self.paging)}")
+        else:
+            print(f"{self.used_all} seeds used all of groups, limits, results, topics and "
+                  f"schedules; in all: {_counted(self.used) or 'none'}")
+            print(f"{self.paged} seeds read paged messages; in all: "
+                  f"{_counted(self.paging) or 'none'}")
         verdict = (f"{len(self.failed)} FAILED: {' '.join(map(str, self.failed))}" if self.failed
                    else "no violation")
         if self.stuck:
@@ -235,11 +276,9 @@ def _counted(counts: dict[str, int]) -> str:
 def _options(arguments: argparse.Namespace) -> list[str]:
     """What must be said again for the same course."""
     words = []
-    for name in ("steps", "nodes", "clients", "workers"):
+    for name in ("steps", "nodes", "clients", "workers", "shards", "seconds"):
         if getattr(arguments, name) is not None:
             words.append(f"--{name} {getattr(arguments, name)}")
-    if arguments.seconds != DURATION_MS / 1000:
-        words.append(f"--seconds {arguments.seconds}")
     if arguments.tiny_pages:
         words.append("--tiny-pages")
     if arguments.profile:
@@ -251,11 +290,15 @@ def main() -> int:
     """Exit 0 without a violation, 1 with one, 2 for wrong arguments, 141 for a closed pipe."""
     parser = _parser()
     arguments = parser.parse_args()
-    if (arguments.seeds < 1 or arguments.seconds <= 0
+    if (arguments.seeds < 1 or arguments.seconds is not None and arguments.seconds <= 0
             or arguments.clients is not None and arguments.clients < 1):
         parser.error("--seeds, --clients and --seconds must be above 0")
     if arguments.nodes is not None and not 1 <= arguments.nodes <= 9:
         parser.error(f"--nodes must be 1 to 9, not {arguments.nodes}")
+    if arguments.shards is not None and not 2 <= arguments.shards <= 9:
+        parser.error(f"--shards must be 2 to 9, not {arguments.shards}")
+    if arguments.shards and (arguments.clients, arguments.workers) != (None, None):
+        parser.error("a sharded store has its own clients: omit --clients and --workers")
     try:
         network = NetworkProfile.parse(arguments.profile) if arguments.profile else None
     except MalformedError as error:
@@ -266,7 +309,7 @@ def main() -> int:
     campaign = Campaign(arguments, network)
     try:
         for seed in range(first, first + arguments.seeds):
-            campaign.run(seed)
+            (campaign.run_store if arguments.shards else campaign.run)(seed)
             campaign.tell_progress()
     except KeyboardInterrupt:
         print(file=sys.stderr)

@@ -19,6 +19,7 @@ from tools.simulation.cluster import Profile, SimulatedCluster
 from tools.simulation.invariants import InvariantError
 from tools.simulation.limits import draw_config, draw_work_limits
 from tools.simulation.network import NetworkProfile
+from tools.simulation.sharded.store import SimulatedStore
 
 RUN_MS = 10_000         # of faults in one run, unless a variant says otherwise
 
@@ -50,6 +51,7 @@ class Variant:
     with_jobs: bool = False                 # and use groups, limits, results, topics, schedules
     with_messages: bool = False             # and cancel, promote and list single messages
     tiny_pages: bool = False                # the nodes page bodies, and their scratch files fail
+    shards: int = 0                         # a sharded store, with its own clients
 
     @contextmanager
     def applied(self) -> Iterator[None]:
@@ -64,15 +66,16 @@ class Variant:
         with self.applied() if broken else ExitStack(), mock.patch.object(
                 simulation, "draw_config", self._config), mock.patch.object(
                 simulation, "draw_work_limits", self._work_limits), mock.patch.object(
-                state, "STATE_VERSION", STATE_VERSION if self.workers else 1):
+                state, "STATE_VERSION", STATE_VERSION if self.workers or self.shards else 1):
             profile = None
             if self.profile is not None:
                 network, every_ms, kinds = self.profile
                 profile = Profile(NetworkProfile(**network), every_ms, kinds)
-            cluster = SimulatedCluster(seed, self.nodes, profile=profile, workers=self.workers,
-                                       with_tokens=False, with_endings=self.with_endings,
-                                       with_jobs=self.with_jobs, with_messages=self.with_messages,
-                                       tiny_pages=self.tiny_pages)
+            cluster = SimulatedStore(seed, self.shards, self.nodes, profile) if self.shards else (
+                SimulatedCluster(seed, self.nodes, profile=profile, workers=self.workers,
+                                 with_tokens=False, with_endings=self.with_endings,
+                                 with_jobs=self.with_jobs, with_messages=self.with_messages,
+                                 tiny_pages=self.tiny_pages))
             try:
                 cluster.run(run_ms)
             except AssertionError as error:

@@ -5,6 +5,7 @@
 - use it: client.py and caller.py; workers.py, jobworkers.py, messageworkers.py (with
   messagepicks.py) and watchers.py use all operations
 - disturb it: faults.py, memberfaults.py, diskfaults.py, operators.py, calendars.py
+- several of them as one store: sharded/
 - heal it, and demand that it lives: settling.py
 - judge it: invariants.py after each event, snapshotrules.py, promises.py, histories.py;
   jobinvariants.py, messageinvariants.py and tickinvariants.py after each entry, with

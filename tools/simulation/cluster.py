@@ -80,14 +80,15 @@ class SimulatedCluster:
     `workers` None: drawn too. `with_jobs`: the workers also use groups, limits, results, topics and
     schedules, and wall clocks jump. Unless `with_messages` is false, they then also cancel, promote
     and list single messages. `tiny_pages`: the nodes page almost every body, and their scratch
-    files fail if the profile has any faults.
+    files fail if the profile has any faults. `beside` has a scheduler, network and trace to share.
     """
 
     def __init__(self, seed: int, count: int = 3, clients: int = 3, profile: Profile | None = None,
                  network: NetworkProfile | None = None,
                  echo: Callable[[str], None] | None = None, workers: int | None = None,
                  with_tokens: bool = True, with_endings: bool | None = None,
-                 with_jobs: bool = False, with_messages: bool = True, tiny_pages: bool = False):
+                 with_jobs: bool = False, with_messages: bool = True, tiny_pages: bool = False,
+                 beside=None):
         self.seed = seed
         self.has_tiny_pages = tiny_pages
         self.paging_counts: Counter[str] = Counter()        # of all scratch files
@@ -95,7 +96,7 @@ class SimulatedCluster:
         self.has_tokens = with_tokens and seed % 4 == 3
         # Workers also send RELEASE and REJECT. None: in the runs that have tokens.
         self.has_endings = self.has_tokens if with_endings is None else with_endings
-        self.scheduler = Scheduler(seed)
+        self.scheduler = beside.scheduler if beside else Scheduler(seed)
         self.chosen = random.Random(f"snapshots {seed}")    # other draws stay as they are
         self.config = draw_config(seed)
         draw_slices(self.config, seed)
@@ -108,11 +109,12 @@ class SimulatedCluster:
             draw_work_limits(self.config, seed)
         self.job_invariants = JobInvariants(Machine(self.config.machine, self.config.wire))
         self.work_history = WorkHistory(self.config.machine)
-        self.trace = Trace(echo)
+        self.trace = beside.trace if beside else Trace(echo)
         self.profile = profile or self._draw_profile()
         if network is not None:
             self.profile.network = network
-        self.network = SimulatedNetwork(self.scheduler, self.profile.network)
+        self.network = (beside.network if beside
+                        else SimulatedNetwork(self.scheduler, self.profile.network))
         # On a slow network everything takes longer, what goes wrong too.
         self.round_trip_ms = self.profile.network.round_trip_ms
         self.slowness = 1 + self.round_trip_ms // _USUAL_ROUND_TRIP_MS

@@ -50,14 +50,13 @@ class Settling:
     def run(self) -> bool:
         """False where no quorum of whole nodes is left. Raises InvariantError."""
         cluster = self._cluster
-        self._heal()
+        self.heal()
         try:
             self._await(self._who_is_waiting)
             if cluster.has_jobs:
                 self._end_schedules()
             self._drain()
-            self._await(self._what_is_missing)
-            self._check_states()
+            self.converge()
             self._await(self._who_is_owed_an_answer)
             self._cut_off_a_follower()
         except _Stuck:
@@ -65,7 +64,8 @@ class Settling:
             return False
         return True
 
-    def _heal(self) -> None:
+    def heal(self) -> None:
+        """Repair all faults. A shard needs only this and `converge`."""
         cluster = self._cluster
         cluster.note("", "all faults are repaired")
         cluster.faults.end()
@@ -89,6 +89,11 @@ class Settling:
             caller.stopping = True
         for operator in cluster.operators:
             operator.give_up()
+
+    def converge(self) -> None:
+        """Wait until all members have the same state."""
+        self._await(self._what_is_missing)
+        self._check_states()
 
     def _who_is_waiting(self) -> str:
         is_idle = all(caller.idle for caller in self._cluster.callers)
