@@ -6,7 +6,8 @@ stops them; `-s` measures running ones. The load comes from this one process (be
 Machines are noisy: compare figures of one run, quote medians. What an operation is stands in
 benchworks.py; its latency is that of the request frame it travelled in. With `--delay` there is a
 line for each delay (benchdelay.py), and with `--versus-plain` one for each load (benchsecured.py).
-`--work workers` and `--work backlog` are in benchworkers.py and benchbacklog.py.
+`--work workers` and `--work backlog` are in benchworkers.py and benchbacklog.py, and `--shards` in
+benchshards.py.
 """
 
 import argparse
@@ -26,7 +27,7 @@ from raftnet.cli import arguments as kinds
 from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE, Endpoint, endpoint_of
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.repeats import RepeatWarningParser
-from tools.measure import benchbacklog, benchworkers
+from tools.measure import benchbacklog, benchshards, benchworkers
 from tools.measure.benchdelay import CLIENTS, MTU, OUTSTANDING, RUNS, measure_delays, parse_delays
 from tools.measure.benchjobs import NUMBER_BYTES
 from tools.measure.benchload import measure
@@ -36,6 +37,7 @@ from tools.network.emulatednetwork import MTU_MAX, MTU_MIN
 
 _PAYLOAD = 100
 _FILL = 1_000_000
+_SHARDS_MAX = 16
 # The workloads that consist of whole runs on new clusters, and the kinds of each.
 _KINDS = {"workers": benchworkers.KINDS, "backlog": benchbacklog.KINDS}
 
@@ -63,6 +65,7 @@ workloads:
 
 examples:
   python3 tools/bench.py --local 3
+  python3 tools/bench.py --local 3 --shards 3
   python3 tools/bench.py -s 127.0.0.1:5001 --clients 1 --outstanding 1
   python3 tools/bench.py --local 3 --work workers --against ../older
   python3 tools/bench.py --local 3 --work backlog --fill 100000 --idle 0
@@ -139,12 +142,18 @@ def _parser() -> argparse.ArgumentParser:
                         "messages over this many groups")
     parser.add_argument("--subscribers", type=int, metavar="N", help="with --work enq: enqueue to "
                         "a topic with this many subscribers, and count the copies")
+    parser.add_argument("--shards", type=int, metavar="N", help="with --local: give each of N "
+                        "shards the same fixed load of enqueues, and print each leader's CPU time "
+                        "per operation beside a single cluster's, from alternating runs; each "
+                        f"shard has {benchshards.CLIENTS} clients, which send "
+                        f"{benchshards.OUTSTANDING} requests {benchshards.ROUNDS_PER_S} times a "
+                        "second")
     parser.add_argument("--delay", metavar="TIMES", help="measure on an emulated network, first "
                         "without delay and then with each of these one-way delays, such as "
                         "1ms,20ms,100ms; prints one line per delay; requires --local and root")
     parser.add_argument("--runs", type=int, metavar="R", help="with --delay, --versus-plain, "
-                        "--work workers or --work backlog: report the median of this many runs "
-                        f"(default: {RUNS}; with --work backlog, 1)")
+                        "--shards, --work workers or --work backlog: report the median of this "
+                        f"many runs (default: {RUNS}; with --work backlog, 1)")
     parser.add_argument("--kinds", metavar="KIND,...", help="with --work workers or backlog: the "
                         "kinds to measure, one line each; see below (default: all of raftnet's)")
     parser.add_argument("--against", metavar="DIRECTORY", help="with --work workers or backlog: "
@@ -207,6 +216,18 @@ def _check_kinds(parser: argparse.ArgumentParser, arguments: argparse.Namespace)
                      "a checkout")
 
 
+def _check_shards(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
+    """Check the options of --shards, and set its default load."""
+    if not 2 <= arguments.shards <= _SHARDS_MAX or not arguments.local or sys.platform != "linux":
+        parser.error(f"--shards must be 2 to {_SHARDS_MAX}, needs --local N, and runs only on "
+                     "Linux")
+    for name in ("work", "subscribers", "delay", "token", "versus_plain"):
+        if getattr(arguments, name) != parser.get_default(name):
+            parser.error(f"--{name.replace('_', '-')} cannot be used with --shards")
+    arguments.clients = arguments.clients or benchshards.CLIENTS
+    arguments.outstanding = arguments.outstanding or benchshards.OUTSTANDING
+
+
 def _check(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
     """Exit 2 with a line for what makes no sense."""
     for name in ("local", "clients", "outstanding", "batch", "fill", "runs", "groups",
@@ -228,6 +249,8 @@ def _check(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> No
                                    or arguments.clients or arguments.outstanding):
         parser.error("--versus-plain needs --local N and chooses its own loads: leave out "
                      "--clients, --outstanding, --token and --delay")
+    if arguments.shards is not None:
+        _check_shards(parser, arguments)
     if arguments.work in _KINDS:
         _check_kinds(parser, arguments)
         return
@@ -260,6 +283,8 @@ def _results(arguments: argparse.Namespace) -> Iterator[dict]:
         yield from measure_delays(arguments)
     elif arguments.versus_plain:
         yield from compare(arguments)
+    elif arguments.shards:
+        yield from benchshards.measure_shards(arguments)
     elif arguments.local:
         yield measure_local(arguments, arguments.secret, arguments.token)
     else:

@@ -1,0 +1,1 @@
+"""A store of several real clusters: routing, moves, commands, outages and upgrades."""

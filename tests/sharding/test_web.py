@@ -1,0 +1,101 @@
+"""HTTP and SQS in front of a store of two shards."""
+
+import asyncio
+import json
+import logging
+import unittest
+
+from raftnet.client import AsyncClient, Client
+from raftnet.client.admin import shards
+from raftnet.web.api.api import Api
+from raftnet.web.api.call import Service
+from raftnet.web.api.routes import Router
+from raftnet.web.api.table import ROUTES
+from tests.sharding.stores import WAIT_S, store_of
+from tests.support import forks
+from tests.web.api.asking import lift_time_limits
+from tests.web.sqs.asking import SqsCase
+
+JSON = {"accept": "application/json"}
+
+
+def setUpModule():
+    forks.instead_of_starts()
+    WebTest.clusters = unittest.enterModuleContext(store_of(2))
+
+
+class WebTest(SqsCase):
+    def setUp(self):
+        self.operator = self.enterContext(Client(self.clusters[0].endpoint, WAIT_S))
+
+    async def asyncSetUp(self):
+        asyncio.get_running_loop().set_debug(False)
+        lift_time_limits(self)
+        logging.disable(logging.WARNING)
+        self.addCleanup(logging.disable, logging.NOTSET)
+        self.use_new_process(1)
+
+    def use_new_process(self, number):
+        """Continue with another web process, which was given this shard."""
+        self.client = AsyncClient(self.clusters[number - 1].endpoint, WAIT_S)
+        self.service = Service(self.client)
+        for close in (self.client.close, self.service.shards.close, self.service.acks.settled):
+            self.addAsyncCleanup(close)
+        self.api, self.dispatcher = Api(self.service, Router(ROUTES)), self.new_dispatcher()
+
+    async def put_on(self, number, *names):
+        await asyncio.to_thread(shards.move, self.operator, list(names), number)
+
+    async def test_an_idempotency_key_at_another_process_after_a_move(self):
+        await self.put_on(1, b"once")
+        first = await self.post("/queues/once", "m", idempotency_key="k")
+        await self.put_on(2, b"once")
+        self.use_new_process(2)
+        again = await self.post("/queues/once", "m", idempotency_key="k")
+        self.assertEqual((again.status, again.body), (first.status, first.body))
+        self.assertEqual([each.id for each in await self.client.queue("once").peek(9)],
+                         [int(first.body)])
+
+    async def test_a_fifo_queue_across_a_move(self):
+        async def send(body):
+            return await self.sqs("SendMessage", "o.fifo", MessageBody=body, MessageGroupId="g",
+                                  MessageDeduplicationId=body)
+
+        await self.put_on(1, b"o.fifo")
+        await self.create("o.fifo", VisibilityTimeout="600")
+        first, _ = await send("1"), await send("2")
+        (message,) = await self.receive("o.fifo")
+        await self.put_on(2, b"o.fifo")
+        self.use_new_process(1)
+        self.assertEqual((await send("1"))["MessageId"], first["MessageId"])
+        self.assertEqual(await self.receive("o.fifo"), [])      # its group is still blocked
+        await self.sqs("DeleteMessage", "o.fifo", ReceiptHandle=message["ReceiptHandle"])
+        self.assertEqual([each["Body"] for each in await self.receive("o.fifo")], ["2"])
+        self.assertEqual((await self.sqs("GetQueueAttributes", "o.fifo", AttributeNames=[
+            "VisibilityTimeout"]))["Attributes"], {"VisibilityTimeout": "600"})
+
+    async def test_a_redrive_policy_across_shards_gives_the_command(self):
+        await self.put_on(1, b"main")
+        await self.put_on(2, b"failed")
+        await self.create("failed")
+        policy = json.dumps({"deadLetterTargetArn": "arn:aws:sqs:local:000000000000:failed",
+                             "maxReceiveCount": 3})
+        text = await self.refused("InvalidParameterValue", "CreateQueue", QueueName="main",
+                                  Attributes={"RedrivePolicy": policy})
+        self.assertRegex(text, "raftnet shards move (main failed|failed main) --to")
+
+    async def test_the_table_and_the_status_of_each_shard(self):
+        rows = (await self.get("/shards", **JSON)).json["shards"]
+        self.assertEqual([row["addresses"] for row in rows],
+                         [cluster.addresses for cluster in self.clusters])
+        for query, cluster in (("", 0), ("?shard=1", 0), ("?shard=2", 1)):
+            for path in ("/status", "/metrics"):
+                answer = await self.get(path + query, **JSON)
+                self.assertEqual([each.addresses[0].encode() in answer.body
+                                  for each in self.clusters], [cluster == 0, cluster == 1])
+        self.assertEqual([(await self.get(f"/status?shard={text}")).status for text in "3x0"],
+                         [404, 400, 400])
+
+
+if __name__ == "__main__":
+    unittest.main()
