@@ -188,6 +188,7 @@ class CommandsTest(StoreCase):
         self.fails(1, "original cluster", "shards", "add", self.clusters[0].addresses[0])
         self.assertEqual(self.succeeds("shards", "add", self.clusters[1].addresses[0]), "2\n")
         self.assertEqual(mqclient(self.clusters[0], "shards", "move", "x", "--to", 0)[0], 2)
+        self.fails(2, "255 bytes", "shards", "where", "x" * 256)
 
 
 if __name__ == "__main__":

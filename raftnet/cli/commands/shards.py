@@ -1,7 +1,6 @@
 """The commands that spread a store over several clusters: `shards` and its subcommands."""
 
 import argparse
-import os
 from collections.abc import Callable
 
 from raftnet.cli import arguments as kinds
@@ -11,6 +10,7 @@ from raftnet.cli.output import Output
 from raftnet.client.admin import shards
 from raftnet.client.calls.moves import MAX_SIZE, Move
 from raftnet.client.client import Client
+from raftnet.client.values.checks import key_name
 from raftnet.wire.describevalues import describe_name, readable_size
 from raftnet.wire.slots import slot_of
 
@@ -61,7 +61,7 @@ def add(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     examples=("shards where orders mail",))
 def where(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print one number for each name."""
-    numbers = shards.where(client, list(map(os.fsencode, arguments.names)))
+    numbers = shards.where(client, list(map(key_name, arguments.names)))
     if output.as_json:
         output.document(numbers)
     else:
@@ -78,7 +78,7 @@ def where(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     examples=("shards move orders mail --to 2",))
 def move(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Move names, and print each move."""
-    names = list(map(os.fsencode, arguments.names))
+    names = list(map(key_name, arguments.names))
     return _run_moves(
         lambda tell: shards.move(client, names, arguments.to, arguments.max_size, tell), output,
         f"nothing to move: shard {arguments.to} already has {'them' if names[1:] else 'it'}", names)
