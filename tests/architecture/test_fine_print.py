@@ -207,6 +207,12 @@ whoever asks for a snapshot is answered, also before anything was applied
 
 digests cover entries and their results
     test_digest_covers_entry_replies_and_completions
+
+only an install gives a shard a slot, and a late step of a move does nothing
+    test_a_map_neither_gives_nor_takes_a_slot test_late_steps_of_an_earlier_move_do_nothing
+
+a shard answers a retry from its session, also after the slot has left or returned
+    test_a_shard_session_keeps_its_replies_and_its_refusals test_a_slot_session_moves
 """
 
 
