@@ -191,6 +191,13 @@ class LocalStoreTest(unittest.TestCase):
         self.assertEqual(seen[0], seen[1])
         self.assertEqual(len(seen[0][1]), len(names))
 
+    def test_the_benchmark_gives_each_shard_a_load(self):
+        found = json.loads(subprocess.check_output(
+            [sys.executable, f"{ROOT}/tools/bench.py", "--local=1", "--shards=2", "--runs=1",
+             "--seconds=1", "--warmup=0"], timeout=WAIT_S))
+        for name in ("ops_per_s", "leader_cpu_us_per_op", "cpu_ratios"):
+            self.assertEqual([figure > 0 for figure in found[name]], [True, True])
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -12,6 +12,7 @@ from raftnet.raft.core import Raft
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from tests.thorough import only_thorough
+from tests.wire.shardsamples import SHARD_COMMANDS
 from tools.simulation.cluster import Profile, SimulatedCluster
 from tools.simulation.faults import KINDS
 from tools.simulation.jobinvariants import FEATURES
@@ -83,6 +84,7 @@ class ClusterTest(unittest.TestCase):
     def test_workers_and_watchers_do_everything(self):
         operations = {int(operation) for operation in Operation
                       if operation not in (Operation.CANCEL, Operation.TIME, Operation.TICK)}
+        operations -= set(SHARD_COMMANDS)       # test_store.py
         statuses = {Status.OK, Status.EMPTY, Status.FULL, Status.CONFLICT, Status.IN_USE,
                     Status.ABORTED, Status.LIMIT}
         events = 0
