@@ -167,7 +167,7 @@ class Campaign:
             self._tell_course(cluster)
 
     def run_store(self, seed: int) -> None:
-        """The same with several shards."""
+        """Run one seed of a sharded store, and print its result if it fails or is the only one."""
         arguments = self._arguments
         store = SimulatedStore(seed, arguments.shards, arguments.nodes or 3,
                                network=self._network and dataclasses.replace(self._network),

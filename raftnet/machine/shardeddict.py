@@ -34,7 +34,7 @@ class ShardedDict(MutableMapping):
             yield from shard
 
     def pairs(self) -> Iterator[tuple]:
-        """The same as `items`, without a look-up for each."""
+        """Return the (key, entry) pairs. Unlike `items`, this needs no look-up for each key."""
         return chain.from_iterable(shard.items() for shard in self._shards)
 
     def __contains__(self, key) -> bool:

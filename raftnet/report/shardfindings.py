@@ -1,4 +1,4 @@
-"""What `why` finds about a sharded store: stuck moves, restored shards, and missed syncs.
+"""The findings of `why` about a sharded store: stuck moves, restored shards, and missed syncs.
 
 Each shard's view is read from one node's own state, so a shard without a leader has one too.
 """
