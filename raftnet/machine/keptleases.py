@@ -154,8 +154,9 @@ def references(kept: bytes) -> Iterator[tuple[int, int]]:
 
 
 def highest_delivery(kept: bytes, count_max: int) -> int:
-    """Of all that such a reply out of a snapshot refers to, without its slot; raises MalformedError
-    where it cannot have been kept. No LEASE gave more than `count_max`."""
+    """Return the highest delivery number, without its slot, in a kept reply from a snapshot. Raises
+    MalformedError if the reply is invalid, or a LEASE in it has more than `count_max` messages.
+    """
     highest = 0
     for delivery, count in references(kept):
         if not (delivery & COUNTER_MASK and 1 <= count <= count_max):

@@ -80,7 +80,7 @@ class AcrossAMoveTest(StoreCase):
         asyncio.run(run())
 
     @only_thorough
-    def test_a_schedule_ticks_on_without_a_gap(self):
+    def test_a_schedule_continues_and_repeats_no_tick(self):
         queue = self.client.queue("d")
         queue.schedule("second", "{tick}", every_s=1)
         ticks = [queue.dequeue(WAIT_S).text]

@@ -260,8 +260,8 @@ def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 def _diagnose(client: Client, endpoint: Endpoint, known: list[str], output: Output,
               has_run: bool = False) -> tuple[Look, list[Finding]]:
-    """Look at one cluster. Where something seems to stand still, a second look tells what moves. A
-    member that has just stopped answering is looked at until the leader hears it or gives up."""
+    """Check one cluster. If something seems stalled, check again to see whether it progresses. Poll
+    a member that has just stopped answering until the leader hears from it or gives up."""
     deadline = clock() + client.longest_s
     halftime = deadline - client.longest_s / 2
     each_s = min(client.timeout_s / LOOK_PARTS, STATUS_TIMEOUT_S)
