@@ -216,7 +216,7 @@ class FullMemoryTest(Case):
         self.assert_drains(queues[1], in_block)
 
 
-@programs.for_each_release
+@programs.for_each(programs.MIXED)
 class ReleasedNodeTest(AnyNodeTests, Case):
     @classmethod
     def setUpClass(cls):

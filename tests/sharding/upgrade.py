@@ -1,4 +1,4 @@
-"""A rolling upgrade from the last release to a sharded store. `.ci/run` calls this long form.
+"""A rolling upgrade from 5a991f6 to a sharded store. `.ci/measure releases` runs it.
 
     python3 -m unittest tests.sharding.upgrade
 """
@@ -27,7 +27,7 @@ from tools.processes import (
     wait_until,
 )
 
-RELEASE = programs.RELEASES[-1]
+RELEASE = programs.VERSION_3
 
 
 class UpgradeTest(StoreCase):

@@ -1,5 +1,5 @@
-"""A rolling upgrade from the last release to groups, limits, results, topics, schedules and the
-operations on single messages. This is a long form; `.ci/run` calls it.
+"""A rolling upgrade from 5a991f6 to groups, limits, results, topics, schedules and the
+operations on single messages. `.ci/measure releases` runs it.
 
     python3 -m unittest tests.upgrade.jobs
 
@@ -25,7 +25,7 @@ from tests.support import forks
 from tests.upgrade import programs
 from tools.processes import ROOT, LocalCluster, own_environment, wait_until
 
-RELEASE = next(release for release in programs.RELEASES if release.commit == "5a991f6")
+RELEASE = programs.VERSION_3
 UPGRADE = r"\A[^\n]*upgrade raftnet on all nodes[^\n]*\n?\Z"
 WAIT_S = 120.0
 CLIENTS = 4

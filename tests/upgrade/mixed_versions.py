@@ -41,9 +41,9 @@ def setUpModule() -> None:
     global FOLDER
     FOLDER = tempfile.mkdtemp(prefix="raftnet-")
     unittest.addModuleCleanup(shutil.rmtree, FOLDER)
-    for release in programs.RELEASES:
+    for release in programs.MIXED:
         old, todays = (os.path.join(FOLDER, release.commit, name) for name in (OLD, TODAYS))
-        programs.unpack(release, old)
+        programs.unpack(release, old, "README.md", "tests")
         shutil.copytree(old, todays)
         programs.put_todays(todays)
     unittest.enterModuleContext(forks.none())
@@ -52,7 +52,7 @@ def setUpModule() -> None:
 class MixedCase(unittest.TestCase):
     """A test with the programs of `release` and today's."""
 
-    release = programs.RELEASES[0]
+    release = programs.MIXED[0]
 
     def folder(self, program: str) -> str:
         """The folder of that program."""
@@ -64,7 +64,7 @@ HEALTHY = ("leads in term ..., 3 of 3 voters are reachable, 1 more may fail;",
            "is the leader in term ..., 3 of 3 voters are reachable (tolerates 1 failure),")
 
 
-@programs.for_each_release
+@programs.for_each(programs.MIXED)
 class ReadmeTest(MixedCase):
     """Its first use and its Python, with each mixture of programs."""
 
@@ -99,9 +99,9 @@ class ReadmeTest(MixedCase):
         self.read(TODAYS, TODAYS)
 
 
+@programs.for_each(programs.MIXED)
 class OldProgramTest(MixedCase):
-    """The crash test of the releases, which is the same in both. It uses raftnet.client,
-    raftnet.errors and tools.processes."""
+    """The release's crash test. It uses raftnet.client, raftnet.errors and tools.processes."""
 
     def test_it_holds(self):
         done = subprocess.run([sys.executable, "-m", "tests.crash", "--rounds", "3", "--seed", "1"],
@@ -110,7 +110,7 @@ class OldProgramTest(MixedCase):
         self.assertEqual(done.returncode, 0, done.stdout)
 
 
-@programs.for_each_release
+@programs.for_each(programs.MIXED)
 class SnapshotsTest(MixedCase):
     """A leader whose log is cut, and a newcomer of the other version."""
 
@@ -146,11 +146,10 @@ class SnapshotsTest(MixedCase):
         self.join(TODAYS, OLD)
 
 
+@programs.for_each(programs.MIXED)
 class RestoredTest(MixedCase):
     """A directory that today's program restored. It has the state version of its backup until a
     node of today runs alone on it."""
-
-    release = programs.RELEASES[-1]
 
     def test_an_old_node_leads_and_todays_node_joins(self):
         with LocalCluster(1, status_s=WAIT_S) as cluster:
@@ -178,10 +177,11 @@ class RestoredTest(MixedCase):
                 self.assertEqual([m.id for m in client.queue("jobs").dequeue_many(3)], [kept, new])
 
 
+@unittest.skipUnless(programs.VERSION_3 in programs.MIXED, ".ci/measure releases runs it")
 class NewerEntriesTest(MixedCase):
     """An old client, and a log with operations that it does not know."""
 
-    release = programs.RELEASES[1]      # the first with `request_log`
+    release = programs.VERSION_3        # the first with `request_log`
 
     def test_its_commands_work(self):
         with LocalCluster(1, status_s=WAIT_S) as cluster, Client(cluster.addresses) as client:
@@ -199,7 +199,7 @@ class NewerEntriesTest(MixedCase):
                 self.assertIn(expected, done.stdout)
 
 
-@programs.for_each_release
+@programs.for_each(programs.MIXED)
 class LoadTest(MixedCase):
     """Old nodes whose folder gets today's program."""
 

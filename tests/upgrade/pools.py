@@ -1,5 +1,5 @@
-"""Today's worker pool on the nodes of the last release, and that release's pool in a folder that
-is upgraded while it runs. This is a long form; `.ci/run` calls it.
+"""Today's worker pool on the nodes of a release before state version 4, and a release's pool in a
+folder that is upgraded while it runs.
 
     python3 -m unittest tests.upgrade.pools
 """
@@ -17,7 +17,6 @@ from tests.support import forks
 from tests.upgrade import programs
 from tools.processes import ROOT, LocalCluster, wait_until
 
-RELEASE = next(release for release in programs.RELEASES if release.commit == "5a991f6")
 LIMIT_S = 60.0
 # Both versions can run these jobs.
 JOBS = """
@@ -46,10 +45,12 @@ if __name__ == "__main__":
 class OlderNodesCase(unittest.TestCase):
     """Three nodes of the release, and two queues for each test."""
 
+    release = programs.MIXED[0]
+
     @classmethod
     def setUpClass(cls):
         folder = cls.enterClassContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(RELEASE, folder)
+        programs.unpack(cls.release, folder)
         with forks.none(), programs.nodes_of(folder):
             cls.cluster = cls.enterClassContext(LocalCluster(3, status_s=LIMIT_S)).start()
         cls.client = cls.enterClassContext(Client(cls.cluster.addresses, LIMIT_S))
@@ -148,10 +149,11 @@ class TodaysPoolTest(OlderNodesCase):
         self.assertEqual(self.counts(self.first) + self.counts(self.second), (0,) * 8)
 
 
+@programs.for_each([each for each in programs.MIXED if each.state_version >= 3])     # with a pool
 class UpgradedFolderTest(OlderNodesCase):
     def check(self, *arguments):
         root = self.folder / "program"
-        programs.unpack(RELEASE, root)
+        programs.unpack(self.release, root)
         self.first.configure(backoff="1h", backoff_max="1h")
         self.first.enqueue("wait")
         pool = self.start(root, *arguments)
@@ -163,8 +165,9 @@ class UpgradedFolderTest(OlderNodesCase):
         self.assertEqual(texts, ("a", "fail", "move", "b"))
         self.assertEqual(len(set(pids) - {killed}), 1)
         self.stop(pool)
-        self.assertIn("delivery 1: the worker process was killed by SIGKILL\n", self.log())
-        self.assertIn("delivery 1: ValueError: no route\n", self.log())
+        first = "delivery 1" if self.release.state_version == 3 else r"attempt 1, .* 3600 s"
+        self.assertRegex(self.log(), rf"{first}: the worker process was killed by SIGKILL\n")
+        self.assertRegex(self.log(), rf"{first}: ValueError: no route( \(jobs.py:\d+\))?\n")
         self.assertEqual(self.counts(self.first), (0, 2, 0, 0))
         self.assertEqual(self.client.queue("moved").size().messages, 1)
 

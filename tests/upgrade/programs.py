@@ -8,6 +8,7 @@ import sys
 import time
 import unittest
 import zipfile
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import NamedTuple
 from unittest import mock
@@ -34,29 +35,36 @@ RELEASES = (
             "First use"),
     Release("5a991f6", 3, "stored-5a991f6.zip", "raftnet.cli.commandline",
             "raftnet.machine.snapshot.state", "Start"),
+    Release("962a945", 4, "stored-962a945.zip", "raftnet.cli.commandline",
+            "raftnet.machine.snapshot.state", "Quick start"),
 )
+VERSION_3 = RELEASES[1]     # the only release with that state version
+# The releases whose programs run beside today's: the oldest and the newest one, or those in between
+# for `.ci/measure releases`. The first of them is older than state version 4 either way.
+MIXED = (RELEASES[1:-1] if os.environ.get("RAFTNET_TESTS_RELEASES") == "between"
+         else (RELEASES[0], RELEASES[-1]))
 PROGRAM = ("raftnet", "tools", "node.py", "mqclient.py")
-# Written against that program: tests/crash uses its public interfaces alone.
-BESIDE = ("README.md", "tests/__init__.py", "tests/crash")
 
 
-def for_each_release(case: type) -> type:
-    """Class decorator: the test case gets the first release as `release`, and its module gets a
-    subclass for each of the others."""
-    case.release, *others = RELEASES
-    for release in others:
-        name = f"{case.__name__}_{release.commit}"
-        setattr(sys.modules[case.__module__], name,
-                type(name, (case,), {"release": release, "__module__": case.__module__}))
-    return case
+def for_each(releases: Sequence[Release]) -> Callable[[type], type]:
+    """Return a class decorator: the test case gets the first release as `release`, and its module
+    gets a subclass for each of the others."""
+    def decorate(case: type) -> type:
+        case.release, *others = releases
+        for release in others:
+            name = f"{case.__name__}_{release.commit}"
+            setattr(sys.modules[case.__module__], name,
+                    type(name, (case,), {"release": release, "__module__": case.__module__}))
+        return case
+    return decorate
 
 
-def unpack(release: Release, folder: str) -> None:
-    """Put its PROGRAM and BESIDE into the folder. Raises SkipTest if the commit is not here."""
+def unpack(release: Release, folder: str, *more: str) -> None:
+    """Put its PROGRAM and `more` paths into the folder. Raises SkipTest if the commit is missing."""
     commit = release.commit
     if not os.path.exists(os.path.join(ROOT, ".git")) or shutil.which("git") is None:
         raise unittest.SkipTest(f"commit {commit} is needed: no repository is here, or no git")
-    done = subprocess.run(["git", "-C", ROOT, "archive", "--format=zip", commit, *PROGRAM, *BESIDE],
+    done = subprocess.run(["git", "-C", ROOT, "archive", "--format=zip", commit, *PROGRAM, *more],
                           capture_output=True, check=False)
     if done.returncode:
         raise unittest.SkipTest(f"commit {commit} is needed: {done.stderr.decode().strip()}")

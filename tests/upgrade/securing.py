@@ -1,4 +1,4 @@
-"""Nodes of the last release without TLS are upgraded, secured and given a new secret while a client
+"""Nodes of a release without TLS are upgraded, secured and given a new secret while a client
 enqueues. No token or secret may be found afterwards. This is a long form; `.ci/run` calls it.
 
     python3 -m unittest tests.upgrade.securing
@@ -16,7 +16,7 @@ from tests.support.load import LoadThread
 from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, wait_until
 
-RELEASE = next(release for release in programs.RELEASES if release.commit == "5a991f6")
+RELEASE = programs.MIXED[0]
 QUEUE, OLD_QUEUE = "shop.jobs", "old"
 ROUND_1 = "the first round of restarts is not finished"
 ROUND_2 = "restart the listed nodes one at a time"

@@ -1,5 +1,4 @@
-"""Release and reject against a node of the last release, which knows neither. This is a long form;
-`.ci/run` calls it.
+"""Release and reject against a node of a release that knows neither.
 
     python3 -m unittest tests.upgrade.settling
 """
@@ -17,7 +16,7 @@ from tests.web.api.asking import LIMIT_S
 from tests.web.nodes import NodesCase
 from tools.processes import ROOT, LocalCluster
 
-RELEASE = next(release for release in programs.RELEASES if release.commit == "5a991f6")
+RELEASE = programs.MIXED[0]
 UPGRADE = r"\A[^\n]*upgrade raftnet on all nodes[^\n]*\n?\Z"
 
 

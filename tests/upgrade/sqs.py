@@ -125,6 +125,7 @@ class ReleaseCase(unittest.TestCase):
         self.assertEqual(self.counts(queue), [0, 0, 1])
 
 
+@unittest.skipUnless(programs.RELEASES[0] in programs.MIXED, ".ci/run runs it")
 class Version2Test(ReleaseCase):
     state_version = 2
 
@@ -148,6 +149,7 @@ class Version2Test(ReleaseCase):
         self.assertEqual(self.names(), ["native"])
 
 
+@unittest.skipUnless(programs.VERSION_3 in programs.MIXED, ".ci/measure releases runs it")
 class Version3Test(ReleaseCase):
     state_version, nodes = 3, 3
 

@@ -38,7 +38,7 @@ for line in sys.stdin:
 """
 
 
-@programs.for_each_release
+@programs.for_each(programs.MIXED)
 class OlderMachineTest(HistoryCase):
 
     def apply(self, *bodies: bytes, at: int | None = None) -> Applied:

@@ -20,7 +20,7 @@ pickle.dump({VALUES}, sys.stdout.buffer)
 """
 
 
-@programs.for_each_release
+@programs.for_each(programs.RELEASES)
 class PicklesTest(unittest.TestCase):
 
     def test_results(self):

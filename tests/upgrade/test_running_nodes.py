@@ -34,7 +34,7 @@ for line in sys.stdin:
 """
 
 
-@programs.for_each_release
+@programs.for_each(programs.MIXED)
 class RunningNodesTest(unittest.TestCase):
     """Three nodes, a client that works all the while, and both versions of mqclient."""
 

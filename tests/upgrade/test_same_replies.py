@@ -33,7 +33,7 @@ json.dump(found, sys.stdout)
 """
 
 
-@programs.for_each_release
+@programs.for_each(programs.MIXED)
 class SameRepliesTest(unittest.TestCase):
 
     def setUp(self):

@@ -29,7 +29,7 @@ from raftnet.wire.operations import OPERATION_SINCE, STATE_VERSION
 from raftnet.wire.queuecommands import Expired, Setting
 from tests.support import forks
 from tests.thorough import runs
-from tests.upgrade.programs import RELEASES, for_each_release
+from tests.upgrade.programs import RELEASES, for_each
 from tests.upgrade.storing import ADDRESSES, SESSION, ask, listing, messages, plot_lines
 from tools.processes import LocalCluster, wait_until
 
@@ -92,7 +92,7 @@ class StoredCase(unittest.TestCase):
         return load_machine(file, Config()), list(file.pieces())
 
 
-@for_each_release
+@for_each(RELEASES)
 class StateTest(StoredCase):
     """The files alone."""
 
@@ -118,7 +118,7 @@ class StateTest(StoredCase):
         self.assertEqual(list(encode_state(replayed)), pieces)
 
 
-@for_each_release
+@for_each(RELEASES)
 class NodesTest(StoredCase):
     """Nodes that go on with the files, and what a client sees."""
 
@@ -171,11 +171,10 @@ class Version1Test(StoredCase):
             self.assertGreater(client.kv_put("new", "1"), 10**12)
 
 
+@for_each(RELEASES[1:])
 class Version3Test(StoredCase):
-    """The files of 5a991f6 have every feature of state version 3 (peers.md,
+    """The files of 5a991f6 and later releases have every feature of state version 3 (peers.md,
     Mixed versions), and a plots file."""
-
-    release = RELEASES[1]
 
     def test_the_log_has_the_new_operations(self):
         found = set()
