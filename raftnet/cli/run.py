@@ -18,7 +18,7 @@ from raftnet.client.core.authentication import is_unauthenticated
 from raftnet.errors import (ErrorCode, FrameError, MalformedError, NoAnswerError, RaftnetError,
                             RefusedError)
 from raftnet.wire.commands import Status
-from raftnet.wire.describevalues import describe_name
+from raftnet.wire.text.describevalues import describe_name
 
 
 def open_client(options: argparse.Namespace, output: Output,

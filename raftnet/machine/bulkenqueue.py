@@ -7,7 +7,7 @@ all of its messages or none, so after a refusal the commands can be tried one by
 """
 
 from raftnet.machine.executor import Executor
-from raftnet.machine.handlers import OK, Result
+from raftnet.machine.operations.handlers import OK, Result
 from raftnet.wire import commands, queuecommands, queueresults
 
 _LENGTH_BYTES = 4           # before a command

@@ -13,8 +13,8 @@ says how each operation is counted.
 
 from struct import Struct, error
 
+from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
-from raftnet.machine.queue import Queue
 from raftnet.wire.operations import LISTS, ROWS, Cost, Operation, Per, select
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 

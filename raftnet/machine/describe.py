@@ -9,19 +9,19 @@ keys, tokens, waits and sessions follow. How a queue stores its ready messages i
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from raftnet.machine.kv import KeyValue
-from raftnet.machine.leases import Leases
+from raftnet.machine.clients.sessions import Session
+from raftnet.machine.contents.kv import KeyValue
+from raftnet.machine.contents.leases import Leases
+from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.contents.waits import Wait
 from raftnet.machine.machine import Machine
-from raftnet.machine.message import Message
-from raftnet.machine.queue import Queue
-from raftnet.machine.sessions import Session
 from raftnet.machine.sharding.table import Shards
-from raftnet.machine.waits import Wait
-from raftnet.wire.describejobs import describe_schedule
-from raftnet.wire.describeresults import describe_event, describe_token
-from raftnet.wire.describeshards import describe_label, describe_map
-from raftnet.wire.describevalues import (describe_bytes, describe_name, describe_settings,
-                                         describe_tags)
+from raftnet.wire.text.describeresults import describe_event, describe_token
+from raftnet.wire.text.describevalues import (describe_bytes, describe_name, describe_settings,
+                                              describe_tags)
+from raftnet.wire.text.jobs import describe_schedule
+from raftnet.wire.text.shards import describe_label, describe_map
 
 MESSAGES_SHOWN = 10
 _INDENT = "    "

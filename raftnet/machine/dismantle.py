@@ -7,11 +7,11 @@ Rules: nobody uses the machine any more. Only here is it looked into what else t
 
 from collections.abc import Iterator
 
-from raftnet.machine.dedup import Dedup
+from raftnet.machine.containers.shardeddict import ShardedDict
+from raftnet.machine.containers.sortedset import SortedSet
+from raftnet.machine.contents.dedup import Dedup
+from raftnet.machine.contents.queue import Level, Queue
 from raftnet.machine.machine import Machine
-from raftnet.machine.shardeddict import ShardedDict
-from raftnet.machine.queue import Level, Queue
-from raftnet.machine.sortedset import SortedSet
 
 _STEP_MAX = 1_000       # objects between two looks at how many they were
 

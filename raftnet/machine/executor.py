@@ -13,11 +13,10 @@ more of those than it has bytes itself.
 The straight lines (enqueue_runs, dequeue_single) are for ordinary queues
 (queue.py), and all that they know of the rest is that flag.
 
-The other operations are in enqueues.py, queueoperations.py, moves.py, messageoperations.py,
-listing.py, topics.py, schedules.py, kvoperations.py and tokens.py. Their classes get this object,
-use only its public names, and have handlers (handlers.py). The function that a handler returns
-reports each queue that it changes with `touched`. Where `journal` is not None it appends the
-(function, *arguments) that undo each change.
+The other operations are in operations/. Their classes get this object, use only its public names,
+and have handlers (handlers.py). The function that a handler returns reports each queue that it
+changes with `touched`. Where `journal` is not None it appends the (function, *arguments) that undo
+each change.
 """
 
 import sys
@@ -27,33 +26,33 @@ from itertools import islice, repeat, starmap
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
-from raftnet.machine import transactions
-from raftnet.machine.admission import Admission
-from raftnet.machine.dedup import Dedup
-from raftnet.machine.deliveries import Deliveries
-from raftnet.machine.enqueues import Enqueues
-from raftnet.machine.eventcounts import DONE, add_events
-from raftnet.machine.handlers import (EMPTY, LIMIT, MALFORMED, OK, REPLY_FULL, UNKNOWN, Prepared,
-                                      Result, handlers_of, handles)
-from raftnet.machine.kv import KeyValue
-from raftnet.machine.kvoperations import KvOperations
-from raftnet.machine.leases import Leases
-from raftnet.machine.limits import Limits, permitted
-from raftnet.machine.listing import Listing
-from raftnet.machine.message import Message, later
-from raftnet.machine.messageoperations import MessageOperations
-from raftnet.machine.moves import Moves
+from raftnet.machine.contents.dedup import Dedup
+from raftnet.machine.contents.eventcounts import DONE, add_events
+from raftnet.machine.contents.kv import KeyValue
+from raftnet.machine.contents.leases import Leases
+from raftnet.machine.contents.message import Message, later
+from raftnet.machine.contents.queue import MESSAGE_OVERHEAD_BYTES, Item, Queue
+from raftnet.machine.contents.queues import Queues
+from raftnet.machine.contents.senttimes import SPARE, forget
+from raftnet.machine.contents.waits import Wait, Waits
+from raftnet.machine.operations import transactions
+from raftnet.machine.operations.deliveries import Deliveries
+from raftnet.machine.operations.deliverylimits import DeliveryLimits, permitted
+from raftnet.machine.operations.enqueues import Enqueues
+from raftnet.machine.operations.groupsandjobs import GroupsAndJobs
+from raftnet.machine.operations.handlers import (EMPTY, LIMIT, MALFORMED, OK, REPLY_FULL, UNKNOWN,
+                                                 Prepared, Result, handlers_of, handles)
+from raftnet.machine.operations.kvoperations import KvOperations
+from raftnet.machine.operations.messagelisting import MessageListing
+from raftnet.machine.operations.messageoperations import MessageOperations
+from raftnet.machine.operations.purgeredrive import PurgeRedrive
+from raftnet.machine.operations.queueoperations import QueueOperations
+from raftnet.machine.operations.schedules import Schedules
+from raftnet.machine.operations.tokens import TokenOperations, Tokens
+from raftnet.machine.operations.topics import Topics
 from raftnet.machine.paging.page import Body, read_first
 from raftnet.machine.paging.pager import Pager
-from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES, Item, Queue
-from raftnet.machine.queueoperations import QueueOperations
-from raftnet.machine.queues import Queues
-from raftnet.machine.schedules import Schedules
-from raftnet.machine.senttimes import SPARE, forget
 from raftnet.machine.sharding.table import ShardReads, Shards
-from raftnet.machine.tokens import TokenOperations, Tokens
-from raftnet.machine.topics import Topics
-from raftnet.machine.waits import Wait, Waits
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.operations import LISTS, Operation
 
@@ -103,16 +102,17 @@ class Executor:
         # The last DEQUEUE of one message, and its queue: consumers send the same bytes for ever.
         self._single: tuple[bytes | None, bytes] = (None, b"")
         self.deliveries = Deliveries(self)
-        self.admission = Admission(self)
-        self.limits = Limits(self)
+        self.groups_and_jobs = GroupsAndJobs(self)
+        self.limits = DeliveryLimits(self)
         self.topics = Topics(self)
         self.schedules = Schedules(self)
         self.enqueues = Enqueues(self, self.deliveries)
         self._queue_operations = QueueOperations(self, self.deliveries)
         self._handlers = handlers_of(self, self.enqueues, self._queue_operations,
-                                     Moves(self, self.deliveries), KvOperations(self),
+                                     PurgeRedrive(self, self.deliveries), KvOperations(self),
                                      TokenOperations(self), self.topics, self.schedules,
-                                     MessageOperations(self), Listing(self), ShardReads(self))
+                                     MessageOperations(self), MessageListing(self),
+                                     ShardReads(self))
 
     def add_handlers(self, part: object) -> None:
         """Add the handlers of operations that need more of the machine than this object."""
@@ -123,7 +123,7 @@ class Executor:
         that it is freed without the collector."""
         self._handlers = {}
         self.deliveries = self.enqueues = self._queue_operations = None
-        self.admission = self.limits = self.topics = self.schedules = None
+        self.groups_and_jobs = self.limits = self.topics = self.schedules = None
 
     def begin_request(self) -> None:
         """The commands to come share one reply."""

@@ -24,14 +24,15 @@ from zlib import crc32
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError
-from raftnet.machine import bulkenqueue, cost, keptleases
+from raftnet.machine import bulkenqueue, cost
+from raftnet.machine.clients import keptleases
+from raftnet.machine.clients.keptleases import Done
+from raftnet.machine.clients.sessions import Session
+from raftnet.machine.contents.kv import Change
 from raftnet.machine.cost import Runs
-from raftnet.machine.handlers import CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN
-from raftnet.machine.keptleases import Done
-from raftnet.machine.kv import Change
 from raftnet.machine.machinestate import SPARING_SINCE, MachineState
+from raftnet.machine.operations.handlers import CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN
 from raftnet.machine.paging.pager import Pager
-from raftnet.machine.sessions import Session
 from raftnet.machine.sharding.operations import ShardOperations
 from raftnet.machine.versions import hide_newer
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind

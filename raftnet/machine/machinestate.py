@@ -4,9 +4,9 @@ Machine (machine.py) adds the applying of entries. Snapshots and parcels need on
 """
 
 from raftnet.config import MachineConfig, WireConfig
+from raftnet.machine.clients.sessions import Sessions
 from raftnet.machine.executor import Executor
 from raftnet.machine.paging.pager import Pager
-from raftnet.machine.sessions import Sessions
 
 # The version of the replicated state since which sessions keep less: no messages that are leased,
 # and of closed ones next to nothing.

@@ -16,11 +16,11 @@ from collections.abc import Callable, Iterator
 
 from raftnet.machine.dismantle import give_back
 from raftnet.machine.machine import Machine
-from raftnet.node.access import Access
+from raftnet.node.auth.connectionrights import ConnectionRights
+from raftnet.node.logs.progresslog import executed_text
+from raftnet.node.logs.raftevents import log_membership
 from raftnet.node.membership.memberrequests import MembershipRequests
 from raftnet.node.ports import Task
-from raftnet.node.progresslog import executed_text
-from raftnet.node.raftevents import log_membership
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.recentchanges import Held
 from raftnet.node.serving.watches import Watches
@@ -37,7 +37,7 @@ class Applier:
     """What one node applies to its machine."""
 
     def __init__(self, state: NodeState, gateway: Gateway, watches: Watches,
-                 snapshots: Snapshots, requests: MembershipRequests, access: Access,
+                 snapshots: Snapshots, requests: MembershipRequests, access: ConnectionRights,
                  clock: Callable[[], float]):
         self._state = state
         self._gateway = gateway

@@ -13,13 +13,13 @@ Replication, commitment and check-quorum are in raft/leader.py.
 from collections.abc import Callable
 
 from raftnet.errors import ChangeRefusedError
+from raftnet.node.capacity.memory import Memory
+from raftnet.node.logs.raftevents import log_role
 from raftnet.node.membership.memberrequests import MembershipRequests
-from raftnet.node.memory import Memory
-from raftnet.node.raftevents import log_role
+from raftnet.node.schedules.ticker import Ticker
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
 from raftnet.node.state import NodeState
-from raftnet.node.ticker import Ticker
 from raftnet.raft.types import Role
 from raftnet.wire.commands import encode_batch
 

@@ -16,18 +16,18 @@ from raftnet.errors import ErrorCode
 from raftnet.machine.paging.pagestore import Scratch
 from raftnet.machine.sharding.table import RESTORED_TEXT, may_resume
 from raftnet.node import messagecheck
-from raftnet.node.access import Access
-from raftnet.node.actionlog import ActionLog
 from raftnet.node.applier import Applier
+from raftnet.node.auth.connectionrights import ConnectionRights
+from raftnet.node.capacity.memory import Measure, Memory
 from raftnet.node.leadership import Leadership
+from raftnet.node.logs.actionlog import ActionLog
+from raftnet.node.logs.progresslog import log_paging, log_silence
+from raftnet.node.logs.raftevents import log_received, log_sent, log_times
 from raftnet.node.membership.handshake import Handshake
 from raftnet.node.membership.lifecycle import JOIN_RETRY_MS, Lifecycle
 from raftnet.node.membership.memberrequests import MembershipRequests
-from raftnet.node.memory import Measure, Memory
 from raftnet.node.ports import (
     AskServer, Background, Calendar, Disk, Foreground, Links, StoppedCalendar)
-from raftnet.node.progresslog import log_paging, log_silence
-from raftnet.node.raftevents import log_received, log_sent, log_times
 from raftnet.node.serving.figures import Figures
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.questions import Questions
@@ -69,7 +69,7 @@ class Replica:
                                        scratch)
         self.gateway = Gateway(config.gateway, config.wire, state.machine, state.answers)
         self.watches = Watches(config.gateway, state.machine, self.gateway, links.backlog)
-        self.access = Access(state, self.gateway, self.watches)
+        self.access = ConnectionRights(state, self.gateway, self.watches)
         self.snapshots = Snapshots(state, self.gateway)
         self.reads = Reads(state, self.gateway, self.watches, self.snapshots, self.access, clock)
         self.memory = Memory(state, self.gateway, self.watches, self.snapshots, measure)

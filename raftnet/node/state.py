@@ -13,7 +13,7 @@ from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.paging.pagestore import Scratch
-from raftnet.node.actionlog import ActionLog
+from raftnet.node.logs.actionlog import ActionLog
 from raftnet.node.membership.bootstrap import Founders
 from raftnet.node.membership.joining import Asking
 from raftnet.node.membership.knownpeers import Held, KnownPeers

@@ -1,6 +1,6 @@
 """The text form of log entries: `index.offset term command`, a line for each command.
 
-Shared by `mqclient log` and the decoder. The commands' own text is in raftnet/wire/describe.py.
+Shared by `mqclient log` and the decoder. The commands' own text is in wire/text/describe.py.
 """
 
 from raftnet.errors import MalformedError
@@ -11,7 +11,7 @@ from raftnet.raft.membership import (
     Membership,
     decode_membership,
 )
-from raftnet.wire.describe import describe_batch
+from raftnet.wire.text.describe import describe_batch
 
 _REMOVED_SHOWN = 5      # the newest
 

@@ -16,10 +16,9 @@ from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report.clusterview import Finding, ClusterView
 from raftnet.report.securing import with_secret
 from raftnet.report.statusview import duration
-from raftnet.wire.limits import (
-    SHORT_DISK, SHORT_DISK_ADVICE, SHORT_DISK_COLUMNS, is_shared, limit_advice, limit_text,
-    near_limits, short_disk_text)
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
+from raftnet.wire.text.limits import (SHORT_DISK, SHORT_DISK_ADVICE, SHORT_DISK_COLUMNS, is_shared,
+                                      limit_advice, limit_text, near_limits, short_disk_text)
 
 WARN_PERCENT = MemoryConfig().warn_percent
 BEHIND_ENTRIES = 1_000      # a node that moves and is no further behind is not worth a line

@@ -25,7 +25,6 @@ from raftnet.client.values.receipts import (
     format_receipt,
 )
 from raftnet.config import WireConfig
-from raftnet.wire.describevalues import describe_number
 from raftnet.wire.kvcommands import KvItem
 from raftnet.wire.listings import Listed
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
@@ -38,6 +37,7 @@ from raftnet.wire.queueresults import (
     Outcome,
     Reason,
 )
+from raftnet.wire.text.describevalues import describe_number
 
 Object = dict[str, Any]
 Leased = LeasedMessage | AsyncLeasedMessage

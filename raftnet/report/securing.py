@@ -8,8 +8,8 @@ from typing import NamedTuple
 from raftnet.client.values.advice import SECRET_FILE
 from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.report.statusview import Refusal, duration
-from raftnet.wire.describevalues import describe_name
 from raftnet.wire.statistics import OUTDATED_CALLERS
+from raftnet.wire.text.describevalues import describe_name
 
 CALLERS_SHOWN_MAX = 10
 _MANUAL = "raftnet/docs/security.md"

@@ -4,14 +4,14 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.settings import NAMES, TIMES, WORDS
 from raftnet.client.values.units import seconds_text
 from raftnet.report.jsonforms import default_dead_letter
-from raftnet.wire.describevalues import (
+from raftnet.wire.queuecommands import SETTING_DEFAULTS, Setting
+from raftnet.wire.queueresults import Bound, Description
+from raftnet.wire.text.describevalues import (
     describe_number,
     readable_duration,
     readable_rate,
     readable_size,
 )
-from raftnet.wire.queuecommands import SETTING_DEFAULTS, Setting
-from raftnet.wire.queueresults import Bound, Description
 
 Row = tuple[str, str | bytes]
 _OPTIONS = [name.replace("_", "-") for name in NAMES]       # ordered by setting number, from 1

@@ -23,10 +23,10 @@ from raftnet.report.schedulefindings import stuck_schedules
 from raftnet.report.statusview import ask_all, ask_each
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
-from raftnet.wire.limits import MEMORY
 from raftnet.wire.memory import MemoryUse, decode_memory_reply
 from raftnet.wire.requests import MemberStatus, NodeStatus
 from raftnet.wire.statistics import Page, Statistics, decode_statistics_reply, encode_statistics
+from raftnet.wire.text.limits import MEMORY
 
 PAIRS_SHOWN_MAX = 6
 ANY_READ = requests.encode_read(False, commands.encode_size(b"default"))

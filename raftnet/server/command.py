@@ -20,16 +20,16 @@ from raftnet.input.paths import read_path
 from raftnet.input.quantities import SIZE_FORMS, read_size, read_time
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.words import Names, meant_words, names_of
-from raftnet.node.actionlog import FORMATS, LEVELS, WARNING, ActionLog
+from raftnet.node.logs.actionlog import FORMATS, LEVELS, WARNING, ActionLog
 from raftnet.node.snapshots.restore import restore
 from raftnet.node.state import Start
 from raftnet.raft.membership import QUORUM_RULE_NAMES
-from raftnet.server.clonecheck import runs_at
+from raftnet.server.auth.secretoption import load_security, mark_secured, secret_paths
 from raftnet.server.configfile import read_settings
-from raftnet.server.foreignprotocol import Foreign
-from raftnet.server.memory import limit_memory
-from raftnet.server.secretoption import load_security, mark_secured, secret_paths
+from raftnet.server.network.clonecheck import runs_at
+from raftnet.server.network.foreignprotocol import Foreign
 from raftnet.server.server import Server
+from raftnet.server.system.memory import limit_memory
 from raftnet.storage.defaultpaths import (PARENT_NAME, directory_name, installed_parent,
                                           relative_path_warning)
 from raftnet.storage.disk import Disk
@@ -39,7 +39,7 @@ from raftnet.storage.store import Store
 from raftnet.wire.address import parse_address
 
 if TYPE_CHECKING:
-    from raftnet.server.security import Security
+    from raftnet.server.network.security import Security
 
 _PROGRAM = NODE_COMMAND.removeprefix("python3 ")
 _SIZE_MIN = 4096

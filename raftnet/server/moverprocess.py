@@ -12,10 +12,10 @@ from collections.abc import Callable, Sequence
 from logging import WARNING
 from typing import Any
 
-from raftnet.node.actionlog import ActionLog
+from raftnet.node.logs.actionlog import ActionLog
 from raftnet.node.state import NodeState
 from raftnet.server.childprocess import module_command
-from raftnet.server.loop import READ, Loop
+from raftnet.server.network.loop import READ, Loop
 
 _MODULE = "raftnet.client.admin.mover"
 _RESTART_MS = 200           # between two starts

@@ -1,9 +1,9 @@
 """The two ports of a Replica (node/ports.py), on sockets, files and processes."""
 
 from raftnet.node.snapshots.rebuild import SnapshotOrder
-from raftnet.server.connection import Connection
-from raftnet.server.host import Host
-from raftnet.server.peers import Peers
+from raftnet.server.network.connection import Connection
+from raftnet.server.network.peers import Peers
+from raftnet.server.network.serverinterface import ServerInterface
 from raftnet.server.snapshotprocess import SnapshotProcess
 from raftnet.storage.worker import DiskWorker
 from raftnet.wire.frames import encode_frame
@@ -12,7 +12,7 @@ from raftnet.wire.frames import encode_frame
 class ServerLinks:
     """What is given leaves with `flush`, or at the end of the turn."""
 
-    def __init__(self, server: Host, peers: Peers) -> None:
+    def __init__(self, server: ServerInterface, peers: Peers) -> None:
         self.send = peers.send
         self.send_frame = peers.send_frame
         self.dial = server.dial

@@ -16,31 +16,31 @@ from typing import TYPE_CHECKING
 from raftnet.config import Config
 from raftnet.errors import (
     ErrorCode, FilesLostError, FrameError, MalformedError, RaftnetError, StorageError)
-from raftnet.node.actionlog import ERROR, WARNING, ActionLog
-from raftnet.node.progresslog import heartbeat_text
+from raftnet.node.logs.actionlog import ERROR, WARNING, ActionLog
+from raftnet.node.logs.progresslog import heartbeat_text
 from raftnet.node.replica import Replica
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.node.state import Start
-from raftnet.server.background import BackgroundThread
-from raftnet.server.connection import Connection
-from raftnet.server.diskid import disk_id
-from raftnet.server.foreignprotocol import Foreign, ForeignProtocol
-from raftnet.server.listener import Listener
-from raftnet.server.loop import Loop
-from raftnet.server.memory import process_memory
 from raftnet.server.moverprocess import MoverProcess
-from raftnet.server.peers import Peer, Peers
+from raftnet.server.network.connection import Connection
+from raftnet.server.network.foreignprotocol import Foreign, ForeignProtocol
+from raftnet.server.network.listener import Listener
+from raftnet.server.network.loop import Loop
+from raftnet.server.network.peers import Peer, Peers
+from raftnet.server.network.sockets import listen, reachable_here
 from raftnet.server.ports import ServerDisk, ServerLinks
 from raftnet.server.snapshotprocess import SnapshotProcess
-from raftnet.server.sockets import listen, reachable_here
-from raftnet.server.systemcalendar import SystemCalendar
+from raftnet.server.system.background import BackgroundThread
+from raftnet.server.system.diskid import disk_id
+from raftnet.server.system.memory import process_memory
+from raftnet.server.system.systemcalendar import SystemCalendar
 from raftnet.storage.filecheck import FileCheck
 from raftnet.storage.scratch import ScratchFiles
 from raftnet.storage.store import Store
 from raftnet.storage.worker import DiskWorker, Progress
 
 if TYPE_CHECKING:
-    from raftnet.server.security import Security
+    from raftnet.server.network.security import Security
 
 SWITCH_INTERVAL_S = 0.0002      # the disk thread must get the interpreter back at once
 _LATE_MS = 100                  # a turn that comes later than this drains its sockets first
@@ -97,7 +97,7 @@ class Server:
         if security is None:
             self._listener = Listener(*arguments)
         else:
-            from raftnet.server.securelistener import SecureListener
+            from raftnet.server.auth.securelistener import SecureListener
             self._listener = SecureListener(security, *arguments)
         self._look_ms = 0           # when the next look is due
         self._late_ms = 0           # a wait that ends after this shows that the process was paused

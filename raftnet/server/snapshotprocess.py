@@ -15,7 +15,7 @@ from collections.abc import Callable
 from raftnet.config import Config
 from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.server.childprocess import module_command
-from raftnet.server.loop import READ, Loop
+from raftnet.server.network.loop import READ, Loop
 from raftnet.server.snapshotchild import encode_order
 
 _NICENESS = 5               # more than the node's own: its work goes first, but where one core does

@@ -1,12 +1,13 @@
 """raftnet over HTTP: `raftnet web`, a process of its own that uses the library.
 
-http/       HTTP/1.1 on asyncio: connections, limits, deadlines; knows nothing of raftnet
-api/        the routes and what each does, by means of AsyncClient
-https.py    TLS under those connections, with certificates.py
-gate.py     with tokens: hands a request to its caller's API (callers.py, tokenwatch.py)
-once.py     requests with an Idempotency-Key
-observer/   knows what all nodes tell, for the page and for monitoring
-metrics/    the same for Prometheus
-page/       the page itself, with its files in static/
-streams/    changes as they happen, to readers who come back
+command.py starts it, and service.py has the state that its requests share.
+
+http/       HTTP/1.1 on asyncio, without any knowledge of raftnet; https.py adds TLS
+auth/       tokens, and the checks against cross-site requests
+api/        the routes, which use AsyncClient; idempotency.py handles the header Idempotency-Key
+sqs/        the protocol of Amazon SQS
+observer/   polls all nodes, for the dashboard and for monitoring
+metrics/    the Prometheus metrics
+page/       the dashboard, with its files in static/
+streams/    streams of changes, which a reader can resume
 """

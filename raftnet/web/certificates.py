@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from raftnet.errors import RaftnetError, os_error_text
 from raftnet.security.generating import make_key_pair, write_private
 from raftnet.security.tls import server_context
-from raftnet.web.guards import ALLOW, name_of
+from raftnet.web.auth.crosssite import ALLOW, name_of
 
 _FILE_BYTES_MAX = 1024 * 1024
 _NAME = re.compile(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*")

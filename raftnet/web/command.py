@@ -38,18 +38,18 @@ from raftnet.input.suggestions import did_you_mean
 from raftnet.input.words import meant_words, names_of
 from raftnet.security.credentials import is_url
 from raftnet.web.api.api import Api
-from raftnet.web.api.call import Service
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
-from raftnet.web.callers import CALLERS_MAX, Callers
-from raftnet.web.gate import Gate
-from raftnet.web.guards import ALLOW, Guard
+from raftnet.web.auth.callers import CALLERS_MAX, Callers
+from raftnet.web.auth.crosssite import ALLOW, Guard
+from raftnet.web.auth.tokendispatcher import TokenDispatcher
 from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Request, Work
 from raftnet.web.http.server import HttpServer, Wrap
 from raftnet.web.page.rings import default_folder, default_path
 from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
 from raftnet.web.page.stream import Stream
+from raftnet.web.service import Service
 from raftnet.web.sqs.dispatcher import Dispatcher, is_aws_request
 from raftnet.wire.address import format_address, parse_address
 
@@ -119,7 +119,7 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace, wrap: Wrap |
     async with AsyncClient(endpoint) as client, contextlib.AsyncExitStack() as stack:
         service, router = Service(client), Router((*ROUTES, *PAGE_ROUTES))
         callers = await stack.enter_async_context(Callers(service, router)) if has_tokens else None
-        api = Gate(callers, service) if callers else Api(service, router)
+        api = TokenDispatcher(callers, service) if callers else Api(service, router)
         guard = Guard(is_loopback(host), arguments.allowed_host, arguments.read_only, has_tokens)
         sqs = Dispatcher(service, callers, guard, wrap is not None)
 
@@ -169,7 +169,7 @@ def _connections_max(has_tokens: bool) -> int:
     """As many as there may be sockets."""
     wanted = Limits().connections_max
     try:
-        from raftnet.server.descriptors import allow_descriptors
+        from raftnet.server.system.descriptors import allow_descriptors
     except ModuleNotFoundError:             # Windows, which has no such limit
         return wanted
     of_callers = _CALLER_DESCRIPTORS if has_tokens else 0

@@ -2,7 +2,7 @@
 
 Other modules do not list operations. They derive their sets from the table with `select`, once, at
 import time. Two things are kept by operation elsewhere because they are code: the handler that
-executes it (machine/handlers.py) and its text form (describe.py).
+executes it (machine/operations/handlers.py) and its text form (describe.py).
 """
 
 from collections.abc import Callable
@@ -48,7 +48,7 @@ class Cost(NamedTuple):
 
 
 class Memory(Enum):
-    """The effect that node/memorygrowth.py counts when the nodes have no memory left."""
+    """The effect that node/capacity/memorygrowth.py counts when the nodes have no memory left."""
 
     NONE = auto()       # neither adds nor frees anything that counts
     ADDS = auto()       # stores about as many bytes as the command has
@@ -61,7 +61,7 @@ class Memory(Enum):
 
 
 class Field(Enum):
-    """An argument of a command, as node/prefixes.py checks it for a token with a prefix."""
+    """An argument of a command, as node/auth/prefixes.py checks it for a token with a prefix."""
 
     NAME = auto()           # the name of a queue or a key
     NAME_OR_EMPTY = auto()  # a text that names a second queue unless it is empty
@@ -74,7 +74,7 @@ class Field(Enum):
 
 
 class Rule(NamedTuple):
-    """The tokens that may send an operation or a kind of frame (node/rights.py)."""
+    """The tokens that may send an operation or a kind of frame (node/auth/rights.py)."""
 
     role: Role              # the lowest; a REQUEST needs WRITE whatever its commands are
     # The arguments in order, up to the last that names something. None: forbidden with a prefix.

@@ -11,7 +11,7 @@ from raftnet.input.addresses import is_loopback
 from raftnet.input.words import meant_words, names_of
 from raftnet.server.command import main as run_node
 from raftnet.server.command import option_names
-from raftnet.server.foreignprotocol import Foreign
+from raftnet.server.network.foreignprotocol import Foreign
 from raftnet.storage.defaultpaths import directory_name
 from raftnet.wire.address import parse_address
 from raftnet.zatt import settings

@@ -1,4 +1,4 @@
-"""The process that serves zatt's own clients for a node (server/foreignprotocol.py starts it).
+"""The process that serves zatt's own clients for a node (network/foreignprotocol.py starts it).
 
 Rules: it gets each connection through its stdin, a socket, and ends with that: when the node does.
 A connection brings one request and takes one answer. Requests may come in pieces, up to

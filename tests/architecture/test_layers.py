@@ -24,7 +24,8 @@ TOP_LEVEL = {"README.md", "protocol.md", "pyproject.toml", "node.py", "mqclient.
              "tests", "tools"}
 
 # The most Python files that may lie directly in a folder; parts belong in the folders below it.
-LOOSE_FILES_MAX = {"raftnet/client": 10, "raftnet/cli": 9, "tools": 16, "tests": 3}
+LOOSE_FILES_MAX = {"raftnet/client": 10, "raftnet/cli": 9, "tools": 16, "tests": 3} | {
+    f"raftnet/{folder}": 10 for folder in ("machine", "node", "server", "web")}
 # These use the client through its public attributes only.
 CLIENT_USERS = ("raftnet.cli.", "raftnet.web.", "raftnet.report.", "raftnet.zatt.")
 
@@ -33,22 +34,25 @@ _GROUND = {"raftnet", "raftnet.errors", "raftnet.config"}
 _CORE = {"raftnet.raft"} | _GROUND
 _WIRE = {"raftnet.wire"} | _GROUND
 _MACHINE = {"raftnet.machine"} | _CORE | _WIRE
+_CONTENTS = {f"raftnet.machine.{name}" for name in ("contents", "containers", "paging")} | _WIRE
 _STORAGE = {"raftnet.storage"} | _CORE | _WIRE
 # What the parts of a node share, and what that is made of. These know nothing of the parts.
 _SHARED = {f"raftnet.node.{name}" for name in (
-    "actionlog", "terminal", "replicatedtime", "serving.costly", "serving.gateway",
+    "logs.actionlog", "logs.terminal", "replicatedtime", "serving.costly", "serving.gateway",
     "snapshots.rebuild", "membership.bootstrap", "membership.joining", "membership.knownpeers",
     "membership.phases", "ports")}
+_BELOW_PARTS = {"raftnet.node.state"} | _SHARED | _MACHINE | _STORAGE
 # All of a node but replica.py, which holds the parts together: no part knows that.
 _NODE = ({f"raftnet.node.{name}" for name in (
     "state", "serving", "membership", "snapshots", "applier", "leadership", "messagecheck",
-    "raftevents", "progresslog", "memory", "memorygrowth", "memoryreserve", "access", "prefixes",
-    "rights", "ticker", "schedulecheck")}
-         | {"raftnet.input.timetable", "raftnet.input.ticktimes"}
+    "auth", "capacity", "logs", "schedules")}
          | _SHARED | _MACHINE | _STORAGE)
 _INPUT = {"raftnet.input", "raftnet.wire.address"} | _GROUND
 _SECURITY = {"raftnet.security"} | _INPUT
-_SERVER = {"raftnet.server", "raftnet.node.replica"} | _SECURITY | _NODE
+_SYSTEM = {"raftnet.server.system", "raftnet.node.ports"} | _INPUT
+_NETWORK = ({"raftnet.server.network", "raftnet.server.childprocess", "raftnet.node.replica"}
+            | _SYSTEM | _SECURITY | _NODE)
+_SERVER = {"raftnet.server"} | _NETWORK
 # The client's own layers, from the bottom up. Its public classes may import all of them.
 _BELOW_CLIENT = {"raftnet.raft.entry", "raftnet.raft.membership"} | _SECURITY | _WIRE
 _RULES = {"raftnet.client.core", "raftnet.client.values"} | _BELOW_CLIENT
@@ -56,6 +60,8 @@ _CALLS = {"raftnet.client.calls"} | _RULES
 _BLOCKING = {"raftnet.client.blocking", "raftnet.client.base"} | _CALLS
 _CLIENT = {"raftnet.client", "raftnet.storage.syncing"} | _BELOW_CLIENT
 _REPORT = {"raftnet.report"} | _CLIENT
+_API = {f"raftnet.web.{name}" for name in (
+    "api", "http", "idempotency", "metrics", "service", "streams")} | _REPORT
 FLOORS = {
     "raftnet": set(),
     "raftnet.errors": set(),
@@ -66,20 +72,36 @@ FLOORS = {
     "raftnet.input": _INPUT,
     "raftnet.security": _SECURITY,
     "raftnet.wire.raftmessages": _CORE | _WIRE,
+    "raftnet.wire.text": _WIRE,
     "raftnet.machine": _MACHINE,
+    "raftnet.machine.containers": {"raftnet.machine.containers"},
+    "raftnet.machine.paging": {"raftnet.machine.paging"} | _GROUND,
+    "raftnet.machine.contents": _CONTENTS,
+    "raftnet.machine.clients": {"raftnet.machine.clients"} | _CONTENTS,
+    "raftnet.machine.operations": {"raftnet.machine.operations", "raftnet.machine.sharding.table"}
+                                  | _CONTENTS,
     "raftnet.storage": _STORAGE,
     "raftnet.storage.syncing": set(),
     "raftnet.node": _NODE,
     "raftnet.node.replica": _NODE,
+    "raftnet.node.logs": {"raftnet.node.logs"} | _BELOW_PARTS,
+    "raftnet.node.auth": {"raftnet.node.auth", "raftnet.node.serving.watches"} | _BELOW_PARTS,
+    "raftnet.node.capacity": {"raftnet.node.capacity", "raftnet.node.serving.watches",
+                              "raftnet.node.snapshots"} | _BELOW_PARTS,
+    "raftnet.node.schedules": {"raftnet.node.schedules", "raftnet.node.capacity",
+                               "raftnet.input.timetable", "raftnet.input.ticktimes"} | _BELOW_PARTS,
     "raftnet.node.state": _SHARED | _MACHINE | _STORAGE,
     **{part: _MACHINE | _STORAGE for part in _SHARED},
-    "raftnet.node.actionlog": {"raftnet.node.terminal"},
+    "raftnet.node.logs.actionlog": {"raftnet.node.logs.terminal"},
     "raftnet.node.serving.gateway": {"raftnet.node.serving.costly"} | _MACHINE | _STORAGE,
     "raftnet.node.ports": {"raftnet.node.snapshots.rebuild", "raftnet.wire.durations",
                            "raftnet.wire.statistics"} | _CORE,
     "raftnet.node.snapshots.restore": {"raftnet.node.snapshots.rebuild"} | _MACHINE | _STORAGE,
     "raftnet.server": _SERVER,
-    "raftnet.server.descriptors": set(),
+    "raftnet.server.auth": {"raftnet.server.auth"} | _NETWORK,
+    "raftnet.server.network": _NETWORK,
+    "raftnet.server.system": _SYSTEM,
+    "raftnet.server.system.descriptors": set(),
     "raftnet.server.childprocess": set(),
     "raftnet.localcluster": {"raftnet.localcluster", "raftnet.client",
                              "raftnet.server.childprocess"} | _SECURITY | _STORAGE,
@@ -97,8 +119,10 @@ FLOORS = {
     "raftnet.cli": {"raftnet.cli"} | _REPORT,
     "raftnet.cli.supervision": {"raftnet.cli.supervision", "raftnet.server.childprocess"} | _CLIENT,
     "raftnet.cli.display.replayed": {"raftnet.machine"} | _REPORT,
-    "raftnet.web": {"raftnet.web", "raftnet.server.descriptors", "raftnet.storage.defaultpaths"}
-                   | _REPORT,
+    "raftnet.web": {"raftnet.web", "raftnet.server.system.descriptors",
+                    "raftnet.storage.defaultpaths"} | _REPORT,
+    "raftnet.web.api": _API,
+    "raftnet.web.auth": {"raftnet.web.auth"} | _API,
     "raftnet.zatt": {"raftnet.zatt"} | _CLIENT,
     "raftnet.zatt.zattd": {"raftnet.zatt.command", "raftnet.loading"},
     "raftnet.zatt.settings": {"raftnet.server.configfile"} | _SECURITY,
@@ -123,7 +147,7 @@ PURE = {
 }
 PURE["raftnet.client.calls"] = PURE["raftnet.client.core.liveness"] = PURE["raftnet.wire"]
 PURE["raftnet.client.core"] = {"socket", "select", "selectors", "threading", "asyncio"}
-PURE["raftnet.node.actionlog"] = set()      # writes, in a thread of its own
+PURE["raftnet.node.logs.actionlog"] = set()      # writes, in a thread of its own
 PURE["raftnet.node.ports"] = PURE["raftnet.wire"] - {"datetime"}    # for the type of a zone
 PURE["raftnet.node"] = {"socket", "select", "selectors", "time", "random", "threading", "asyncio",
                         "datetime", "secrets", "uuid"}
@@ -205,8 +229,10 @@ def import_faults(module: str, nodes: list[ast.AST]) -> list[str]:
             continue
         allowed = FLOORS[part]
         whole = part in ("tests", "tools")      # they may look into everything below
-        if not any(name == each or (each != "raftnet" or whole) and name.startswith(each + ".")
-                   for each in allowed):
+        is_text_in_format = part == "raftnet.wire" and name.startswith("raftnet.wire.text")
+        if is_text_in_format or not any(
+                name == each or (each != "raftnet" or whole) and name.startswith(each + ".")
+                for each in allowed):
             faults.append(f"{where}: {part} must not import that")
     return faults
 
@@ -382,7 +408,7 @@ class TestLayers(unittest.TestCase):
                 ("raftnet.raft.core", "import socket"),
                 ("raftnet.raft.core", "from time import monotonic"),
                 ("raftnet.raft.core", "from raftnet.wire import frames"),
-                ("raftnet.raft.core", "def f():\n    import raftnet.server.loop"),
+                ("raftnet.raft.core", "def f():\n    import raftnet.server.network.loop"),
                 ("raftnet.machine.machine", "import os"),
                 ("raftnet.node.replica", "import threading"),
                 ("raftnet.node.replica", "from raftnet.server.server import Server"),
@@ -397,6 +423,20 @@ class TestLayers(unittest.TestCase):
                 ("raftnet.client.admin.changes", "from raftnet.report import statusview"),
                 ("raftnet.storage.store", "from raftnet.node.replica import Replica"),
                 ("raftnet.storage.store", "from tests.support.replicas import Nodes"),
+                ("raftnet.wire.frames", "from raftnet.wire.text import describe"),
+                ("raftnet.machine.containers.deadlines", "import raftnet.machine.contents.queue"),
+                ("raftnet.machine.contents.queue", "import raftnet.machine.operations.topics"),
+                ("raftnet.machine.clients.sessions", "import raftnet.machine.operations.topics"),
+                ("raftnet.machine.operations.topics", "import raftnet.machine.executor"),
+                ("raftnet.node.logs.raftevents", "import raftnet.node.auth.rights"),
+                ("raftnet.node.auth.rights", "import raftnet.node.capacity.memory"),
+                ("raftnet.node.capacity.memory", "import raftnet.node.schedules.ticker"),
+                ("raftnet.node.schedules.ticker", "import raftnet.node.leadership"),
+                ("raftnet.server.system.memory", "import raftnet.server.network.loop"),
+                ("raftnet.server.network.peers", "import raftnet.server.auth.securelistener"),
+                ("raftnet.server.auth.securelistener", "import raftnet.server.server"),
+                ("raftnet.web.api.call", "import raftnet.web.page.stream"),
+                ("raftnet.web.auth.callers", "import raftnet.web.sqs.dispatcher"),
                 ("raftnet.wire.frames", "import numpy"),
                 ("tools.bench", "import yaml"),
                 ("tests.test_x", "import pytest"),

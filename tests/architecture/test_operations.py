@@ -10,7 +10,6 @@ from raftnet.client.aio.queue import AsyncQueue
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine.machine import Machine
-from raftnet.wire import describe
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import (
     LISTS,
@@ -21,11 +20,12 @@ from raftnet.wire.operations import (
     ServedBy,
     select,
 )
+from raftnet.wire.text import describe
 from tools.simulation.reference import Reference
 
 ROOT = Path(__file__).resolve().parents[2]
 # Beside the rows of wire/operations.py and the `@handles` marks in machine/.
-TABLES = [("raftnet/wire/describe.py", "_TEXTS")]
+TABLES = [("raftnet/wire/text/describe.py", "_TEXTS")]
 SHARDING = set(range(Operation.SHARDS, Operation.TOKEN_COPY + 1))
 SPECIAL_CASES_MAX = 3       # operations that one function may name before it counts as a table
 
@@ -107,7 +107,7 @@ class CompletenessTest(unittest.TestCase):
         self.assertEqual(omitted(known), [], "give its row `served_by`, or the fields of its names")
 
     def test_each_operation_has_a_text(self):
-        self.assertEqual(omitted(describe._TEXTS), [], "add a line to _TEXTS in wire/describe.py")
+        self.assertEqual(omitted(describe._TEXTS), [], "add it to _TEXTS in wire/text/describe.py")
 
     def test_the_reference_machine_knows_each_operation(self):
         state = Reference(MachineConfig()).state

@@ -14,7 +14,7 @@ from raftnet.client import Client
 from raftnet.client.values.checks import reason_text
 from raftnet.client.values.statuses import LIMIT_MEANING, check_status
 from raftnet.errors import NoAnswerError, RefusedError
-from raftnet.machine import settings
+from raftnet.machine.contents import settings
 from raftnet.report.jsonforms import default_dead_letter
 from raftnet.wire.commands import Status
 from tests.cli import test_commandline

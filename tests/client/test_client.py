@@ -18,7 +18,7 @@ from raftnet.client.core import clocks, liveness, timeouts
 from raftnet.client.core import session as sessions
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
-from raftnet.machine.closedsessions import ROW
+from raftnet.machine.clients.closedsessions import ROW
 from raftnet.machine.machine import Machine
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.operations import STATE_VERSION

@@ -7,9 +7,9 @@ from raftnet.cli.commands import cluster
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.report.why import explain, look_around
 from raftnet.wire.frames import Kind
-from raftnet.wire.limits import limit_advice, limit_text
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.statistics import Limit
+from raftnet.wire.text.limits import limit_advice, limit_text
 from tests.cli.commandlines import CommandLineCase
 from tests.cli.test_stats import SESSIONS, answer
 from tests.client import test_why

@@ -8,8 +8,8 @@ from raftnet.client.values.statuses import check_status
 from raftnet.errors import MalformedError, RefusedError, StateRefusedError
 from raftnet.wire import commands, kvcommands, queueresults, transactions
 from raftnet.wire.commands import Status
-from raftnet.wire.describe import describe_command
 from raftnet.wire.operations import Operation
+from raftnet.wire.text.describe import describe_command
 
 OPERATIONS = [
     ({"enqueue": "q", "messages": ["a", "b"]}, 'enqueue q "a" "b"'),

@@ -12,7 +12,7 @@ from raftnet.client import AsyncClient, Client, Endpoint
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.config import NetConfig
 from raftnet.security.tls import RECORD_BYTES, Tls
-from raftnet.server.descriptors import allow_descriptors
+from raftnet.server.system.descriptors import allow_descriptors
 from raftnet.wire.address import parse_address
 from tests.lasting.measures import MIB, peak_bytes, rss_bytes
 from tests.support import timelimits

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from raftnet.client import Client
 from raftnet.config import MachineConfig, NetConfig
 from raftnet.errors import ErrorCode, RaftnetError
-from raftnet.server.connectionlimit import ConnectionLimit
+from raftnet.server.network.connectionlimit import ConnectionLimit
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.queueresults import decode_lease_result
 from tests.lasting.talk import Talk, refusals, request, results, waits

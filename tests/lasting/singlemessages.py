@@ -16,8 +16,8 @@ import unittest
 
 from raftnet.client import Client
 from raftnet.config import MachineConfig, PagingConfig, WireConfig
+from raftnet.machine.contents.message import Message
 from raftnet.machine.machine import Machine
-from raftnet.machine.message import Message
 from raftnet.machine.paging.pager import Pager
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.storage.scratch import ScratchFiles

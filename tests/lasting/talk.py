@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from raftnet.client.values.statuses import LIMIT_MEANING
 from raftnet.errors import ErrorCode, RaftnetError
-from raftnet.server.connectionlimit import allow_descriptors
+from raftnet.server.network.connectionlimit import allow_descriptors
 from raftnet.wire import queuecommands, requests
 from raftnet.wire.address import parse_address
 from raftnet.wire.commands import Status

@@ -7,12 +7,12 @@ from fractions import Fraction
 from itertools import chain
 
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.machine.expiring import ExpiringSet
-from raftnet.machine.groups import was_delivered
+from raftnet.machine.contents.expiring import ExpiringSet
+from raftnet.machine.contents.groups import was_delivered
+from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.queue import Level, Queue
 from raftnet.machine.machine import Applied, Machine
-from raftnet.machine.message import Message
 from raftnet.machine.paging.pager import Pager
-from raftnet.machine.queue import Level, Queue
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status

@@ -5,7 +5,7 @@ import struct
 import tracemalloc
 import unittest
 
-from raftnet.machine.closedsessions import ROW, ClosedSessions
+from raftnet.machine.clients.closedsessions import ROW, ClosedSessions
 
 
 class ClosedSessionsTest(unittest.TestCase):

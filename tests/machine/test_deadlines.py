@@ -4,7 +4,7 @@ import random
 import unittest
 from unittest import mock
 
-from raftnet.machine.deadlines import NEVER_MS, Deadlines
+from raftnet.machine.containers.deadlines import NEVER_MS, Deadlines
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.commands import Status
 from tests.machine.test_leases import QueueCase

@@ -3,7 +3,7 @@
 import gc
 import unittest
 
-from raftnet.machine.dedup import Dedup
+from raftnet.machine.contents.dedup import Dedup
 from raftnet.machine.dismantle import dismantle, give_back
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.wire import commands, kvcommands, queuecommands

@@ -7,8 +7,8 @@ import weakref
 from unittest import mock
 
 from raftnet.config import MachineConfig, WireConfig
+from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machine import Machine
-from raftnet.machine.queue import Queue
 from raftnet.wire import commands, queuecommands, queueresults, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation

@@ -2,9 +2,10 @@
 
 from unittest import mock
 
-from raftnet.machine import queues, transactions
-from raftnet.machine.message import Message
-from raftnet.machine.queue import Queue
+from raftnet.machine.contents import queues
+from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.operations import transactions
 from raftnet.node.serving.queuepages import QueuePage
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status

@@ -3,7 +3,7 @@
 import copy
 import random
 
-from raftnet.machine.kv import DELETED, EXPIRED, PUT
+from raftnet.machine.contents.kv import DELETED, EXPIRED, PUT
 from raftnet.wire import commands, kvcommands, queuecommands, queueresults, requests, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind

@@ -6,7 +6,7 @@ import random
 import unittest
 import weakref
 
-from raftnet.machine.kv import DELETED, EXPIRED, PUT, Item, KeyValue
+from raftnet.machine.contents.kv import DELETED, EXPIRED, PUT, Item, KeyValue
 from tests.thorough import runs
 
 

@@ -6,8 +6,8 @@ import unittest
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.machine.executor import Executor
-from raftnet.machine.handlers import handlers_of
-from raftnet.machine.kvoperations import KvOperations
+from raftnet.machine.operations.handlers import handlers_of
+from raftnet.machine.operations.kvoperations import KvOperations
 from raftnet.wire import kvcommands
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind

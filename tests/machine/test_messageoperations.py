@@ -3,7 +3,7 @@
 import random
 from unittest import mock
 
-from raftnet.machine import middle, senttimes
+from raftnet.machine.contents import plainbyid, senttimes
 from raftnet.wire import (
     commands,
     jobs,
@@ -238,7 +238,7 @@ class BothTest(MessageCase):
                               self.machine.read(command)], [(Status.UNKNOWN, b"")] * 3)
 
     def test_plain_messages_are_found_across_the_steps_of_a_search(self):
-        self.enterContext(mock.patch.object(middle, "_STEP", 4))
+        self.enterContext(mock.patch.object(plainbyid, "_STEP", 4))
         chance = random.Random(3)
         self.enqueue(b"q", *[b"%d" % number for number in range(1, 61)])
         held = list(range(1, 61))

@@ -2,8 +2,8 @@
 
 import random
 
-from raftnet.machine import middle
-from raftnet.machine.queue import Queue
+from raftnet.machine.contents import plainbyid
+from raftnet.machine.contents.queue import Queue
 from raftnet.wire import commands, queuecommands, queueresults
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome
@@ -127,11 +127,11 @@ class MiddleTest(MovesCase):
                 queue.put(place, b"%d" % place, priority)
                 model[place] = priority
             ids = sorted(chance.sample(range(1, 40), chance.randrange(12)))
-            taken = middle.take_out(queue, ids)
+            taken = plainbyid.take_out(queue, ids)
             self.assertEqual(sorted(place for place, _, _ in taken), [i for i in ids if i in model])
             left = [item[0] for item in queue.items()]
             in_order = sorted(model, key=lambda place: (-model[place], place))
             self.assertEqual(left, [place for place in in_order if place not in ids])
             self.assertEqual(queue.size_bytes, sum(len(b"%d" % place) for place in left))
-            middle.put_back(queue, taken)
+            plainbyid.put_back(queue, taken)
             self.assertEqual([item[0] for item in queue.items()], in_order)

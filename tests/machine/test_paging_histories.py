@@ -7,7 +7,7 @@ from dataclasses import replace
 from unittest import mock
 
 from raftnet.config import PagingConfig, WireConfig
-from raftnet.machine import expiring
+from raftnet.machine.contents import expiring
 from raftnet.machine.describe import describe_state
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager

@@ -4,7 +4,7 @@ import sys
 import unittest
 from array import array
 
-from raftnet.machine import senttimes
+from raftnet.machine.contents import senttimes
 from raftnet.wire import commands, queuecommands, queueresults, requests
 from raftnet.wire.commands import Status
 from tests.machine.driver import A, B

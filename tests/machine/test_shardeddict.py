@@ -4,11 +4,11 @@ import random
 import unittest
 from unittest import mock
 
-from raftnet.machine.shardeddict import ONE_SHARD_MAX, SHARDS, ShardedDict
+from raftnet.machine.containers.shardeddict import ONE_SHARD_MAX, SHARDS, ShardedDict
 
 
 class TestShardedDict(unittest.TestCase):
-    @mock.patch("raftnet.machine.shardeddict.ONE_SHARD_MAX", 500)
+    @mock.patch("raftnet.machine.containers.shardeddict.ONE_SHARD_MAX", 500)
     def test_it_is_a_dict(self):
         """Any calls in any order, below and above the number where there is more than one shard."""
         for keys in (range(200), range(2_500), [b"key%d" % number for number in range(1_500)]):

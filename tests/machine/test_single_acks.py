@@ -6,8 +6,8 @@ from collections import Counter
 from unittest import mock
 
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.machine.deliveries import Deliveries
 from raftnet.machine.machine import Machine
+from raftnet.machine.operations.deliveries import Deliveries
 from raftnet.wire import commands, jobs, queuecommands, requests
 from raftnet.wire.queuecommands import Setting
 from tests.machine.driver import state_of

@@ -5,7 +5,7 @@ import unittest
 from bisect import bisect_right
 from itertools import islice
 
-from raftnet.machine.sortedset import CHUNK_ITEMS_MAX, SortedSet
+from raftnet.machine.containers.sortedset import CHUNK_ITEMS_MAX, SortedSet
 from tests.thorough import runs
 
 

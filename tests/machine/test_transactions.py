@@ -1,6 +1,6 @@
 """TRANSACT, and EXECUTE with all commands: conditions, what undoes a list, and what it answers."""
 
-from raftnet.machine.transactions import first_failing
+from raftnet.machine.operations.transactions import first_failing
 from raftnet.wire import (commands, kvcommands, queuecommands, queueresults, requests,
                           transactions)
 from raftnet.wire.commands import Status

@@ -8,8 +8,8 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import RaftnetError
 from raftnet.machine import machine as machine_module
 from raftnet.machine.executor import Executor
-from raftnet.machine.handlers import OK, UNKNOWN
 from raftnet.machine.machine import Machine
+from raftnet.machine.operations.handlers import OK, UNKNOWN
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, encode_membership
 from raftnet.wire import commands, operations, requests

@@ -7,7 +7,7 @@ import unittest
 from datetime import datetime, timedelta
 from unittest import mock
 
-from raftnet.node.actionlog import DEBUG, ERROR, INFO, JSON, TERMINAL, WARNING, ActionLog
+from raftnet.node.logs.actionlog import DEBUG, ERROR, INFO, JSON, TERMINAL, WARNING, ActionLog
 
 
 class TestActionLog(unittest.TestCase):
@@ -16,10 +16,10 @@ class TestActionLog(unittest.TestCase):
     def setUp(self):
         self.stream = io.StringIO()
         self.now = 100.0
-        patch = mock.patch("raftnet.node.actionlog.time.monotonic", lambda: self.now)
+        patch = mock.patch("raftnet.node.logs.actionlog.time.monotonic", lambda: self.now)
         patch.start()
         self.addCleanup(patch.stop)
-        self.enterContext(mock.patch("raftnet.node.actionlog._STOP_WAIT_S", 30.0))
+        self.enterContext(mock.patch("raftnet.node.logs.actionlog._STOP_WAIT_S", 30.0))
 
     def log(self, **settings) -> ActionLog:
         return ActionLog("127.0.0.1:5001", stream=self.stream, **{"form": TERMINAL} | settings)
@@ -118,7 +118,7 @@ class TestActionLog(unittest.TestCase):
                 return super().write(text)
         self.stream = Stuck()
         log = self.log(everything=True)
-        with mock.patch("raftnet.node.actionlog._STOP_WAIT_S", 0.05):
+        with mock.patch("raftnet.node.logs.actionlog._STOP_WAIT_S", 0.05):
             for number in range(10_500):
                 log.say("append", "%d", number)     # more than may wait
             self.assertFalse(log.stop())

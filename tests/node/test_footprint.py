@@ -236,7 +236,7 @@ class DiskTest(FootprintCase):
         small = self.others[0]
         self.free(0.5, small)
         self.assert_full()
-        with mock.patch("raftnet.node.memory.encode_memory_reply",
+        with mock.patch("raftnet.node.capacity.memory.encode_memory_reply",
                         lambda use, disk: encode_memory_reply(use)):
             self.wait()
             self.execute(LARGE)

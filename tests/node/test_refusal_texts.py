@@ -2,7 +2,7 @@
 
 import unittest
 
-from raftnet.node.rights import ForbiddenError, Rights
+from raftnet.node.auth.rights import ForbiddenError, Rights
 from raftnet.wire import commands, kvcommands, requests
 from raftnet.wire.auth import Grant, Role
 from raftnet.wire.frames import Kind

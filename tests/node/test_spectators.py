@@ -4,7 +4,7 @@ import signal
 import unittest
 
 from raftnet.errors import ErrorCode
-from raftnet.node.progresslog import executed_text, heartbeat_text
+from raftnet.node.logs.progresslog import executed_text, heartbeat_text
 from raftnet.raft.membership import QuorumRule
 from raftnet.wire import commands, joining, queuecommands, requests
 from raftnet.wire.frames import Kind

@@ -21,7 +21,6 @@ from raftnet.wire import (
 )
 from raftnet.wire.durations import Durations
 from raftnet.wire.frames import Kind
-from raftnet.wire.limits import DISK, MEMORY
 from raftnet.wire.statistics import (
     NO_QUEUES,
     QUEUE_COLUMNS,
@@ -31,6 +30,7 @@ from raftnet.wire.statistics import (
     decode_statistics_reply,
     encode_statistics,
 )
+from raftnet.wire.text.limits import DISK, MEMORY
 from tests.node.test_applying_beside import Later
 from tests.support.replicas import STEP_MS, Node, Nodes, ReplicaCase
 from tests.wire.document import DOCUMENT

@@ -5,8 +5,8 @@ import re
 import unittest
 from unittest import mock
 
-from raftnet.node.actionlog import DEBUG, WARNING, ActionLog
-from raftnet.node.terminal import is_capable
+from raftnet.node.logs.actionlog import DEBUG, WARNING, ActionLog
+from raftnet.node.logs.terminal import is_capable
 
 ADDRESS = "localhost:5001"
 
@@ -36,8 +36,8 @@ class TerminalTest(unittest.TestCase):
     def setUp(self):
         self.stream = Terminal()
         self.now = 100.0
-        for patch in (mock.patch("raftnet.node.actionlog.time.monotonic", lambda: self.now),
-                      mock.patch("raftnet.node.actionlog._STOP_WAIT_S", 30.0),
+        for patch in (mock.patch("raftnet.node.logs.actionlog.time.monotonic", lambda: self.now),
+                      mock.patch("raftnet.node.logs.actionlog._STOP_WAIT_S", 30.0),
                       mock.patch.dict("os.environ", {"TERM": "xterm", "NO_COLOR": ""})):
             patch.start()
             self.addCleanup(patch.stop)
@@ -88,7 +88,7 @@ class TerminalTest(unittest.TestCase):
 
     def test_a_narrow_terminal(self):
         """A line that wraps could not be taken back."""
-        with mock.patch("raftnet.node.terminal.TerminalHandler._columns", lambda handler: 30):
+        with mock.patch("raftnet.node.logs.terminal.TerminalHandler._columns", lambda handler: 30):
             log = self.log()
             self.beat(log)
             log.say("role leader", "elected leader, in a text that is longer than 30 columns")

@@ -8,7 +8,7 @@ from unittest import mock
 from raftnet.config import Config, MemoryConfig
 from raftnet.errors import ErrorCode
 from raftnet.input.timetable import load_zone
-from raftnet.node import ticker
+from raftnet.node.schedules import ticker
 from raftnet.report import why
 from raftnet.report.clusterview import Look
 from raftnet.wire import commands, queuecommands, requests, schedules, statistics

@@ -1,6 +1,6 @@
 """The reason for a node's timeouts: fixed words in STATUS_REPLY, plain words in the log."""
 
-from raftnet.node.raftevents import timing_text
+from raftnet.node.logs.raftevents import timing_text
 from tests.support.replicas import Nodes, ReplicaCase
 
 

@@ -17,12 +17,12 @@ from raftnet.wire import (
     topics,
 )
 from raftnet.wire.commands import Status
-from raftnet.wire.describevalues import describe_name
 from raftnet.wire.frames import Kind
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Outcome
+from raftnet.wire.text.describevalues import describe_name
 from raftnet.wire.transactions import (
     KeyCondition,
     LeasedCondition,

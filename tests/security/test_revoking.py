@@ -2,7 +2,7 @@
 
 from raftnet.config import Config
 from raftnet.errors import ErrorCode
-from raftnet.node.access import CLOSED_A_TURN
+from raftnet.node.auth.connectionrights import CLOSED_A_TURN
 from raftnet.wire import commands, kvcommands, queuecommands, requests, tokens
 from raftnet.wire.auth import Grant, Role
 from raftnet.wire.frames import Kind

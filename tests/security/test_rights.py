@@ -4,7 +4,7 @@ import hashlib
 import itertools
 
 from raftnet.errors import ErrorCode
-from raftnet.node.rights import KINDS
+from raftnet.node.auth.rights import KINDS
 from raftnet.wire import commands, kvcommands, requests, tokens, transactions
 from raftnet.wire.auth import Role
 from raftnet.wire.commands import Status
@@ -66,7 +66,7 @@ class RightsCase(TokenCase):
 class KindsTest(RightsCase):
 
     def test_each_kind_has_a_rule(self):
-        self.assertEqual(set(Kind) - set(KINDS), set(), "add it to KINDS in node/rights.py")
+        self.assertEqual(set(Kind) - set(KINDS), set(), "add it to KINDS in node/auth/rights.py")
 
     def test_each_kind_as_each_role(self):
         hello = requests.encode_hello(requests.Hello(requests.ROLE_CLIENT))

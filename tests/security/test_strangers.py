@@ -14,11 +14,11 @@ from unittest import mock
 
 from raftnet.config import Config, NetConfig
 from raftnet.errors import ErrorCode, PinError
-from raftnet.node.actionlog import ActionLog
+from raftnet.node.logs.actionlog import ActionLog
 from raftnet.node.state import Start
 from raftnet.security.credentials import Credential
 from raftnet.security.tls import Tls
-from raftnet.server.security import Security
+from raftnet.server.network.security import Security
 from raftnet.server.server import Server
 from raftnet.storage.disk import Disk
 from raftnet.storage.store import Store

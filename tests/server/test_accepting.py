@@ -10,7 +10,7 @@ import unittest
 
 from raftnet.config import Config
 from raftnet.errors import ErrorCode
-from raftnet.node.actionlog import ActionLog
+from raftnet.node.logs.actionlog import ActionLog
 from raftnet.node.state import Start
 from raftnet.raft.types import HeartbeatReply, PreVote
 from raftnet.server.server import Server

@@ -4,7 +4,7 @@ import threading
 import unittest
 
 from raftnet.node.ports import Task
-from raftnet.server.background import BackgroundThread
+from raftnet.server.system.background import BackgroundThread
 
 LIMIT_S = 30.0
 

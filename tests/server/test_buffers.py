@@ -140,7 +140,7 @@ class SmallBuffersTest(LoneLeaderCase):
         self.enqueue_a_megabyte()
         _, connection = self.ask_and_not_read(3)
         # The kernels still move a few bytes at moments of their own; here none arrives.
-        self.enterContext(mock.patch("raftnet.server.idlecheck.bytes_under_way",
+        self.enterContext(mock.patch("raftnet.server.network.idlecheck.bytes_under_way",
                                      lambda _: connection.sent_bytes))
         self.pass_time(50)
         self.assertFalse(connection.closed)

@@ -9,8 +9,8 @@ import unittest
 
 from raftnet.config import NetConfig
 from raftnet.errors import ErrorCode
-from raftnet.server.connection import Connection
-from raftnet.server.loop import HEARD_MAX, READ, Loop
+from raftnet.server.network.connection import Connection
+from raftnet.server.network.loop import HEARD_MAX, READ, Loop
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 
 WAIT_S = 30.0

@@ -9,8 +9,8 @@ from unittest import mock
 
 from raftnet.config import Config, NetConfig
 from raftnet.errors import ErrorCode
-from raftnet.server.connectionlimit import ConnectionLimit, allow_descriptors
-from raftnet.server.idlecheck import ENDS_A_TURN
+from raftnet.server.network.connectionlimit import ConnectionLimit, allow_descriptors
+from raftnet.server.network.idlecheck import ENDS_A_TURN
 from raftnet.wire import commands
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import Kind, encode_frame

@@ -4,9 +4,9 @@ import socket
 import time
 import unittest
 
-from raftnet.server.dialer import Dialer
-from raftnet.server.loop import WRITE, Loop
-from raftnet.server.resolver import Answer, LookUp
+from raftnet.server.network.dialer import Dialer
+from raftnet.server.network.loop import WRITE, Loop
+from raftnet.server.network.resolver import Answer, LookUp
 
 WAIT_S = 10.0
 

@@ -4,8 +4,8 @@ import socket
 import unittest
 
 from raftnet.config import NetConfig
-from raftnet.server.connection import Connection
-from raftnet.server.loop import Loop
+from raftnet.server.network.connection import Connection
+from raftnet.server.network.loop import Loop
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 
 WAIT_S = 10.0

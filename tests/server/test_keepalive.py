@@ -7,11 +7,11 @@ import unittest
 from unittest import mock
 
 from raftnet.config import Config
-from raftnet.node.actionlog import ERROR, ActionLog
+from raftnet.node.logs.actionlog import ERROR, ActionLog
 from raftnet.node.state import Start
-from raftnet.server import idlecheck
+from raftnet.server.network import idlecheck
+from raftnet.server.network.sockets import unanswered_ms
 from raftnet.server.server import Server
-from raftnet.server.sockets import unanswered_ms
 from raftnet.storage.disk import Disk
 from raftnet.storage.store import Store
 from raftnet.wire import commands

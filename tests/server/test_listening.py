@@ -7,7 +7,7 @@ import unittest
 from unittest import mock
 
 from raftnet.errors import RaftnetError
-from raftnet.server.sockets import listen
+from raftnet.server.network.sockets import listen
 from tools.processes import free_ports
 
 LIMIT_S = 20.0

@@ -6,8 +6,8 @@ import time
 import unittest
 from unittest import mock
 
-from raftnet.server import loop as loops
-from raftnet.server.loop import HEARD_END, HEARD_MAX, READ, WRITE, Loop
+from raftnet.server.network import loop as loops
+from raftnet.server.network.loop import HEARD_END, HEARD_MAX, READ, WRITE, Loop
 
 
 class TestLoop(unittest.TestCase):

@@ -5,7 +5,7 @@ import threading
 import time
 import unittest
 
-from raftnet.server.resolver import Resolver
+from raftnet.server.network.resolver import Resolver
 
 WAIT_S = 30.0
 PLACE = (socket.AF_INET, ("127.0.0.1", 0))

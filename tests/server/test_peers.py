@@ -8,9 +8,9 @@ from raftnet.config import NetConfig, RaftConfig
 from raftnet.errors import ErrorCode
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.types import Append, Heartbeat, PreVote, Snapshot, TimeoutNow
-from raftnet.server.loop import Loop
-from raftnet.server.peers import Peers
-from raftnet.server.sockets import follow_rate
+from raftnet.server.network.loop import Loop
+from raftnet.server.network.peers import Peers
+from raftnet.server.network.sockets import follow_rate
 from raftnet.wire import requests
 from raftnet.wire.address import format_address
 from raftnet.wire.frames import FrameReader, Kind, encode_frame

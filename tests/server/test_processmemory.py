@@ -9,15 +9,15 @@ import unittest
 from unittest import mock
 
 from raftnet.config import Config
-from raftnet.server import memory
-from raftnet.server.memory import available_bytes, limit_memory, process_memory
+from raftnet.server.system import memory
+from raftnet.server.system.memory import available_bytes, limit_memory, process_memory
 from raftnet.wire.frames import FRAME_BYTES_MAX
 from tools.processes import ROOT
 
 MIB = 1024 * 1024
 # Takes 60 MiB in objects of that size, and frees all of them but one in a thousand.
 TAKE_AND_FREE = """
-from raftnet.server.memory import process_memory
+from raftnet.server.system.memory import process_memory
 use = process_memory()
 before = use.in_use(1 << 60)
 held = [bytes({size}) for _ in range({count})]
@@ -49,7 +49,7 @@ class UseTest(unittest.TestCase):
     def test_returning_memory_needs_no_descriptor_and_leaves_no_cycles(self):
         code = """
 import gc, resource
-from raftnet.server.memory import _call_c
+from raftnet.server.system.memory import _call_c
 limits = resource.getrlimit(resource.RLIMIT_NOFILE)
 for soft in (0, limits[0]):
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, limits[1]))
@@ -64,7 +64,7 @@ print(gc.collect())
 
     def test_while_it_is_drained_it_goes_on_below_the_limit(self):
         code = """
-from raftnet.server.memory import process_memory
+from raftnet.server.system.memory import process_memory
 use = process_memory()
 held = [bytes(2_000) for _ in range(45_000)]
 for left, near in ((30_000, 0), (15_000, 1 << 60), (1, 1 << 60)):

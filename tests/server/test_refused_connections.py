@@ -5,7 +5,7 @@ import time
 import unittest
 
 from raftnet.errors import ErrorCode
-from raftnet.server.loop import Loop
+from raftnet.server.network.loop import Loop
 from raftnet.wire import commands, requests
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import FrameReader, Kind, encode_frame

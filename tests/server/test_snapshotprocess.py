@@ -17,7 +17,7 @@ from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import encode_membership
 from raftnet.raft.types import HardState
 from raftnet.server import childprocess, snapshotprocess
-from raftnet.server.loop import Loop
+from raftnet.server.network.loop import Loop
 from raftnet.server.snapshotprocess import SnapshotProcess
 from raftnet.storage.disk import Disk
 from raftnet.storage.snapshot import SnapshotFile

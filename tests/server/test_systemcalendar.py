@@ -4,7 +4,7 @@ import unittest
 from datetime import UTC
 from unittest import mock
 
-from raftnet.server import systemcalendar
+from raftnet.server.system import systemcalendar
 
 
 class TestSystemCalendar(unittest.TestCase):

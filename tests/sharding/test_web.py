@@ -8,9 +8,9 @@ import unittest
 from raftnet.client import AsyncClient, Client
 from raftnet.client.admin import shards
 from raftnet.web.api.api import Api
-from raftnet.web.api.call import Service
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
+from raftnet.web.service import Service
 from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks
 from tests.web.api.asking import lift_time_limits

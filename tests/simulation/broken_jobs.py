@@ -6,18 +6,23 @@ As in broken_raft.py, each function turns the real code into the broken one.
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from raftnet.machine import admission, limits, topics, transactions
-from raftnet.machine.admission import Admission
-from raftnet.machine.deliveries import Deliveries
-from raftnet.machine.enqueues import Enqueues
-from raftnet.machine.groups import was_delivered
-from raftnet.machine.limits import Limits
-from raftnet.machine.message import Message
-from raftnet.machine.queue import Queue
-from raftnet.machine.queueoperations import QueueOperations
-from raftnet.machine.schedules import Schedules
+from raftnet.machine.contents.groups import was_delivered
+from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.operations import (
+    deliverylimits,
+    groupsandjobs,
+    topics,
+    transactions,
+)
+from raftnet.machine.operations.deliveries import Deliveries
+from raftnet.machine.operations.deliverylimits import DeliveryLimits
+from raftnet.machine.operations.enqueues import Enqueues
+from raftnet.machine.operations.groupsandjobs import GroupsAndJobs
+from raftnet.machine.operations.queueoperations import QueueOperations
+from raftnet.machine.operations.schedules import Schedules
+from raftnet.machine.operations.topics import Topics
 from raftnet.machine.snapshot import queuesections
-from raftnet.machine.topics import Topics
 from raftnet.wire import jobs
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import encode_tags
@@ -47,7 +52,7 @@ def _frees_the_group(real):
     def delay(deliveries, name, queue, due_ms, message):
         real(deliveries, name, queue, due_ms, message)
         if message.group and not message.origin and was_delivered(message):
-            gate = deliveries._executor.admission
+            gate = deliveries._executor.groups_and_jobs
             gate._let_in(name, queue, message.group)
             gate._count(queue.groups, message.group, 1)
     return delay
@@ -114,7 +119,7 @@ def _stale_writes(real):
 
 def _stays_pending(real):
     def fail(gate, name, queue, message, word, *rest, **named):
-        if word == admission.PURGED:
+        if word == groupsandjobs.PURGED:
             message = message.at(message.place, 0)
             message.tags = encode_tags(message.group, 0)
         real(gate, name, queue, message, word, *rest, **named)
@@ -150,15 +155,15 @@ def _jobs(name: str, broken: str, make_patch, profile=CALM, **settings) -> Varia
 
 VARIANTS = [
     _jobs("the old place is kept", "a message that is let into its group passes other groups",
-          lambda: during(Admission, "_let_in", Message, "at", lambda message, *_: message)),
+          lambda: during(GroupsAndJobs, "_let_in", Message, "at", lambda message, *_: message)),
     _jobs("back-off frees the group", "the next message is let in while one waits for a retry",
           lambda: wrapped(Deliveries, "delay", _frees_the_group)),
     _jobs("expiry lets nobody in", "a message that expires leaves the rest of its group behind",
           lambda: during(Deliveries, "_time_out", Queue, "take_behind", lambda *_: None)),
     _jobs("undo forgets a gate", "a message of an aborted transaction still holds its group",
-          lambda: wrapped(Admission, "_count", _stays_closed)),
+          lambda: wrapped(GroupsAndJobs, "_count", _stays_closed)),
     _jobs("waiters pass the limit", "max-leased and rate bind only those who do not wait",
-          lambda: during(Limits, "serve", limits, "permitted", lambda *_: 1_000)),
+          lambda: during(DeliveryLimits, "serve", deliverylimits, "permitted", lambda *_: 1_000)),
     _jobs("free is not in the snapshot", "a node that loads a snapshot starts each rate afresh",
           lambda: wrapped(queuesections, "_LIMITS", _without_free), _RESTARTS, **_SNAPSHOTS),
     _jobs("a part is copied", "the subscribers before a full one keep their copies",
@@ -170,7 +175,7 @@ VARIANTS = [
     _jobs("a stale ack writes", "a result is stored although its lease has ended",
           lambda: wrapped(QueueOperations, "_ack_with", _stale_writes)),
     _jobs("purge leaves pending", "the key of a purged job stays pending for ever",
-          lambda: wrapped(Admission, "fail", _stays_pending)),
+          lambda: wrapped(GroupsAndJobs, "fail", _stays_pending)),
     _jobs("TICK does not compare", "a TICK takes effect whatever version and time it names",
           lambda: wrapped(Schedules, "tick", _ignoring("version", "next_s"))),
     _jobs("a tick of a replaced schedule", "a TICK's time is compared, but not its version",

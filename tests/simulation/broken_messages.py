@@ -5,12 +5,13 @@ As in broken_raft.py, each function turns the real code into the broken one.
 
 from unittest.mock import patch
 
-from raftnet.machine import admission, listing, middle
-from raftnet.machine.admission import Admission
-from raftnet.machine.leases import Lease
-from raftnet.machine.message import Message
-from raftnet.machine.messageoperations import MessageOperations
-from raftnet.machine.queue import Queue
+from raftnet.machine.contents import plainbyid
+from raftnet.machine.contents.leases import Lease
+from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.operations import groupsandjobs, messagelisting
+from raftnet.machine.operations.groupsandjobs import GroupsAndJobs
+from raftnet.machine.operations.messageoperations import MessageOperations
 from raftnet.wire.messagecommands import IdOutcome
 from tests.simulation.breaking import Variant, wrapped
 from tests.simulation.broken_jobs import CALM, RUN_MS, during
@@ -27,13 +28,13 @@ def _cancels_leased(real):
     return _cancel
 
 
-def _as_purged(gate, name, queue, message, state, text, is_inside, leave=Admission.leave):
-    leave(gate, name, queue, message, state, admission.PURGED, is_inside)
+def _as_purged(gate, name, queue, message, state, text, is_inside, leave=GroupsAndJobs.leave):
+    leave(gate, name, queue, message, state, groupsandjobs.PURGED, is_inside)
 
 
-def _skips_the_gate(gate, name, queue, message, join=Admission.join):
-    with patch.object(admission, "_limit_of", lambda _: 1_000), patch.object(
-            admission.Groups, "first_behind", lambda *_: None):
+def _skips_the_gate(gate, name, queue, message, join=GroupsAndJobs.join):
+    with patch.object(groupsandjobs, "_limit_of", lambda _: 1_000), patch.object(
+            groupsandjobs.Groups, "first_behind", lambda *_: None):
         join(gate, name, queue, message)
 
 
@@ -64,16 +65,16 @@ VARIANTS = [
     _variant("cancel removes a leased message", "a message is cancelled while a consumer has it",
              lambda: wrapped(MessageOperations, "_cancel", _cancels_leased)),
     _variant("cancel leaves the message", "a plain message is reported cancelled, but stays",
-             lambda: during(MessageOperations, "_cancel", middle, "take_out", middle.find)),
+             lambda: during(MessageOperations, "_cancel", plainbyid, "take_out", plainbyid.find)),
     _variant("cancel is not undone", "an aborted transaction loses the plain messages it cancelled",
-             lambda: during(MessageOperations, "_cancel", middle, "put_back", lambda *_: None)),
+             lambda: during(MessageOperations, "_cancel", plainbyid, "put_back", lambda *_: None)),
     _variant("cancel reports purged", "a cancelled job's result has the wrong reason",
-             lambda: during(MessageOperations, "_cancel", Admission, "leave", _as_purged)),
+             lambda: during(MessageOperations, "_cancel", GroupsAndJobs, "leave", _as_purged)),
     _variant("promote skips the gate", "a promoted message is ready although its group is busy",
-             lambda: during(MessageOperations, "_promote", Admission, "join", _skips_the_gate)),
+             lambda: during(MessageOperations, "_promote", GroupsAndJobs, "join", _skips_the_gate)),
     _variant("promote ends all delays", "the queue's other delayed messages become ready too",
              lambda: wrapped(MessageOperations, "_promote", _promotes_all)),
     _variant("promote keeps the expiry", "the time to live still starts at the old due time",
              lambda: patch.object(Message, "expiring", lambda message, _: message)),
     _variant("a cursor skips a message", "the next page starts one place too late",
-             lambda: wrapped(listing, "_position", _skips_one))]
+             lambda: wrapped(messagelisting, "_position", _skips_one))]

@@ -9,11 +9,11 @@ from zlib import crc32
 
 from raftnet.errors import StorageError
 from raftnet.machine import machine as machines
-from raftnet.machine.closedsessions import ClosedSessions
+from raftnet.machine.clients.closedsessions import ClosedSessions
+from raftnet.machine.clients.sessions import Sessions
+from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
 from raftnet.machine.machine import Machine
-from raftnet.machine.queue import Queue
-from raftnet.machine.sessions import Sessions
 from raftnet.node.applier import Applier
 from raftnet.node.membership.bootstrap import founders_checksum
 from raftnet.node.membership.knownpeers import KnownPeers

@@ -9,8 +9,8 @@ from raftnet.client.calls import routing
 from raftnet.client.calls.routing import Router
 from raftnet.client.calls.steps import Command
 from raftnet.errors import NoAnswerError
-from raftnet.machine.handlers import OK
 from raftnet.machine.machine import Machine
+from raftnet.machine.operations.handlers import OK
 from raftnet.machine.sharding import operations, times, transfer
 from raftnet.machine.sharding.survey import Survey
 from raftnet.machine.sharding.table import Parcel, Shards

@@ -6,7 +6,7 @@ As in broken_raft.py: functions from the real code to the broken one, and VARIAN
 from unittest.mock import patch
 
 from raftnet.errors import DiskFullError
-from raftnet.machine.sessions import Sessions
+from raftnet.machine.clients.sessions import Sessions
 from raftnet.machine.snapshot.state import StateLoader
 from raftnet.node.replicatedtime import ReplicatedTime
 from raftnet.node.snapshots.snapshots import Snapshots

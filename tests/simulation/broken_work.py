@@ -7,16 +7,17 @@ with workers.
 import sys
 from unittest.mock import patch
 
-from raftnet.machine import deliveries, keptleases, kvoperations, transactions
-from raftnet.machine.deliveries import Deliveries
-from raftnet.machine.enqueues import Enqueues
-from raftnet.machine.eventcounts import RELEASED
+from raftnet.machine.clients import keptleases
+from raftnet.machine.contents.eventcounts import RELEASED
+from raftnet.machine.contents.kv import KeyValue
+from raftnet.machine.contents.leases import Leases
+from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
-from raftnet.machine.kv import KeyValue
-from raftnet.machine.leases import Leases
-from raftnet.machine.message import Message
-from raftnet.machine.moves import Moves
-from raftnet.machine.queue import Queue
+from raftnet.machine.operations import deliveries, kvoperations, transactions
+from raftnet.machine.operations.deliveries import Deliveries
+from raftnet.machine.operations.enqueues import Enqueues
+from raftnet.machine.operations.purgeredrive import PurgeRedrive
 from raftnet.machine.snapshot import sections
 from raftnet.machine.snapshot.sections import SectionNumber
 from raftnet.node.serving.recentchanges import RecentChanges
@@ -303,7 +304,7 @@ VARIANTS = [
     _work("maximum of the ready alone", "leased and delayed messages do not count, nor do bytes",
           lambda: [patch.object(Enqueues, "_full", _over_the_maximum)]),
     _work("purge takes leased messages", "a purge ends the leases of its queue",
-          lambda: [wrapped(Moves, "_purge", _purge_leased)]),
+          lambda: [wrapped(PurgeRedrive, "_purge", _purge_leased)]),
     _work("transaction undone in part", "acknowledgements of an undone transaction stand",
           lambda: [wrapped(Deliveries, "_undo_finish", _acks_stand)]),
     _work("conditions not checked", "a transaction is performed whatever its conditions",

@@ -9,7 +9,7 @@ from unittest import mock
 
 from raftnet.errors import StorageError
 from raftnet.raft.types import HardState
-from raftnet.server.resolver import LookUp, Resolver
+from raftnet.server.network.resolver import LookUp, Resolver
 from raftnet.storage.currentfiles import CurrentFiles, NewLog
 from raftnet.storage.store import Job
 from raftnet.storage.worker import DiskWorker

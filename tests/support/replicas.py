@@ -1,7 +1,8 @@
 """Replicas in one process: clocks, disks and frames move only when a test says so.
 
 Rules: each node has a SimulatedDisk and a clock of its own; frames travel as bytes; a connection
-that one node dials is greeted as server/peers.py does it. No sockets, no threads, no sleeping.
+that one node dials is greeted as server/network/peers.py does it.
+No sockets, no threads, no sleeping.
 """
 
 import random

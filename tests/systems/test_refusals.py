@@ -18,7 +18,7 @@ from raftnet.cli.output import Output
 from raftnet.client import Client
 from raftnet.client.admin.partialfile import PartialFile
 from raftnet.errors import StorageError
-from raftnet.server import sockets
+from raftnet.server.network import sockets
 from raftnet.storage import syncing
 from raftnet.storage.disk import Disk
 from tests.server.test_accepting import AcceptingCase

@@ -60,7 +60,7 @@ def for_each(releases: Sequence[Release]) -> Callable[[type], type]:
 
 
 def unpack(release: Release, folder: str, *more: str) -> None:
-    """Put its PROGRAM and `more` paths into the folder. Raises SkipTest if the commit is missing."""
+    """Put its PROGRAM and `more` paths into the folder. Raises SkipTest without the commit."""
     commit = release.commit
     if not os.path.exists(os.path.join(ROOT, ".git")) or shutil.which("git") is None:
         raise unittest.SkipTest(f"commit {commit} is needed: no repository is here, or no git")

@@ -8,8 +8,8 @@ import zipfile
 
 from raftnet.client import Client
 from raftnet.config import Config
-from raftnet.machine import keptleases
-from raftnet.machine.closedsessions import ROW
+from raftnet.machine.clients import keptleases
+from raftnet.machine.clients.closedsessions import ROW
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.snapshots.rebuild import (

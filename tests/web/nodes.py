@@ -6,9 +6,9 @@ from typing import Any
 
 from raftnet.client import AsyncClient
 from raftnet.web.api.api import Api
-from raftnet.web.api.call import Service
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
+from raftnet.web.service import Service
 from tests.support.steadyleader import STEADY_LEADER
 from tests.web.api.asking import LIMIT_S, ApiCase, lift_time_limits
 from tools.processes import LocalCluster

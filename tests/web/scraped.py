@@ -7,7 +7,7 @@ import asyncio
 import importlib
 
 from raftnet.client import AsyncClient
-from raftnet.web.api.call import Service
+from raftnet.web.service import Service
 from tests.web import exposition
 from tools.processes import LocalCluster
 

@@ -2,7 +2,7 @@
 
 import unittest
 
-from raftnet.web.guards import Guard
+from raftnet.web.auth.crosssite import Guard
 from raftnet.web.http.messages import Problem, Request
 
 HERE = Guard(True, ["Queue.example.com"])

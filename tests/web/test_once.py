@@ -10,12 +10,13 @@ from unittest import mock
 from raftnet.client import AsyncClient
 from raftnet.client.aio import idempotent
 from raftnet.errors import ErrorCode
-from raftnet.web import once
+from raftnet.web import idempotency
 from raftnet.web.api.api import Api
-from raftnet.web.api.call import Call, Service
+from raftnet.web.api.call import Call
 from raftnet.web.api.routes import Route, Router
 from raftnet.web.api.table import ROUTES
 from raftnet.web.http.messages import Problem, Request, Response
+from raftnet.web.service import Service
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation
@@ -47,7 +48,7 @@ class Web:
         path, _, query = path.partition("?")
         headers = {"if-none-match": none_match} if none_match else {}
         if key is not None:
-            headers[once.HEADER] = key
+            headers[idempotency.HEADER] = key
         if body:
             headers["content-length"] = str(len(body))
         request = Request(method, path, query, headers, body)
@@ -168,7 +169,7 @@ class AtOnceTest(OnceCase):
         await self.cancel(await self.waiting(
             self.web.ask("POST", "/queues/default/take?wait=30", "1")))
         await self.put("a", "b")
-        await self.until(lambda: not self.web.service.once._under_way)
+        await self.until(lambda: not self.web.service.idempotency._under_way)
         for web in self.other, self.web:
             answer = await web.ask("POST", "/queues/default/take?wait=30", "1")
             self.assertEqual(answer.body, b"a")
@@ -193,11 +194,11 @@ class RoomTest(OnceCase):
         for number, limits in enumerate(((50, 0), (0, 5_000)), 1):
             self.has_limits(0)
             web = Web(self.new_client())
-            room = web.service.once._room
+            room = web.service.idempotency._room
             first = await web.ask("POST", "/queues/default", f"a{number}", b"x")
             await self.until(lambda room=room: room._limits)
             self.has_limits(*limits)
-            with mock.patch.object(once, "_LOOK_KEYS", 0):
+            with mock.patch.object(idempotency, "_LOOK_KEYS", 0):
                 await web.ask("POST", "/queues/default", f"b{number}", b"x")
                 await self.until(lambda room=room: not room._looking)
             answer = await web.ask("POST", "/queues/default", f"c{number}", b"x")
@@ -213,21 +214,21 @@ class RoomTest(OnceCase):
         await self.other.ask("POST", "/queues/default", "1", b"x")
         self.has_limits(99)
         await self.web.ask("POST", "/queues/default", "2", b"x")
-        await self.until(lambda: self.web.service.once._room._limits)
+        await self.until(lambda: self.web.service.idempotency._room._limits)
         self.assertEqual((await self.web.ask("POST", "/queues/default", "1", b"x")).body, b"1\n")
         self.assertEqual((await self.web.ask("POST", "/queues/default", "3", b"x")).status, 503)
         self.has_limits(0)
-        with mock.patch.object(once, "_LOOK_KEYS", 0):
+        with mock.patch.object(idempotency, "_LOOK_KEYS", 0):
             answer = await self.web.ask("POST", "/queues/default", "3", b"x")
         self.assertEqual(answer.body, b"3\n")
 
     async def test_what_is_known_of_keys_is_bounded(self) -> None:
-        with mock.patch.object(once, "SEEN_MAX", 5):
+        with mock.patch.object(idempotency, "SEEN_MAX", 5):
             for number in range(9):
                 await self.web.ask("POST", "/queues/default", str(number), b"x")
-        its = self.web.service.once
+        its = self.web.service.idempotency
         self.assertEqual((len(its._seen), its._under_way, its._under_way_bytes), (5, {}, 0))
-        with mock.patch.object(once, "UNDER_WAY_BYTES_MAX", 10):
+        with mock.patch.object(idempotency, "UNDER_WAY_BYTES_MAX", 10):
             task = await self.waiting(self.web.ask("POST", "/queues/other/take?wait=30", "1"))
             answer = await self.web.ask("POST", "/queues/default", "x", b"x")
             self.assertEqual(answer.status, 503)
@@ -259,15 +260,15 @@ class KeyTest(OnceCase):
         for text, key in (('"order-17"', "order-17"), ("order-17", "order-17"),
                           ('"a b,c"', "a b,c"), (r'"a\"\\"', 'a"\\'), ("8e03-9c", "8e03-9c"),
                           ("x" * 255, "x" * 255)):
-            self.assertEqual(once.read_key(text), key)
+            self.assertEqual(idempotency.read_key(text), key)
         for text in ("", '""', '"', "a b", '"a" "b"', "a, b", '"a", "b"', '"a', "\xe4", '"\t"',
                      "x" * 256, f'"{"x" * 256}"', r'"\a"'):
             with self.subTest(text=text), self.assertRaisesRegex(Problem, "single key of 1 to"):
-                once.read_key(text)
+                idempotency.read_key(text)
 
     def test_the_session_is_the_same_in_every_version(self) -> None:
         # Two web processes of different versions run side by side in an upgrade.
-        self.assertEqual(once.session_of("POST", "/queues/a%2fb%7E/take", "order 17").hex(),
+        self.assertEqual(idempotency.session_of("POST", "/queues/a%2fb%7E/take", "order 17").hex(),
                          "2eced4d51cb00a76e23ab2cf06301eb3")
 
     async def test_a_broken_key_is_refused_and_a_get_ignores_it(self) -> None:

@@ -17,17 +17,17 @@ from raftnet.client import AsyncClient, Client
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.localcluster.processes import LocalCluster, free_ports, wait_until
 from raftnet.security.credentials import Credential, read_url
-from raftnet.web import callers, tokenwatch
 from raftnet.web.api import rights
-from raftnet.web.api.call import Service
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
-from raftnet.web.authorization import token_of
-from raftnet.web.callers import Callers
+from raftnet.web.auth import callers, tokenwatch
+from raftnet.web.auth.callers import Callers
+from raftnet.web.auth.tokenheader import token_of
 from raftnet.web.http.heads import read_head
 from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Problem, Request
 from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
+from raftnet.web.service import Service
 from raftnet.wire.auth import ROOT_GRANT
 from tests.support import timelimits
 from tests.support.secretfiles import secret, secret_file
@@ -384,7 +384,7 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
     async def test_an_unreachable_cluster_or_a_wrong_pin_is_not_the_callers_fault(self):
         found = await self.callers(WEB.cluster.endpoint.at([f"127.0.0.1:{free_ports(1)[0]}"]))
         await self.assert_unavailable(found, WEB.tokens[0], "no node is reachable")
-        with self.assertLogs("raftnet.web.callers"):
+        with self.assertLogs("raftnet.web.auth.callers"):
             found = await self.callers(dataclasses.replace(
                 WEB.cluster.endpoint, credentials=(secret("new").credential(),)))
             await self.assert_unavailable(found, WEB.tokens[0], "do not use the same secret")

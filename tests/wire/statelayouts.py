@@ -3,13 +3,13 @@ snapshot). The others, and what a Layout is: layouts.py, layoutkinds.py.
 """
 
 from raftnet.config import MachineConfig, WireConfig
-from raftnet.machine import keptleases
-from raftnet.machine.closedsessions import ROW
+from raftnet.machine.clients import keptleases
+from raftnet.machine.clients.closedsessions import ROW
+from raftnet.machine.contents.senttimes import runs
+from raftnet.machine.contents.waits import Wait
 from raftnet.machine.machine import Machine
-from raftnet.machine.senttimes import runs
 from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.sections import SECTIONS, SectionNumber
-from raftnet.machine.waits import Wait
 from raftnet.wire.operations import STATE_VERSION
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import Layout, of_tuple

@@ -10,11 +10,10 @@ from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands,
                           queuecommands, queueresults, requests, schedules, shards, tokens,
                           topics, transactions)
 from raftnet.wire.commands import Status
-from raftnet.wire.describe import (describe_batch, describe_command,
-                                   describe_result)
-from raftnet.wire.describevalues import (describe_settings, readable_duration, readable_rate,
-                                         readable_size)
 from raftnet.wire.operations import Operation
+from raftnet.wire.text.describe import describe_batch, describe_command, describe_result
+from raftnet.wire.text.describevalues import (describe_settings, readable_duration, readable_rate,
+                                              readable_size)
 from tests.thorough import runs
 from tests.wire.shardsamples import LABEL, SHARD_COMMANDS, TWO_SHARDS
 

@@ -17,13 +17,13 @@ from raftnet.client.core import session as client_session
 from raftnet.config import (GatewayConfig, MachineConfig, MemoryConfig, NetConfig, RaftConfig,
                             SnapshotConfig, WireConfig)
 from raftnet.errors import ERROR_MEANING, ErrorCode
+from raftnet.machine.clients.sessions import KEPT_REPLY_OVERHEAD_BYTES
+from raftnet.machine.contents.queue import MESSAGE_OVERHEAD_BYTES
 from raftnet.machine.machine import Machine
-from raftnet.machine.queue import MESSAGE_OVERHEAD_BYTES
-from raftnet.machine.sessions import KEPT_REPLY_OVERHEAD_BYTES
 from raftnet.machine.snapshot.bodies import SHARED_BYTES_MIN
+from raftnet.machine.snapshot.pieces import LAYOUT_VERSION, PIECE_ITEMS_MAX
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES
 from raftnet.machine.snapshot.sections import SectionNumber
-from raftnet.machine.snapshot.pieces import LAYOUT_VERSION, PIECE_ITEMS_MAX
 from raftnet.node.membership.bootstrap import Founders
 from raftnet.node.serving import reads
 from raftnet.raft import membership as memberships
@@ -32,12 +32,13 @@ from raftnet.raft.entry import HEADER_BYTES as ENTRY_HEADER_BYTES
 from raftnet.raft.membership import QuorumRule, decode_membership, quorum
 from raftnet.storage import metafile, records, snapshot
 from raftnet.wire import (address, auth, commands, durations, frames, jobs, joining, kvcommands,
-                          limits, listings, messagecommands, pages, queuecommands, queueresults,
-                          requests, schedules, shards, snapshots, statistics, tokens, topics,
-                          transactions, watches)
+                          listings, messagecommands, pages, queuecommands, queueresults, requests,
+                          schedules, shards, snapshots, statistics, tokens, topics, transactions,
+                          watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import STATE_VERSION, Operation
+from raftnet.wire.text import limits
 from tests.wire.document import DOCUMENT, FILES, ROOT, SIZES, Example, encode, fill, size_of
 from tests.wire.layouts import LAYOUTS
 from tests.wire.reencoding import (FILE_LAYOUTS, FILES_AGAIN, commands_again, frame_again,

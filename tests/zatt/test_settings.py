@@ -9,7 +9,7 @@ from contextlib import redirect_stderr
 from unittest import mock
 
 from raftnet.errors import MalformedError
-from raftnet.server.foreignprotocol import Foreign
+from raftnet.server.network.foreignprotocol import Foreign
 from raftnet.zatt import command, settings
 
 NODES = [["127.0.0.1", 5254], ["127.0.0.1", 5255], ["127.0.0.1", 5256]]

@@ -16,13 +16,13 @@ from raftnet.wire import (auth, commands, joining, kvcommands, listings, memory,
                           queuecommands, queueresults, requests, schedules, shards, snapshots,
                           statistics, tokens, topics, watches)
 from raftnet.wire.commands import Status
-from raftnet.wire.describe import describe_command, describe_result
-from raftnet.wire.describeresults import describe_status
-from raftnet.wire.describevalues import describe_bytes, describe_name, describe_rights
 from raftnet.wire.frames import HEADER_BYTES, PEER_KINDS_FROM, FrameReader, Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.raftmessages import decode_message
 from raftnet.wire.requests import UNKNOWN_AGE
+from raftnet.wire.text.describe import describe_command, describe_result
+from raftnet.wire.text.describeresults import describe_status
+from raftnet.wire.text.describevalues import describe_bytes, describe_name, describe_rights
 
 BYTES_SHOWN = 64                # of a body of an unknown kind
 COMMANDS_SHOWN = 100            # of one request or reply

@@ -16,12 +16,12 @@ from collections.abc import Iterator
 
 from raftnet.config import Config
 from raftnet.errors import StorageError
+from raftnet.machine.contents.message import later
 from raftnet.machine.machine import Applied
-from raftnet.machine.message import later
 from raftnet.node.snapshots.rebuild import Rebuilt, rebuild
 from raftnet.raft.entry import Entry
-from raftnet.wire.describevalues import describe_bytes, describe_name, describe_tags
 from raftnet.wire.queueresults import Event, Reason
+from raftnet.wire.text.describevalues import describe_bytes, describe_name, describe_tags
 from tools.decoding.messagespot import (IS_BEHIND, IS_DELAYED, IS_LEASED, IS_READY, Spot, behind,
                                         delivery, find, is_at, position)
 from tools.decoding.messagetouches import (ACKED, CAME, CANCELLED, EXTENDED, LEASED, NACKED,

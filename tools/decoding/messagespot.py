@@ -5,13 +5,13 @@ Elsewhere: its whole life (messagelife.py).
 
 from typing import NamedTuple
 
+from raftnet.machine.contents.eventcounts import NO_EVENTS, PURGED
+from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.queue import Queue
 from raftnet.machine.describe import ready_messages
-from raftnet.machine.eventcounts import NO_EVENTS, PURGED
 from raftnet.machine.machine import Machine
-from raftnet.machine.message import Message
-from raftnet.machine.queue import Queue
-from raftnet.wire.describevalues import describe_name
 from raftnet.wire.queueresults import Reason
+from raftnet.wire.text.describevalues import describe_name
 
 IS_READY, IS_DELAYED, IS_LEASED, IS_BEHIND = "ready", "delayed", "leased", "behind"
 

@@ -1,4 +1,4 @@
-"""Connections of a simulated node with others: what server/peers.py and server.py do with sockets.
+"""Connections of a simulated node with others: what peers.py and server.py do with sockets.
 
 A node sends on the connection that it dialled and receives on those that it accepted. Handshake
 may be lost here, so a node greets again on the same connection until it is answered; damage costs

@@ -9,8 +9,8 @@ digests show that the nodes did the same as this machine.
 from collections import Counter, defaultdict
 from itertools import product
 
+from raftnet.machine.contents.settings import Settings, defaults_of
 from raftnet.machine.machine import Applied, Machine
-from raftnet.machine.settings import Settings, defaults_of
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.wire import commands, jobs, queuecommands, queueresults, schedules, topics
 from raftnet.wire.commands import Status

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from raftnet.machine.groups import was_delivered
+from raftnet.machine.contents.groups import was_delivered
+from raftnet.machine.contents.message import Message
 from raftnet.machine.machine import Applied, Machine
-from raftnet.machine.message import Message
 from raftnet.raft.entry import Entry
 from raftnet.wire import commands, queueresults, requests, transactions
 from raftnet.wire.commands import Status

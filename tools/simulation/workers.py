@@ -12,12 +12,12 @@ from collections import deque
 from raftnet.errors import MalformedError
 from raftnet.wire import commands, kvcommands, queuecommands, queueresults, tokens
 from raftnet.wire.commands import Status
-from raftnet.wire.describe import describe_command
 from raftnet.wire.fields import encode_command
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.requests import Reply
+from raftnet.wire.text.describe import describe_command
 from raftnet.wire.transactions import (KeyCondition, LeasedCondition, QueueCondition,
                                        decode_transact, encode_transact)
 from tools.simulation.caller import Caller

@@ -20,9 +20,9 @@ from raftnet.raft.entry import Entry
 from raftnet.wire import (
     commands, kvcommands, listings, queuecommands, queueresults, schedules, topics)
 from raftnet.wire.commands import Status
-from raftnet.wire.describe import describe_command, describe_result
 from raftnet.wire.operations import Operation
 from raftnet.wire.requests import Reply
+from raftnet.wire.text.describe import describe_command, describe_result
 from tools.simulation.histories import Operation as PlainOperation
 from tools.simulation.promises import InvariantError
 from tools.simulation.reference import Answered, Reference

@@ -13,7 +13,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.report.jsonforms import text_object
 from raftnet.security.credentials import AWS_REGION, read_url, split_token
-from raftnet.wire.describevalues import describe_name
+from raftnet.wire.text.describevalues import describe_name
 
 COMMANDS = Commands()
 _NAME = argument("name", metavar="TOKEN_NAME", help="the token's name, as shown by `token list`")

@@ -11,8 +11,8 @@ from raftnet.client.admin import shards
 from raftnet.client.calls.moves import MAX_SIZE, Move
 from raftnet.client.client import Client
 from raftnet.client.values.checks import key_name
-from raftnet.wire.describevalues import describe_name, readable_size
 from raftnet.wire.slots import slot_of
+from raftnet.wire.text.describevalues import describe_name, readable_size
 
 COMMANDS = Commands()
 _NAMES = argument("names", metavar="QUEUE", nargs="+", type=kinds.key,

@@ -19,9 +19,7 @@ from raftnet.client.values.statistics import ORDERS
 from raftnet.report.findings import WARN_PERCENT
 from raftnet.report.jsonforms import text_object
 from raftnet.report.statusview import duration
-from raftnet.wire.describevalues import describe_name, readable_size
 from raftnet.wire.durations import EDGES_MS
-from raftnet.wire.limits import DISK, MEMORY, near_limits
 from raftnet.wire.statistics import (
     BEHIND,
     DURATIONS,
@@ -29,6 +27,8 @@ from raftnet.wire.statistics import (
     QueueStatistics,
     Statistics,
 )
+from raftnet.wire.text.describevalues import describe_name, readable_size
+from raftnet.wire.text.limits import DISK, MEMORY, near_limits
 
 COMMANDS = Commands()
 _Cell = Callable[[str, int | None], str]    # formats a number, given its name

@@ -8,7 +8,7 @@ from raftnet.client.client import Client
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RaftnetError
 from raftnet.report.textrows import bound_option
-from raftnet.wire.describevalues import describe_name
+from raftnet.wire.text.describevalues import describe_name
 
 
 def say_why_empty(client: Client, arguments: argparse.Namespace, output: Output) -> None:

@@ -6,9 +6,9 @@ from raftnet.cli.terminal.text import one_line
 from raftnet.client.values.receipts import format_receipt
 from raftnet.client.values.units import seconds_text
 from raftnet.report.jsonforms import printable, reason_name
-from raftnet.wire.describevalues import describe_name, readable_duration
 from raftnet.wire.listings import Listed
 from raftnet.wire.queueresults import Event, Inspected
+from raftnet.wire.text.describevalues import describe_name, readable_duration
 
 Duration = Callable[[int], str]     # formats milliseconds
 

@@ -14,14 +14,14 @@ from raftnet.raft.membership import Membership, decode_membership
 from raftnet.report.entries import aligned_lines, describe_member, entry_commands
 from raftnet.wire import commands, queueresults, schedules, topics, transactions
 from raftnet.wire.commands import Status
-from raftnet.wire.describe import describe_command, describe_result
-from raftnet.wire.describevalues import (
+from raftnet.wire.operations import LISTS, Operation, select
+from raftnet.wire.text.describe import describe_command, describe_result
+from raftnet.wire.text.describevalues import (
     describe_bytes,
     describe_list,
     describe_name,
     readable_duration,
 )
-from raftnet.wire.operations import LISTS, Operation, select
 
 _UNSEEN = select(lambda row: row.hidden)
 _NAMES = {operation.name.lower(): operation.row.display_name for operation in Operation}

@@ -15,7 +15,6 @@ from raftnet.errors import NoAnswerError
 from raftnet.input.shellwords import name_words
 from raftnet.wire import memory, shards
 from raftnet.wire.commands import Status
-from raftnet.wire.describevalues import describe_name, readable_size
 from raftnet.wire.frames import Kind
 from raftnet.wire.shards import (
     ALL_SLOTS,
@@ -27,6 +26,7 @@ from raftnet.wire.shards import (
     set_of,
 )
 from raftnet.wire.slots import SLOTS, slot_of
+from raftnet.wire.text.describevalues import describe_name, readable_size
 
 MAX_SIZE = 16 * 1024 * 1024     # of one move, unless --max-size says otherwise
 MEMORY_DIVISOR = 5              # a parcel needs several times its size while it is installed

@@ -7,9 +7,9 @@ it starts empty.
 
 from collections import defaultdict
 
-from raftnet.wire.describeshards import describe_slots
 from raftnet.wire.shards import ShardMap, View, set_of
 from raftnet.wire.slots import SLOTS
+from raftnet.wire.text.shards import describe_slots
 
 # The lost cluster may have packed a slot once more, and a client may have seen that row.
 _EPOCH_STEP = 2

@@ -27,7 +27,6 @@ from raftnet.errors import ErrorCode, NoAnswerError, RaftnetError, RefusedError
 from raftnet.input.shellwords import name_words
 from raftnet.wire import queuecommands, queueresults, requests, shards
 from raftnet.wire.commands import Status
-from raftnet.wire.describevalues import describe_name
 from raftnet.wire.fields import encode_counted
 from raftnet.wire.frames import Kind
 from raftnet.wire.shards import ALL_SLOTS, View
@@ -45,6 +44,7 @@ from raftnet.wire.slots import (
     subject_of_prefix,
     subjects_of,
 )
+from raftnet.wire.text.describevalues import describe_name
 
 PAUSE_S_MIN, PAUSE_S_MAX = 0.02, 0.2        # between two reads of a map
 OTHER_SHARD_S = 1.0         # for asking another shard about one that did not answer

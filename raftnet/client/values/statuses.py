@@ -4,10 +4,10 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError, StateRefusedError
 from raftnet.wire import kvcommands, messagecommands, queueresults, transactions
 from raftnet.wire.commands import Status
-from raftnet.wire.describeresults import describe_status
-from raftnet.wire.describevalues import readable_duration
 from raftnet.wire.operations import LISTS, Operation
 from raftnet.wire.queueresults import Outcome
+from raftnet.wire.text.describeresults import describe_status
+from raftnet.wire.text.describevalues import readable_duration
 
 _LIMITS = WireConfig()
 _MACHINE = MachineConfig()

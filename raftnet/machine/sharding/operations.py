@@ -10,8 +10,9 @@ from contextlib import contextmanager
 from zlib import crc32
 
 from raftnet.errors import MalformedError
-from raftnet.machine import eventcounts
-from raftnet.machine.handlers import (
+from raftnet.machine.contents import eventcounts
+from raftnet.machine.machinestate import MachineState
+from raftnet.machine.operations.handlers import (
     EMPTY,
     IN_USE,
     LIMIT,
@@ -21,7 +22,6 @@ from raftnet.machine.handlers import (
     Result,
     handles,
 )
-from raftnet.machine.machinestate import MachineState
 from raftnet.machine.sharding import times, transfer
 from raftnet.machine.sharding.survey import Contents, Survey
 from raftnet.machine.sharding.table import RESTORED_TEXT, Parcel, holds_names

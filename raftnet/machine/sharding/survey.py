@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from typing import NamedTuple
 from zlib import crc32
 
-from raftnet.machine.kv import Item
+from raftnet.machine.contents.kv import Item
+from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machinestate import MachineState
-from raftnet.machine.queue import Queue
 from raftnet.wire.pages import Cursor
 from raftnet.wire.shards import Obstacle, Reason, set_of, slots_in
 from raftnet.wire.slots import COUNTER_MASK, SLOTS, slot_of, slot_of_session

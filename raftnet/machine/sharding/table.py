@@ -8,7 +8,7 @@ and must not change.
 from typing import Any, NamedTuple
 
 from raftnet.errors import ErrorCode, MalformedError
-from raftnet.machine.handlers import (
+from raftnet.machine.operations.handlers import (
     EMPTY,
     MOVED,
     OK,

@@ -5,12 +5,12 @@ The time between PACK and the install does not count, so no lease, lock or delay
 
 from array import array
 
-from raftnet.machine.deadlines import Deadlines
-from raftnet.machine.dedup import Dedup
-from raftnet.machine.leases import Lease
+from raftnet.machine.containers.deadlines import Deadlines
+from raftnet.machine.contents.dedup import Dedup
+from raftnet.machine.contents.leases import Lease
+from raftnet.machine.contents.message import U64_MAX, Message
+from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machinestate import MachineState
-from raftnet.machine.message import U64_MAX, Message
-from raftnet.machine.queue import Queue
 from raftnet.machine.sharding.survey import Contents
 
 _MS_NS = 1_000_000

@@ -4,9 +4,9 @@ PACK moves them from the shard to a scratch machine, whose snapshot is the parce
 the parcel into a scratch machine, and copies them from there to the shard.
 """
 
-from raftnet.machine import keptleases
-from raftnet.machine.handlers import CANCELLED
+from raftnet.machine.clients import keptleases
 from raftnet.machine.machinestate import MachineState
+from raftnet.machine.operations.handlers import CANCELLED
 from raftnet.machine.sharding.survey import Contents
 from raftnet.wire.requests import encode_reply_results
 from raftnet.wire.slots import slot_of, slot_of_delivery, slot_of_session

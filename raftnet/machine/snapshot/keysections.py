@@ -7,7 +7,7 @@ import struct
 from collections.abc import Iterator
 
 from raftnet.errors import MalformedError
-from raftnet.machine.kv import Item
+from raftnet.machine.contents.kv import Item
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.snapshot.sectionitems import name_item, take, take_counted, take_name
 

@@ -13,16 +13,16 @@ from collections.abc import Iterator
 from itertools import islice
 
 from raftnet.errors import MalformedError
-from raftnet.machine.groups import Groups, was_delivered
-from raftnet.machine.leases import Lease
+from raftnet.machine.containers.sortedset import SortedSet
+from raftnet.machine.contents.groups import Groups, was_delivered
+from raftnet.machine.contents.leases import Lease
+from raftnet.machine.contents.message import Message, later
+from raftnet.machine.contents.queue import Level, Queue
 from raftnet.machine.machinestate import MachineState
-from raftnet.machine.message import Message, later
 from raftnet.machine.paging.page import Body
-from raftnet.machine.queue import Level, Queue
 from raftnet.machine.snapshot.bodies import REFERENCE, BodyReader, BodyWriter
 from raftnet.machine.snapshot.queuesections import JOBS_SINCE, check_may_hold_back
 from raftnet.machine.snapshot.sectionitems import name_item, take, take_name, take_text
-from raftnet.machine.sortedset import SortedSet
 from raftnet.wire.fields import take_flag
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event, Reason, encode_history, take_history

@@ -8,11 +8,11 @@ import struct
 from collections.abc import Iterator
 
 from raftnet.errors import MalformedError
-from raftnet.machine.dedup import Dedup
+from raftnet.machine.contents.dedup import Dedup
+from raftnet.machine.contents.message import later
+from raftnet.machine.contents.queue import Level, Queue
+from raftnet.machine.contents.settings import Settings
 from raftnet.machine.machinestate import MachineState
-from raftnet.machine.message import later
-from raftnet.machine.queue import Level, Queue
-from raftnet.machine.settings import Settings
 from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item, take, take_column,
                                                    take_name, take_text)
@@ -38,7 +38,7 @@ def plain_of(level: Level) -> tuple[Iterator[int], Iterator[bytes]] | None:
 
 
 def check_may_hold_back(machine: MachineState) -> None:
-    """Raise MalformedError unless a queue may have both ready messages and waiters (limits.py)."""
+    """Raise MalformedError unless a queue may have both ready messages and waiters."""
     if machine.state_version < JOBS_SINCE:
         raise MalformedError("invalid snapshot: a dequeue is waiting on a queue that has messages")
 

@@ -16,8 +16,8 @@ from enum import IntEnum
 from typing import NamedTuple, Protocol
 
 from raftnet.errors import MalformedError
+from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machinestate import MachineState
-from raftnet.machine.queue import Queue
 from raftnet.machine.snapshot import (jobsections, keysections, messagesection, queuesections,
                                       sentsection, sessionsections, shardsection, tokensection)
 from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from itertools import islice
 
 from raftnet.errors import MalformedError
+from raftnet.machine.contents.senttimes import no_times, runs, time_of
 from raftnet.machine.machinestate import MachineState
-from raftnet.machine.senttimes import no_times, runs, time_of
 from raftnet.machine.snapshot.sectionitems import name_item, take, take_name
 
 RUNS_MAX = 1_000            # of an item: with more, the next one goes on

@@ -8,10 +8,11 @@ from collections.abc import Iterator
 from itertools import islice
 
 from raftnet.errors import MalformedError
-from raftnet.machine import keptleases
-from raftnet.machine.closedsessions import ROW
+from raftnet.machine.clients import keptleases
+from raftnet.machine.clients.closedsessions import ROW
+from raftnet.machine.clients.sessions import Session
+from raftnet.machine.contents.waits import Wait
 from raftnet.machine.machinestate import SPARING_SINCE, MachineState
-from raftnet.machine.sessions import Session
 from raftnet.machine.snapshot.queuesections import check_may_hold_back
 from raftnet.machine.snapshot.sectionitems import (
     ascending,
@@ -21,7 +22,6 @@ from raftnet.machine.snapshot.sectionitems import (
     take_column,
     take_name,
 )
-from raftnet.machine.waits import Wait
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
 
 _WAIT = struct.Struct(">16sQQQI")           # session, sequence, deadline, number, count; name

@@ -6,7 +6,7 @@ cluster is in lifecycle.py.
 """
 
 from raftnet.errors import ErrorCode
-from raftnet.node.actionlog import WARNING
+from raftnet.node.logs.actionlog import WARNING
 from raftnet.node.membership.knownpeers import begins_earlier, start_of
 from raftnet.node.membership.lifecycle import Lifecycle
 from raftnet.node.state import NodeState

@@ -13,14 +13,14 @@ Store's.
 from raftnet import CLIENT_COMMAND
 from raftnet.errors import ChangeRefusedError, ErrorCode, MalformedError
 from raftnet.machine.machine import Machine
-from raftnet.node.actionlog import DEBUG, INFO, WARNING
 from raftnet.node.applier import Applier
 from raftnet.node.leadership import Leadership
+from raftnet.node.logs.actionlog import DEBUG, INFO, WARNING
+from raftnet.node.logs.progresslog import count_nodes, reachable_text
 from raftnet.node.membership.bootstrap import FOUNDING_TERM, Founders, founders_checksum
 from raftnet.node.membership.joining import PATIENCE_MS_MIN, Asking
 from raftnet.node.membership.phases import TRANSITIONS, Event, Phase
 from raftnet.node.replicatedtime import ReplicatedTime
-from raftnet.node.progresslog import count_nodes, reachable_text
 from raftnet.node.serving.reads import Reads
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState

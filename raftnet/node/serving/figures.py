@@ -7,14 +7,13 @@ the machine meanwhile (`Machine.is_lent`): what is looked at there is only how m
 
 from raftnet import VERSION
 from raftnet.errors import ErrorCode
-from raftnet.node.memory import Memory
+from raftnet.node.capacity.memory import Memory
 from raftnet.node.ports import AskServer
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.reads import Reads
 from raftnet.node.serving.watches import Watches
 from raftnet.node.state import NodeState
 from raftnet.wire import durations
-from raftnet.wire.limits import DISK, MEMORY, limit_advice, limit_text, near_limits
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
 from raftnet.wire.statistics import (
     DURATIONS,
@@ -27,6 +26,7 @@ from raftnet.wire.statistics import (
     Statistics,
     Table,
 )
+from raftnet.wire.text.limits import DISK, MEMORY, limit_advice, limit_text, near_limits
 
 
 class Figures:

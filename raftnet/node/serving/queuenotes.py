@@ -7,10 +7,10 @@ scans and nothing is written to the log. The work per queue does not grow with i
 from bisect import insort
 from typing import Any
 
+from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.contents.settings import DEAD_LETTER_ENDING
 from raftnet.machine.machine import Machine
-from raftnet.machine.message import Message
-from raftnet.machine.queue import Queue
-from raftnet.machine.settings import DEAD_LETTER_ENDING
 from raftnet.wire.queuenotes import NoteKind, QueueNote
 from raftnet.wire.statistics import NOT_KNOWN
 

@@ -12,10 +12,10 @@ The first page of an unfiltered scan also has the notes of queuenotes.py.
 from collections.abc import Sequence
 from itertools import chain
 
-from raftnet.machine.eventcounts import NO_EVENTS, numbers
+from raftnet.machine.contents.eventcounts import NO_EVENTS, numbers
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.contents.settings import DEAD_LETTER_ENDING
 from raftnet.machine.machine import Machine
-from raftnet.machine.queue import Queue
-from raftnet.machine.settings import DEAD_LETTER_ENDING
 from raftnet.node.serving.queuenotes import NoteFinder, oldest_ready_ms
 from raftnet.wire.queuenotes import note_tables
 from raftnet.wire.statistics import (

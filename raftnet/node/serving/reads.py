@@ -15,11 +15,11 @@ from raftnet.errors import ErrorCode, MalformedError
 from raftnet.machine import cost
 from raftnet.machine.machine import Machine
 from raftnet.machine.sharding.table import RESTORED_TEXT
-from raftnet.node.access import Access
+from raftnet.node.auth.connectionrights import ConnectionRights
+from raftnet.node.auth.prefixes import read_within
+from raftnet.node.auth.rights import ForbiddenError
+from raftnet.node.logs.raftevents import timing_text
 from raftnet.node.ports import Task
-from raftnet.node.prefixes import read_within
-from raftnet.node.raftevents import timing_text
-from raftnet.node.rights import ForbiddenError
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
 from raftnet.node.snapshots.snapshots import Snapshots
@@ -51,7 +51,7 @@ class Reads:
     """The questions under way at one node."""
 
     def __init__(self, state: NodeState, gateway: Gateway, watches: Watches,
-                 snapshots: Snapshots, access: Access, clock: Callable[[], float]):
+                 snapshots: Snapshots, access: ConnectionRights, clock: Callable[[], float]):
         self._state = state
         self._gateway = gateway
         self._watches = watches

@@ -16,7 +16,7 @@ from raftnet.errors import CorruptFileError, ErrorCode, MalformedError
 from raftnet.machine.dismantle import dismantle
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.state import StateLoader
-from raftnet.node.actionlog import ERROR, WARNING
+from raftnet.node.logs.actionlog import ERROR, WARNING
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.snapshots.footprint import Footprint
 from raftnet.node.snapshots.rebuild import SnapshotOrder, check_machine

@@ -5,12 +5,13 @@ from typing import Any, NamedTuple
 
 from raftnet.config import WireConfig
 from raftnet.errors import RaftnetError
-from raftnet.web import once
+from raftnet.web import idempotency
 from raftnet.web.api import cors, rights
-from raftnet.web.api.call import Call, Service
+from raftnet.web.api.call import Call
 from raftnet.web.api.problems import problem_of
 from raftnet.web.api.routes import Found, Router, read_query
 from raftnet.web.http.messages import Problem, Request, Response, Work
+from raftnet.web.service import Service
 from raftnet.wire.commands import Status
 
 # Browsers must not treat stored bytes as HTML, and caches must not keep responses.
@@ -79,8 +80,8 @@ class Api:
                               "the whole body in one request (curl without -C)")
             if "shard" in given and (other := await self._service.shards.get(call.given["shard"])):
                 call.service, call.client = other, other.client
-            if once.HEADER in request.headers and route.method != "GET":
-                call.client, call.has_key = self._service.once.client_of(request), True
+            if idempotency.HEADER in request.headers and route.method != "GET":
+                call.client, call.has_key = self._service.idempotency.client_of(request), True
             if not route.takes or call.has_key:
                 await self._service.acks.send()
             response = await route.answer(call)

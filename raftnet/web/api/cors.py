@@ -1,6 +1,6 @@
 """CORS, so that a page on another port can read the answers to its requests.
 
-Which pages may send requests is decided by the Guard (web/guards.py), before a request gets here.
+Which pages may send requests is decided by the Guard (auth/crosssite.py) before they get here.
 A browser sends a plain POST without asking first and then hides an answer that lacks these headers,
 so every answer to an admitted page has them, errors included.
 """

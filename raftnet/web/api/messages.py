@@ -214,7 +214,7 @@ async def _selection(call: Call) -> tuple[AsyncQueue, list[int]]:
     if call.has_key:
         # A stored reply has no ids. With other ids, the key must not get that reply.
         path = f"{call.request.path}/{','.join(map(str, ids))}"
-        call.client = call.service.once.client_of(call.request._replace(path=path))
+        call.client = call.service.idempotency.client_of(call.request._replace(path=path))
     await call.service.acks.settled()
     return call.queue, ids
 

@@ -9,7 +9,7 @@ from typing import Any
 from raftnet import VERSION
 from raftnet.client.values.checks import U64_MAX
 from raftnet.config import WireConfig
-from raftnet.web import once
+from raftnet.web import idempotency
 from raftnet.web.api import rights
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route, Schema
 from raftnet.web.api.schemas import COMPONENTS, ref
@@ -40,8 +40,8 @@ _HEADERS: dict[str, tuple[str, Schema]] = {
               {"type": "string", "maxLength": WireConfig().queue_name_bytes_max}),
     _ONLY_NEW: ("set the key only if it does not exist", {"const": "*"}),
     IDEMPOTENCY_KEY: ("a request that is retried with the same key is executed only once",
-                      {"type": "string", "maxLength": once.KEY_CHARACTERS_MAX,
-                       "pattern": f"^({once.QUOTED.pattern}|{once.PLAIN.pattern})$"}),
+                      {"type": "string", "maxLength": idempotency.KEY_CHARACTERS_MAX,
+                       "pattern": f"^({idempotency.QUOTED.pattern}|{idempotency.PLAIN.pattern})$"}),
     "Last-Event-ID": ("resume after the event with this id",
                       {"type": "string", "pattern": r"^\d{1,18}\.\d+$"})}
 _GIVEN: dict[str, tuple[str, Schema]] = {

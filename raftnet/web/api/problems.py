@@ -13,7 +13,7 @@ from raftnet.errors import (
 from raftnet.web.http.messages import Problem
 from raftnet.web.http.room import RETRY
 from raftnet.wire.commands import Status
-from raftnet.wire.describevalues import describe_number
+from raftnet.wire.text.describevalues import describe_number
 
 _UNAVAILABLE, _UNKNOWN_OUTCOME = 503, 504
 # Of a request that was refused as a whole. Those of operators' requests are here as well.

@@ -10,8 +10,8 @@ from raftnet.client.calls.topics import as_text
 from raftnet.client.values.checks import to_bytes
 from raftnet.config import WireConfig
 from raftnet.report.jsonforms import printable
-from raftnet.web.api.call import Service
 from raftnet.web.http.messages import Request
+from raftnet.web.service import Service
 from raftnet.web.sqs.catalog import Catalog, Record, not_found
 from raftnet.web.sqs.errors import SqsError, shown
 from raftnet.web.sqs.fields import Fields, is_identifier

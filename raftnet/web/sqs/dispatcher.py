@@ -13,11 +13,11 @@ from raftnet.errors import RaftnetError
 from raftnet.security.credentials import ROOT_ID, read_key_id, split_token
 from raftnet.security.secret import Secret
 from raftnet.web.api import cors
-from raftnet.web.api.call import Service
-from raftnet.web.callers import Caller, Callers
-from raftnet.web.guards import Guard
+from raftnet.web.auth.callers import Caller, Callers
+from raftnet.web.auth.crosssite import Guard
 from raftnet.web.http.limits import KIB, MIB, Limits
 from raftnet.web.http.messages import Problem, Request, Response, Work, refusing
+from raftnet.web.service import Service
 from raftnet.web.sqs import errors, queues, receipts, receiving, sending, signature
 from raftnet.web.sqs.call import Call
 from raftnet.web.sqs.catalog import Catalog

@@ -9,10 +9,10 @@ from unittest import mock
 
 from raftnet.client import AsyncClient
 from raftnet.web.api.api import Api
-from raftnet.web.api.call import Service
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
 from raftnet.web.http.messages import Problem, Request, Response
+from raftnet.web.service import Service
 from tests.client.fakenode import FakeCluster
 
 LIMIT_S = 30.0

@@ -2,7 +2,7 @@
 
 import unittest
 
-from raftnet.web.guards import Guard
+from raftnet.web.auth.crosssite import Guard
 from tests.web.api.asking import ApiCase
 from tests.web.http.serving import serving
 

@@ -5,7 +5,7 @@ from unittest import mock
 from urllib.parse import quote, urljoin
 
 from raftnet.web.api import messages
-from raftnet.web.guards import Guard
+from raftnet.web.auth.crosssite import Guard
 from raftnet.web.http.messages import Problem, Request
 from tests.web.api.asking import ApiCase
 

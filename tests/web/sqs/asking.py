@@ -5,11 +5,11 @@ import json
 import logging
 
 from raftnet.web.api.api import Api
-from raftnet.web.api.call import Service
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
-from raftnet.web.guards import Guard
+from raftnet.web.auth.crosssite import Guard
 from raftnet.web.http.messages import Request
+from raftnet.web.service import Service
 from raftnet.web.sqs.dispatcher import Dispatcher
 from tests.web.api.asking import ApiCase
 

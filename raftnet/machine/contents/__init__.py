@@ -1,0 +1,4 @@
+"""What is stored: queues, their messages, leases, waiters and settings, and the keys.
+
+These are data structures. The commands that change them are in operations/.
+"""

@@ -1,0 +1,54 @@
+"""The groups of one queue: how many messages of each are inside, and which are behind them.
+
+A message is inside its group while it is ready, leased or waiting for a retry. The others are
+behind, in the order in which they joined. A group with messages behind has at least one inside.
+groupsandjobs.py decides when a message moves; this module only stores the result.
+"""
+
+from functools import lru_cache
+
+from raftnet.machine.containers.shardeddict import ShardedDict
+from raftnet.machine.containers.sortedset import SortedSet
+from raftnet.machine.contents.message import Message
+
+
+class Groups:
+    """All groups of a queue. There is no object for a single group."""
+
+    __slots__ = ("behind", "inside")
+
+    def __init__(self) -> None:
+        self.behind = SortedSet()       # of (group, place, Message)
+        self.inside = ShardedDict()     # by group, how many messages; never 0
+
+    def __len__(self) -> int:
+        return self.inside.size
+
+    def count(self, group: bytes, change: int) -> None:
+        """Change the number of messages inside a group."""
+        number = self.inside.get(group, 0) + change
+        if number:
+            self.inside[group] = number
+        else:
+            del self.inside[group]
+
+    def first_behind(self, group: bytes) -> Message | None:
+        """Return the message of the group that has waited longest, or None."""
+        first = self.behind.first_after((group,))
+        return first[2] if first is not None and first[0] == group else None
+
+    def is_behind(self, message: Message) -> bool:
+        """Return whether the message waits for its turn."""
+        first = self.behind.first_after((message.group, message.place))
+        return first is not None and first[2] is message
+
+
+@lru_cache(maxsize=1_000)
+def shared(group: bytes) -> bytes:
+    """Return one object for equal recent names, which saves memory and cache misses."""
+    return group
+
+
+def was_delivered(delayed: Message) -> bool:
+    """Return whether a delayed message waits for a retry, and so is inside its group."""
+    return bool(delayed.deliveries) or delayed.place != delayed.id

@@ -1,0 +1,158 @@
+"""Deliveries from queues with limits, groups or jobs (protocol.md, Delivery limits).
+
+`permitted` says how many messages a queue may give now, for leases and plain dequeues alike. So
+such a queue can have both ready messages and waiters. `DeliveryLimits.due` says when to serve
+them.
+
+The state of a rate is `Queue.free_ns`, the time at which all deliveries so far are paid for. A
+delivery may be up to 100 ms early, so that a late wake-up loses nothing. Idle time saves nothing.
+"""
+
+from typing import Any
+
+from raftnet.machine.containers.deadlines import DueQueues
+from raftnet.machine.contents.eventcounts import DONE, count_events
+from raftnet.machine.contents.message import U64_MAX, Message
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.operations.handlers import EMPTY, OK, REPLY_FULL, Result
+from raftnet.wire import commands
+from raftnet.wire.queueresults import Bound
+
+_MS_NS = 1_000_000
+_DAY_NS = 86_400_000 * _MS_NS
+_EARLY_NS = 100 * _MS_NS
+
+
+def permitted(queue: Queue, now_ms: int) -> int:
+    """Return how many messages the queue's limits allow it to give now."""
+    settings, most = queue.settings, U64_MAX
+    if settings is None:
+        return most
+    if settings.leased_max:
+        most = settings.leased_max - len(queue.leased or ())
+    if settings.rate_per_day:
+        now_ns = now_ms * _MS_NS
+        spare_ns = now_ns + _EARLY_NS - max(queue.free_ns, now_ns)
+        most = min(most, spare_ns // _interval_ns(settings.rate_per_day) + 1)
+    return max(0, most)
+
+
+def bound_of(queue: Queue, now_ms: int) -> Bound:
+    """Return the limit that keeps the queue from giving a ready message now."""
+    if not queue.ready() or permitted(queue, now_ms):
+        return Bound.NONE
+    return Bound.LEASED_MAX if _is_leased_out(queue) else Bound.RATE
+
+
+def first_wake(queue: Queue) -> tuple[int, int] | None:
+    """Return (time, 0) if nothing but time keeps the queue from serving a waiter, or else None."""
+    if queue.waiters is None or not queue.ready() or _is_leased_out(queue):
+        return None
+    return max(0, -((_EARLY_NS - queue.free_ns) // _MS_NS)), 0
+
+
+def _is_leased_out(queue: Queue) -> bool:
+    return queue.settings is not None and 0 < queue.settings.leased_max <= len(queue.leased or ())
+
+
+def _interval_ns(rate_per_day: int) -> int:
+    return -(-_DAY_NS // rate_per_day)
+
+
+class DeliveryLimits:
+    """Takes messages and serves waiters within the limits, for all queues of an executor."""
+
+    __slots__ = ("_executor", "_index", "_left", "due")
+
+    def __init__(self, executor: Any) -> None:
+        self._executor = executor
+        self.due = DueQueues(executor.queues.by_name, first_wake)
+        executor.queues.due += (self.due,)
+        self._left = 0      # how many more messages may go to waiters
+        self._index = 0     # in the entry with this index
+
+    def take(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
+             consumer: bytes, tells_sent: bool) -> tuple[Result, int, int]:
+        """Dequeue or, with `lease_ms`, lease messages of a queue that has a ready one. Returns the
+        result, the room that is left, and the number of messages."""
+        executor = self._executor
+        count = min(count, permitted(queue, executor.now_ms))
+        if not count:
+            return (EMPTY, b""), room, 0
+        if lease_ms:
+            first = executor.leases.next_delivery
+            result, room = executor.deliveries.lease(name, queue, count, room, lease_ms, consumer,
+                                                     tells_sent)
+            given = executor.leases.next_delivery - first
+        else:
+            result, room, given = self._dequeue(name, queue, count, room)
+        if given and queue.settings is not None and queue.settings.rate_per_day:
+            self.set_free(queue, max(queue.free_ns, executor.now_ms * _MS_NS)
+                          + given * _interval_ns(queue.settings.rate_per_day))
+        return result, room, given
+
+    def set_free(self, queue: Queue, free_ns: int) -> None:
+        """Change the state of the queue's rate. 0 resets it."""
+        if self._executor.journal is not None:
+            self._executor.journal.append((setattr, queue, "free_ns", queue.free_ns))
+        queue.free_ns = free_ns
+
+    def _dequeue(self, name: bytes, queue: Queue, count: int, room: int) -> tuple[Result, int, int]:
+        """Take one message at a time, because each may let the next of its group in."""
+        executor = self._executor
+        found: list[tuple[int, bytes]] = []
+        while len(found) < count:
+            taken, room = queue.take_mixed(1, room)
+            if not taken:
+                break
+            if executor.journal is not None:
+                executor.journal.append((queue.put_back, taken))
+            place, what, _ = taken[0]
+            if not isinstance(what, Message):
+                found.append((place, bytes(what)))
+                continue
+            found.append((what.id, bytes(what.body)))
+            if what.tags:
+                executor.groups_and_jobs.leave(name, queue, what)
+        if not found:
+            return (REPLY_FULL, b""), room, 0
+        count_events(executor, queue, DONE, len(found))
+        executor.touched(name)
+        executor.may_be_due = True
+        queue.used_ms = executor.now_ms
+        return (OK, commands.encode_messages(found)), room, len(found)
+
+    def serve(self, name: bytes, queue: Queue) -> None:
+        """Serve the queue's waiters in order. One ack can free a whole group for them, so the work
+        of an entry is bounded, and later entries serve the rest."""
+        executor = self._executor
+        while (queue.waiters is not None and queue.ready() and permitted(queue, executor.now_ms)
+               and self._may_serve()):
+            wait = queue.first_waiter()
+            queue.remove_waiter(wait)
+            executor.waits.end(wait)
+            result, _, count = self.take(name, queue, wait.count, executor.result_bytes_max,
+                                         wait.lease_ms, wait.consumer, wait.tells_sent)
+            executor.ended.append((wait, *result))
+            self._left -= count or 1        # a refusal is work too
+        self.note(name, queue)
+
+    def _may_serve(self) -> bool:
+        executor = self._executor
+        if self._index != executor.index:
+            self._index, self._left = executor.index, executor.config.served_per_entry_max
+        return self._left > 0
+
+    def note(self, name: bytes, queue: Queue) -> None:
+        """Record when the queue can serve its next waiter, if that is known."""
+        if (wake := first_wake(queue)) is not None:
+            self.due.note(name, *wake)
+
+    def wake(self) -> None:
+        """Serve the waiters whose time has come."""
+        executor = self._executor
+        while self._may_serve():
+            first: Any = self.due.earliest()
+            if first is None or first[0] > executor.now_ms:
+                break
+            self.serve(first[2], executor.queues.by_name[first[2]])

@@ -1,0 +1,125 @@
+"""Messages with a group or a keep time, as they enter and leave a queue (protocol.md, Groups;
+protocol.md, Results).
+
+Every path into a queue calls `enter` for a message with tags, and every path out of it calls
+`leave`. They keep the groups in order and write the keys of jobs, in the same entry and with the
+same journal as the change itself. A dead letter keeps its tags, but joins no group and is no job.
+"""
+
+from typing import Any
+
+from raftnet.machine.contents.groups import Groups
+from raftnet.machine.contents.message import U64_MAX, Message, later
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.contents.settings import DEAD_LETTER_ENDING, DEFAULTS
+from raftnet.wire import jobs
+
+# The reasons of failed jobs whose history has none.
+DEAD, EXPIRED, PURGED, MOVED = b"dead", b"expired", b"purged", b"moved"
+_LET_IN_MAX = 2         # for each message that leaves, so that a raised limit is reached gradually
+
+
+class GroupsAndJobs:
+    """The gate of groups and the keys of jobs, for all queues of an executor."""
+
+    __slots__ = ("_executor",)
+
+    def __init__(self, executor: Any) -> None:
+        self._executor = executor
+
+    def why_no_jobs(self, name: bytes, queue: Queue, count: int) -> bytes:
+        """Return the limit that so many new jobs in this queue would exceed, or b""."""
+        if queue.subscribers:
+            return b"a topic takes no jobs"
+        if name.endswith(DEAD_LETTER_ENDING):
+            return b"a dead-letter queue takes no jobs"
+        if len(name) > jobs.JOB_QUEUE_BYTES_MAX:
+            return b"the name of a queue with jobs has at most 229 bytes"
+        executor = self._executor
+        return b"keys_max" if len(executor.kv.by_key) + count > executor.config.keys_max else b""
+
+    def enter(self, name: bytes, queue: Queue, message: Message, due_ms: int = 0) -> None:
+        """Add a new or redriven message. With `due_ms` it is delayed, and joins its group then."""
+        executor = self._executor
+        queue.has_tags = True
+        if message.keep_ms:
+            executor.kv.put(jobs.job_key(name, message.id), jobs.PENDING, 0, executor.now_ms,
+                            executor.journal)
+        if due_ms:
+            executor.deliveries.delay(name, queue, due_ms, message)
+        else:
+            self.join(name, queue, message)
+
+    def join(self, name: bytes, queue: Queue, message: Message) -> None:
+        """Make a message ready, or put it behind the others of its group."""
+        executor, group = self._executor, message.group
+        if group:
+            if queue.groups is None:
+                queue.groups = Groups()
+            groups = queue.groups
+            inside = groups.inside.get(group, 0)
+            if inside and (inside >= _limit_of(queue) or groups.first_behind(group) is not None):
+                queue.put_behind(message)
+                if message.expires_ms:
+                    executor.deliveries.expiries.note(name, message.expires_ms, message.place)
+                if executor.journal is not None:
+                    executor.journal.append((queue.remove_behind, message))
+                executor.touched(name)
+                return
+            self._count(groups, group, 1)
+        executor.deliveries.put(name, queue, message)
+
+    def leave(self, name: bytes, queue: Queue, message: Message, state: bytes = jobs.DONE,
+              text: bytes = b"", is_inside: bool = True) -> None:
+        """Record the outcome of a message that was removed, and let the next of its group in."""
+        if message.origin:
+            return
+        executor, group, keep_ms = self._executor, message.group, message.keep_ms
+        if keep_ms:
+            key, now_ms = jobs.job_key(name, message.id), executor.now_ms
+            if executor.kv.find(key, now_ms) is not None:
+                executor.kv.put(key, jobs.encode_job_value(state, text), later(now_ms, keep_ms),
+                                now_ms, executor.journal)
+        if group and is_inside:
+            self._let_in(name, queue, group)
+
+    def fail(self, name: bytes, queue: Queue, message: Message, word: bytes, reason: bytes = b"",
+             is_inside: bool = True) -> None:
+        """Call `leave` for a message that nobody completed. `reason` is not in its history yet."""
+        text = reason or next((event.text for event in reversed(message.history) if event.text),
+                              word)
+        self.leave(name, queue, message, jobs.FAILED, text, is_inside)
+
+    def remove_behind(self, queue: Queue, message: Message) -> None:
+        """Remove a message that waits for its turn."""
+        queue.remove_behind(message)
+        if self._executor.journal is not None:
+            self._executor.journal.append((queue.put_behind, message))
+
+    def _let_in(self, name: bytes, queue: Queue, group: bytes) -> None:
+        """Fill the place of a message that has left. The new ones go to the end of the queue, so
+        that groups take turns."""
+        deliveries, groups = self._executor.deliveries, queue.groups
+        assert groups is not None
+        others, admitted = groups.inside[group] - 1, 0
+        limit = _limit_of(queue)
+        while admitted < _LET_IN_MAX and others + admitted < limit:
+            message = queue.take_behind(group)
+            if message is None:
+                break
+            if self._executor.journal is not None:
+                self._executor.journal.append((queue.put_behind, message))
+            deliveries.put(name, queue, message.at(deliveries.place(), message.ready_ms))
+            admitted += 1
+        if admitted != 1:
+            self._count(groups, group, admitted - 1)
+
+    def _count(self, groups: Groups, group: bytes, change: int) -> None:
+        groups.count(group, change)
+        if self._executor.journal is not None:
+            self._executor.journal.append((groups.count, group, -change))
+
+
+def _limit_of(queue: Queue) -> int:
+    """Return how many messages of one group may be inside."""
+    return (queue.settings or DEFAULTS).group_limit or U64_MAX

@@ -1,0 +1,135 @@
+"""CANCEL_MESSAGES and PROMOTE, which change single messages (protocol.md, Single messages).
+
+The rules are those of queueoperations.py. The ids are handled in the command's order, and an id
+that is given twice is handled once. In a transaction, each id must succeed.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from raftnet.machine.contents import plainbyid
+from raftnet.machine.contents.eventcounts import PURGED, count_events
+from raftnet.machine.contents.groups import was_delivered
+from raftnet.machine.contents.leases import Lease
+from raftnet.machine.contents.message import Message
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.operations.handlers import (
+    LIMIT,
+    OK,
+    REPLY_FULL,
+    WRONG_STATE,
+    Prepared,
+    Result,
+    handles,
+)
+from raftnet.wire import jobs, messagecommands, queueresults
+from raftnet.wire.messagecommands import IdOutcome
+from raftnet.wire.operations import Operation
+
+_CANCELLED = b"cancelled"       # the reason in a job's result
+_READY_PER_MOVE = 10_000        # reaching the middle of a long queue counts as moving messages
+
+Change = Callable[[bytes, Queue, list[int]], dict[int, IdOutcome]]      # unknown ids are left out
+
+
+class MessageOperations:
+    """The handlers of these commands."""
+
+    __slots__ = ("_executor",)
+
+    def __init__(self, executor: Any) -> None:
+        self._executor = executor
+
+    @handles(Operation.CANCEL_MESSAGES, Operation.PROMOTE)
+    def _prepare(self, command: bytes) -> Prepared:
+        name, ids = messagecommands.decode_ids(command)
+        if len(ids) > self._executor.config.ids_per_command_max:
+            return LIMIT, b"ids_per_command_max"
+        change = self._promote if command[0] == Operation.PROMOTE else self._cancel
+        return OK, (self._perform, name, (change, ids))
+
+    def _perform(self, name: bytes, what: tuple[Change, tuple[int, ...]]) -> Result:
+        executor = self._executor
+        change, ids = what
+        if executor.moves < len(ids):
+            return REPLY_FULL, b""
+        executor.moves -= len(ids)
+        queue = executor.queues.by_name.get(name)
+        found = {}
+        if queue is not None:
+            executor.moves = max(0, executor.moves - queue.ready() // _READY_PER_MOVE)
+            found = change(name, queue, list(dict.fromkeys(ids)))
+        outcomes = bytes(found.get(message_id, IdOutcome.UNKNOWN) for message_id in ids)
+        status = WRONG_STATE if executor.journal is not None and any(outcomes) else OK
+        return status, queueresults.encode_outcomes_result(outcomes)
+
+    def _cancel(self, name: bytes, queue: Queue, ids: list[int]) -> dict[int, IdOutcome]:
+        executor = self._executor
+        plain = plainbyid.take_out(queue, _not_indexed(queue, ids))
+        if plain:
+            self._note(plainbyid.put_back, queue, plain)
+        found = {place: IdOutcome.DONE for place, _, _ in plain}
+        for message_id in ids:
+            entry = queue.indexed(message_id)
+            if isinstance(entry, Lease):
+                found[message_id] = IdOutcome.LEASED
+            elif entry is not None:
+                self._remove(name, queue, entry)
+                found[message_id] = IdOutcome.DONE
+        if removed := list(found.values()).count(IdOutcome.DONE):
+            count_events(executor, queue, PURGED, removed)
+            executor.touched(name)
+        return found
+
+    def _remove(self, name: bytes, queue: Queue, entry: Message | tuple[int, int, Message]) -> None:
+        admission = self._executor.groups_and_jobs
+        if isinstance(entry, tuple):
+            due_ms, _, message = entry
+            self._take_delayed(queue, due_ms, message)
+            is_inside = was_delivered(message)
+        else:
+            message, is_inside = entry, not queue.is_behind(entry)
+            if is_inside:
+                queue.remove(message)
+                self._note(queue.put, message.place, message, message.priority)
+            else:
+                admission.remove_behind(queue, message)
+        if message.tags:
+            admission.leave(name, queue, message, jobs.FAILED, _CANCELLED, is_inside)
+
+    def _promote(self, name: bytes, queue: Queue, ids: list[int]) -> dict[int, IdOutcome]:
+        found = dict.fromkeys(plainbyid.present(queue, _not_indexed(queue, ids)), IdOutcome.READY)
+        for message_id in ids:
+            entry = queue.indexed(message_id)
+            if isinstance(entry, tuple):
+                self._end_delay(name, queue, entry[0], entry[2])
+                found[message_id] = IdOutcome.DONE
+            elif isinstance(entry, Lease):
+                found[message_id] = IdOutcome.LEASED
+            elif entry is not None:
+                found[message_id] = IdOutcome.BEHIND if queue.is_behind(entry) else IdOutcome.READY
+        return found
+
+    def _end_delay(self, name: bytes, queue: Queue, due_ms: int, message: Message) -> None:
+        executor = self._executor
+        self._take_delayed(queue, due_ms, message)
+        executor.touched(name)
+        ready_ms = min(due_ms, executor.now_ms)
+        if message.expires_ms and not was_delivered(message):
+            # The time to live starts when the message is first ready.
+            message = message.expiring(message.expires_ms - (due_ms - ready_ms))
+        executor.deliveries.after_delay(name, queue, ready_ms, message)
+
+    def _take_delayed(self, queue: Queue, due_ms: int, message: Message) -> None:
+        queue.undo_delay(due_ms, message)
+        self._note(queue.delay, due_ms, message)
+
+    def _note(self, *undo: object) -> None:
+        """Record the call that undoes a change, if a transaction is running."""
+        if self._executor.journal is not None:
+            self._executor.journal.append(undo)
+
+
+def _not_indexed(queue: Queue, ids: list[int]) -> list[int]:
+    """Return, in ascending order, the ids that may belong to plain messages."""
+    return sorted(message_id for message_id in ids if queue.indexed(message_id) is None)

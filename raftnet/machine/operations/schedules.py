@@ -1,0 +1,108 @@
+"""Schedules: messages that are enqueued at given times (protocol.md, Schedules).
+
+Replicated time is no calendar, and zone data differs between machines. So the leader reads clock
+and rule, and proposes a TICK. The machine only compares and sets: a TICK takes effect if it names
+the schedule's version and next time. Each tick therefore happens once, whichever node leads.
+"""
+
+from typing import Any
+
+from raftnet.machine.containers.deadlines import Deadlines
+from raftnet.machine.containers.sortedset import SortedSet
+from raftnet.machine.operations.handlers import (
+    EMPTY,
+    LIMIT,
+    OK,
+    Prepared,
+    Result,
+    handles,
+)
+from raftnet.machine.operations.pairlisting import prepare_page
+from raftnet.wire import jobs, schedules
+from raftnet.wire.operations import Operation
+from raftnet.wire.pages import Cursor
+from raftnet.wire.schedules import TICK_PLACEHOLDER, Schedule, Tick
+
+_LENGTH_BYTES = 4           # before a command
+
+
+class Schedules:
+    """The schedules of an executor, and the handlers of their commands."""
+
+    __slots__ = ("_executor", "by_key", "by_next", "keys")
+
+    def __init__(self, executor: Any) -> None:
+        self._executor = executor
+        self.by_key: dict[Cursor, Schedule] = {}    # by (queue, name)
+        self.keys = SortedSet()
+        self.by_next = Deadlines()      # of (next_s, version, key); unplanned ones come first
+
+    def set(self, key: Cursor, schedule: Schedule | None) -> None:
+        """Add, replace or, with None, remove a schedule."""
+        before = self.by_key.get(key)
+        if before is not None:
+            self.by_next.discard((before.next_s, before.version, key))
+        if schedule is None:
+            del self.by_key[key]
+            self.keys.discard(key)
+        else:
+            self.by_key[key] = schedule
+            self.keys.add(key)
+            self.by_next.add((schedule.next_s, schedule.version, key))
+
+    def why_invalid(self, schedule: Schedule) -> bytes:
+        """Return the limit that the schedule exceeds, or b""."""
+        config = self._executor.config
+        if len(schedule.message) > config.schedule_message_bytes_max:
+            return b"schedule_message_bytes_max"
+        if schedule.priority >= config.priorities:
+            return b"priorities"
+        return b"ttl_ms_max" if schedule.ttl_ms > config.ttl_ms_max else b""
+
+    @handles(Operation.SCHEDULE)
+    def _prepare_schedule(self, command: bytes) -> Prepared:
+        schedule = schedules.decode_schedule(command)
+        if limit := self.why_invalid(schedule):
+            return LIMIT, limit
+        return OK, (self._schedule, (schedule.queue, schedule.name), schedule)
+
+    def _schedule(self, key: Cursor, wanted: Schedule) -> Result:
+        executor, before = self._executor, self.by_key.get(key)
+        if before is None:
+            if not wanted.rule:
+                return EMPTY, b""
+            if len(self.by_key) >= executor.config.schedules_max:
+                return executor.text(LIMIT, b"schedules_max")
+        elif before._replace(version=0, last_s=0, next_s=0, offset_s=0) == wanted:
+            return EMPTY, b""
+        after = wanted._replace(version=executor.index, last_s=before.last_s if before else 0)
+        self.set(key, after if wanted.rule else None)
+        if executor.journal is not None:
+            executor.journal.append((self.set, key, before))
+        return OK, b""
+
+    @handles(Operation.SCHEDULES)
+    def _prepare_list(self, command: bytes) -> Prepared:
+        return prepare_page(
+            self._executor, self.keys, *schedules.decode_schedules(command),
+            lambda key: schedules.encode_row(self.by_key[key]._replace(message=b"")))
+
+    def tick(self, tick: Tick) -> int:
+        """Execute the leader's TICK, and return its status. If the enqueue is refused, the tick
+        stays due and the status is that of the enqueue."""
+        key = tick.queue, tick.name
+        schedule = self.by_key.get(key)
+        if (schedule is None or (schedule.version, schedule.next_s) != (tick.version, tick.next_s)
+                or tick.following_s <= max(schedule.next_s, schedule.last_s)):
+            return EMPTY
+        if tick.next_s:
+            message = schedule.message.replace(TICK_PLACEHOLDER, b"%d" % tick.next_s)
+            command = jobs.encode_send(jobs.Send(schedule.queue, [message], schedule.priority,
+                                                 ttl_ms=schedule.ttl_ms, group=schedule.group))
+            self._executor.begin_request()
+            status, _ = self._executor.perform(command[_LENGTH_BYTES:])
+            if status != OK:
+                return status
+        self.set(key, schedule._replace(last_s=tick.next_s or schedule.last_s,
+                                        next_s=tick.following_s, offset_s=tick.offset_s))
+        return OK

@@ -1,0 +1,175 @@
+"""The table of tokens, and the handlers of its commands.
+
+A node's loop reads `by_name`, `serial` and `removals` while another thread may apply an entry. Each
+counter therefore changes after the table: a reader that sees a serial also sees its row.
+"""
+
+from collections.abc import Iterator
+from typing import Protocol
+
+from raftnet.machine.containers.sortedset import SortedSet
+from raftnet.machine.operations.handlers import (
+    EMPTY,
+    FORBIDDEN,
+    IN_USE,
+    LIMIT,
+    OK,
+    UNKNOWN,
+    Prepared,
+    Result,
+    handles,
+)
+from raftnet.machine.sharding.table import Shards
+from raftnet.wire import pages, tokens
+from raftnet.wire.auth import Role
+from raftnet.wire.operations import Operation
+from raftnet.wire.tokens import SERIAL_MAX, TOKENS_MAX, TokenRow
+
+
+class Tokens:
+    """The tokens that exist, including expired ones. A row never changes."""
+
+    def __init__(self) -> None:
+        self.by_name: dict[str, TokenRow] = {}
+        self._names = SortedSet()
+        self.serial = 0         # the highest that was given to a token
+        self.removals = 0       # not replicated: starts at 0 in a machine loaded from a snapshot
+
+    def add(self, row: TokenRow) -> None:
+        """Add a row whose name is free."""
+        self.by_name[row.name] = row
+        self._names.add(row.name.encode())
+
+    def remove(self, name: str) -> None:
+        """Delete a row that exists."""
+        del self.by_name[name]
+        self._names.discard(name.encode())
+        self.removals += 1
+
+    def clear(self) -> None:
+        """Forget all tokens and their serials, to take those of shard 1 instead."""
+        for name in list(self.by_name):
+            self.remove(name)
+        self.serial = 0
+
+    def rows(self, after: str = "") -> Iterator[TokenRow]:
+        """Return the rows whose names sort after `after`, in that order."""
+        return (self.by_name[name.decode()] for name in self._names.after(after.encode()))
+
+
+class _Executor(Protocol):
+    """The part of executor.py's Executor that the handlers use."""
+
+    tokens: Tokens
+    shards: Shards
+    room: int
+    is_alone: bool
+    journal: list[tuple] | None
+
+    def text(self, status: int, text: bytes) -> Result: ...
+
+    def no_room(self) -> Result: ...
+
+
+class TokenOperations:
+    """The handlers of an executor's commands on tokens."""
+
+    def __init__(self, executor: _Executor) -> None:
+        self._executor = executor
+
+    @handles(Operation.TOKEN_PUT)
+    def _prepare_put(self, command: bytes) -> Prepared:
+        name, role, prefix, expires_ms, random = tokens.decode_token_put(command)
+        if rule := tokens.why_invalid(name, role, prefix):
+            return LIMIT, rule.encode()
+        return OK, (self._put, name, (Role(role), prefix, expires_ms, random))
+
+    @handles(Operation.TOKEN_DELETE)
+    def _prepare_delete(self, command: bytes) -> Prepared:
+        return OK, (self._delete, tokens.decode_token_delete(command), None)
+
+    @handles(Operation.TOKENS)
+    def _prepare_list(self, command: bytes) -> Prepared:
+        after, limit = tokens.decode_tokens(command)
+        if not limit:
+            return LIMIT, b"limit: at least 1"
+        return OK, (self._list, after, limit)
+
+    @handles(Operation.TOKEN_COPY)
+    def _prepare_copy(self, command: bytes) -> Prepared:
+        serial, revoked, rows = tokens.decode_token_copy(command)
+        return OK, (self._copy, serial, (set(revoked), rows))
+
+    @handles(Operation.FORBIDDEN)
+    def _refuse(self, command: bytes) -> Prepared:
+        return FORBIDDEN, b""
+
+    def _refuse_unless_alone(self) -> Result | None:
+        executor = self._executor
+        if executor.journal is not None:        # in a list
+            return UNKNOWN, b""
+        if not executor.is_alone:
+            return executor.text(LIMIT, b"a change of tokens is alone in its request")
+        return None
+
+    def _put(self, name: str, what: tuple[Role, bytes, int, int]) -> Result:
+        executor, table = self._executor, self._executor.tokens
+        role, prefix, expires_ms, random = what
+        if refusal := self._refuse_unless_alone():
+            return refusal
+        if name in table.by_name:
+            return executor.text(IN_USE, b"a token has this name: revoke it, or choose another")
+        if len(table.by_name) >= TOKENS_MAX:
+            return executor.text(LIMIT, b"there are 10,000 tokens: revoke unused or expired ones")
+        if table.serial >= SERIAL_MAX:
+            return executor.text(LIMIT, b"all serial numbers for tokens are used up")
+        token_id = (table.serial + 1) << 32 | random
+        table.add(TokenRow(name, token_id, role, prefix, expires_ms))
+        table.serial += 1
+        return OK, tokens.encode_token_put_result(token_id)
+
+    def _delete(self, name: str, _: None) -> Result:
+        table = self._executor.tokens
+        if refusal := self._refuse_unless_alone():
+            return refusal
+        if name not in table.by_name:
+            return EMPTY, b""
+        table.remove(name)
+        return OK, b""
+
+    def _copy(self, serial: int, changes: tuple[set[int], list[TokenRow]]) -> Result:
+        """A row is taken only if its serial is new here, so a revoked token never returns."""
+        executor, table = self._executor, self._executor.tokens
+        if refusal := self._refuse_unless_alone():
+            return refusal
+        if not executor.shards.number:
+            return executor.text(LIMIT, b"only a shard takes copies of tokens")
+        revoked, rows = changes
+        for name in [row.name for row in table.by_name.values() if row.id in revoked]:
+            table.remove(name)
+        for row in rows:
+            if tokens.serial_of(row.id) > table.serial:
+                if row.name in table.by_name:
+                    table.remove(row.name)
+                if len(table.by_name) >= TOKENS_MAX:
+                    return OK, b""      # the sender sees the lower serial, and repeats
+                table.add(row)
+                table.serial = tokens.serial_of(row.id)
+        table.serial = max(table.serial, serial)
+        return OK, b""
+
+    def _list(self, after: str, limit: int) -> Result:
+        executor = self._executor
+        room = executor.room - pages.HEAD_BYTES
+        found: list[bytes] = []
+        more = False
+        for row in map(tokens.encode_row, executor.tokens.rows(after)):
+            more = len(row) > room or len(found) == limit
+            if more:
+                break
+            room -= len(row)
+            found.append(row)
+        if room < 0 or (more and not found):
+            return executor.no_room()
+        executor.room = room
+        return OK, pages.encode_page(more, found)

@@ -1,0 +1,126 @@
+"""Topics: names with subscribers. An enqueue to one goes to all of them, or to none (protocol.md,
+Topics).
+
+The subscribers are stored in the topic's Queue. Only enqueues are forwarded, and only once, so
+there are no chains or cycles. All copies of a message share one body, also if it is paged.
+"""
+
+from typing import Any
+
+from raftnet.machine.containers.sortedset import SortedSet
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.operations import transactions
+from raftnet.machine.operations.enqueues import Options
+from raftnet.machine.operations.handlers import (
+    EMPTY,
+    FULL,
+    IN_USE,
+    LIMIT,
+    OK,
+    Prepared,
+    Result,
+    handles,
+)
+from raftnet.machine.operations.pairlisting import prepare_page
+from raftnet.machine.paging.page import Body
+from raftnet.wire import topics
+from raftnet.wire.operations import Operation
+from raftnet.wire.pages import Cursor, encode_pair
+
+
+class Topics:
+    """The subscriptions of an executor, and the handlers of their commands."""
+
+    __slots__ = ("_executor", "by_queue", "by_topic")
+
+    def __init__(self, executor: Any) -> None:
+        self._executor = executor
+        self.by_topic = SortedSet()     # of (topic, queue), for listings
+        self.by_queue = SortedSet()     # of (queue, topic)
+
+    def set(self, topic: bytes, name: bytes, subscribed: bool) -> None:
+        """Add a subscription that does not exist, or remove one that does."""
+        queue = self._executor.queues.make(topic)
+        if subscribed:
+            queue.subscribers = tuple(sorted((*queue.subscribers, name)))
+        else:
+            queue.subscribers = tuple(other for other in queue.subscribers if other != name)
+        queue.update_ordinary()
+        self.index(topic, name, subscribed)
+
+    def index(self, topic: bytes, name: bytes, subscribed: bool) -> None:
+        """Add a subscription to the listings, or remove it from them."""
+        change = SortedSet.add if subscribed else SortedSet.discard
+        change(self.by_topic, (topic, name))
+        change(self.by_queue, (name, topic))
+
+    @handles(Operation.SUBSCRIBE)
+    def _prepare_subscribe(self, command: bytes) -> Prepared:
+        name, topic, subscribed = topics.decode_subscribe(command)
+        return OK, (self._subscribe, topic, (name, subscribed))
+
+    def _subscribe(self, topic: bytes, change: tuple[bytes, bool]) -> Result:
+        executor = self._executor
+        name, subscribed = change
+        queue = executor.queues.make(topic)
+        executor.touched(topic)
+        if (name in queue.subscribers) == subscribed:
+            return EMPTY, b""
+        if subscribed:
+            if not queue.subscribers and name != topic and (queue.held() or queue.waiters):
+                return executor.text(IN_USE, b"the topic's name is a queue with messages or "
+                                             b"waiting consumers, which would get no more messages")
+            if len(queue.subscribers) >= executor.config.subscribers_max:
+                return executor.text(LIMIT, b"subscribers_max")
+            if len(self.by_topic) >= executor.config.subscriptions_max:
+                return executor.text(LIMIT, b"subscriptions_max")
+        self.set(topic, name, subscribed)
+        if executor.journal is not None:
+            executor.journal.append((self.set, topic, name, not subscribed))
+        return OK, b""
+
+    @handles(Operation.SUBSCRIPTIONS)
+    def _prepare_list(self, command: bytes) -> Prepared:
+        prefix, by_queue, after, limit = topics.decode_subscriptions(command)
+
+        def encode_row(pair: Cursor) -> bytes:
+            return encode_pair(pair) if pair[1].startswith(prefix) else b""
+
+        return prepare_page(self._executor, self.by_queue if by_queue else self.by_topic, prefix,
+                            after, limit, encode_row)
+
+    def publish(self, name: bytes, topic: Queue, messages: list[bytes],
+                options: Options) -> Result | int:
+        """Enqueue the messages to every subscriber. Returns the first id, or a refusal."""
+        executor = self._executor
+        copies = len(messages) * len(topic.subscribers)
+        if copies > executor.copies:
+            return executor.text(LIMIT, b"copies_per_request_max")
+        executor.copies -= copies
+        bodies = executor.enqueues.bodies_of(name, messages, options)
+        queues = [(each, executor.queues.make(each)) for each in topic.subscribers]
+        for subscriber in topic.subscribers:
+            executor.touched(subscriber)
+        # Only a maximum can refuse a copy, so most topics need no journal.
+        if executor.journal is not None or not any(
+                queue.settings.has_maximum for _, queue in queues if queue.settings is not None):
+            return self._copy(queues, bodies, options)
+        counters = transactions.begin(executor)
+        outcome = self._copy(queues, bodies, options, is_alone=True)
+        transactions.end(executor, counters, undo=not isinstance(outcome, int))
+        return outcome
+
+    def _copy(self, queues: list[tuple[bytes, Queue]], messages: list[Body],
+              options: Options, is_alone: bool = False) -> Result | int:
+        executor, first_id = self._executor, 0
+        enqueues = executor.enqueues
+        for name, queue in queues:
+            if queue.settings is not None:
+                refusal = enqueues.make_room(name, queue, messages, is_alone)
+                if refusal is not None:
+                    status, maximum = refusal
+                    return (executor.text(FULL, b"%b of subscriber %b" % (maximum, name))
+                            if status == FULL else refusal)
+            first_id = first_id or executor.next_message_id
+            enqueues.add(name, queue, messages, options)
+        return first_id

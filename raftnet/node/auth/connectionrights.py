@@ -1,0 +1,181 @@
+"""The rights of each authenticated connection, and the end of revoked and expired tokens.
+
+A token ends in two steps. At once, all of its connections lose their rights, waits and watches.
+They are closed after the turn's answers have left, a few in each turn, because closing is slow.
+"""
+
+from itertools import islice
+
+from raftnet.errors import ErrorCode, MalformedError
+from raftnet.node.auth.prefixes import lease_finder
+from raftnet.node.auth.rights import PARTS_MAX, Rights, TooManyPartsError
+from raftnet.node.serving.gateway import Gateway
+from raftnet.node.serving.watches import Watches
+from raftnet.node.state import NodeState
+from raftnet.wire.auth import ROOT_GRANT, Grant, Role
+from raftnet.wire.frames import Kind
+from raftnet.wire.requests import REQUEST_HEAD_BYTES, ROLE_CLIENT, decode_hello
+from raftnet.wire.tokens import serial_of
+
+CLOSED_A_TURN = 50
+_NEVER_MS = 1 << 64
+_ADVICE = "ask the cluster's owner for a new URL (raftnet token create)"
+_EXPIRED = "the token {} has expired: " + _ADVICE
+_REVOKED = "the token {} was revoked: " + _ADVICE
+_UNKNOWN = "the token {} is unknown to this cluster: " + _ADVICE
+
+
+class ConnectionRights:
+    """The grants of one node's connections. Without `is_required`, everything is allowed."""
+
+    def __init__(self, state: NodeState, gateway: Gateway, watches: Watches) -> None:
+        self._state = state
+        self._gateway = gateway
+        self._watches = watches
+        self.is_required = state.start.is_secured
+        self.roots: set[object] = set()             # connections that are never checked
+        self.rights: dict[object, Rights] = {}      # by connection, of all others
+        self.ending: dict[object, str] = {}         # connections to close, and the reason
+        # The tokens in use by name and ID, each with its connections in order of arrival.
+        self._tokens: dict[tuple[str, int], tuple[Rights, dict[object, None]]] = {}
+        self._removals = -1                 # the machine's count when its rows were last compared
+        self._expiry_ms = _NEVER_MS         # no token in use expires before this Unix time
+
+    # --- connections come and go
+
+    def check_token(self, name: str, token_id: int, unix_ms: int) -> Grant | tuple[ErrorCode, str]:
+        """Return the rights of a genuine token other than root, or how to refuse it."""
+        tokens = self._state.machine.executor.tokens
+        is_executed = serial_of(token_id) <= tokens.serial      # first: the machine may be lent
+        row = tokens.by_name.get(name)
+        if row is not None and row.id == token_id:
+            if 0 < row.expires_ms <= unix_ms:
+                return ErrorCode.UNAUTHENTICATED, _EXPIRED.format(name)
+            return Grant(row.role, row.expires_ms, row.prefix)
+        if is_executed:
+            return ErrorCode.UNAUTHENTICATED, _REVOKED.format(name)
+        if self._state.why_not_serving() is None:
+            return ErrorCode.UNAUTHENTICATED, _UNKNOWN.format(name)
+        return ErrorCode.NOT_LEADER, (f"this node does not know the token {name} yet: retry on the "
+                                      "leader")
+
+    def admit(self, client: object, grant: Grant = ROOT_GRANT, name: str = "",
+              token_id: int = 0) -> None:
+        """Give a new connection its rights."""
+        self.forget(client)
+        if grant.role == Role.ROOT:
+            self.roots.add(client)
+            return
+        if (name, token_id) not in self._tokens:
+            self._tokens[name, token_id] = Rights(name, token_id, grant), {}
+            self._expiry_ms = min(self._expiry_ms, grant.expires_ms or _NEVER_MS)
+        self.rights[client], clients = self._tokens[name, token_id]
+        clients[client] = None
+
+    def forget(self, client: object) -> None:
+        """Forget a connection that is closed."""
+        self.roots.discard(client)
+        self.ending.pop(client, None)
+        rights = self.rights.pop(client, None)
+        if rights is not None:
+            _, clients = self._tokens[rights.name, rights.id]
+            del clients[client]
+            if not clients:
+                del self._tokens[rights.name, rights.id]
+
+    def has_ended(self, client: object) -> bool:
+        """Return whether the connection needs a grant and has none."""
+        return self.is_required and client not in self.roots and client not in self.rights
+
+    # --- frames
+
+    def refuses(self, client: object, request_id: int, kind: int, body: bytes) -> bool:
+        """Answer a HELLO or a Raft message with FORBIDDEN if the client may not send it."""
+        if not self.is_required or client in self.roots:
+            return False
+        rights = self.rights_to_send(client, request_id, kind, body)
+        if rights is None:
+            return True
+        try:
+            if kind != Kind.HELLO or decode_hello(body).role == ROLE_CLIENT:
+                return False
+            text = (f"the token {rights.name} may not connect as a node: use the secret file "
+                    "(--secret)")
+        except MalformedError as error:
+            text = str(error)
+        self._state.refuse(client, request_id, ErrorCode.FORBIDDEN, text)
+        return True
+
+    def rights_to_send(self, client: object, request_id: int, kind: int,
+                       body: bytes) -> Rights | None:
+        """Return the rights of a client that is not root, or refuse its frame and return None."""
+        rights = self.rights.get(client)
+        if rights is None:
+            self._state.refuse(client, request_id, ErrorCode.UNAUTHENTICATED, self.ending.get(
+                client, "this connection has no valid token: reconnect"))
+        elif kind in rights.kinds:
+            return rights
+        else:
+            self._state.refuse(client, request_id, ErrorCode.FORBIDDEN,
+                               rights.why_not_kind(kind, body))
+        return None
+
+    def checked_request(self, client: object, request_id: int, body: bytes) -> bytes | None:
+        """Return the REQUEST of a client other than root as the gateway should get it, or refuse it
+        and return None. The machine must not be lent."""
+        state = self._state
+        if not REQUEST_HEAD_BYTES <= len(body) <= state.config.wire.request_bytes_max:
+            return body         # the gateway refuses it
+        rights = self.rights[client]
+        try:
+            body, forbidden = rights.checked_request(body, lease_finder(state.machine))
+        except TooManyPartsError:
+            state.refuse(client, request_id, ErrorCode.TOO_LARGE, "a request sent with a token may "
+                         f"have at most {PARTS_MAX} commands and conditions: send fewer at once")
+            return None
+        if forbidden:
+            state.refusals[ErrorCode.FORBIDDEN] += forbidden
+            state.actions.say("refusal", "refused %d command%s sent with the token %s: FORBIDDEN",
+                              forbidden, "s" if forbidden > 1 else "", rights.name)
+        return body
+
+    # --- tokens end
+
+    def follow_removals(self, is_new_machine: bool = False) -> None:
+        """End the tokens that the machine no longer has. The machine must not be lent."""
+        tokens = self._state.machine.executor.tokens
+        if tokens.removals != self._removals or is_new_machine:
+            self._removals = tokens.removals
+            rows = tokens.by_name
+            self._end([(name, token_id) for name, token_id in self._tokens
+                       if name not in rows or rows[name].id != token_id], _REVOKED)
+
+    def expire(self, unix_ms: int) -> None:
+        """End the connections whose tokens have expired."""
+        if unix_ms < self._expiry_ms:
+            return
+        expiries = {key: rights.expires_ms or _NEVER_MS
+                    for key, (rights, _) in self._tokens.items()}
+        self._expiry_ms = min((ms for ms in expiries.values() if ms > unix_ms), default=_NEVER_MS)
+        self._end([key for key, ms in expiries.items() if ms <= unix_ms], _EXPIRED)
+
+    def _end(self, keys: list[tuple[str, int]], reason: str) -> None:
+        ending: dict[object, str] = {}
+        for name, token_id in keys:
+            ending |= dict.fromkeys(self._tokens.pop((name, token_id))[1], reason.format(name))
+        if not ending:
+            return
+        self._gateway.dismiss(ending)
+        for client in ending:
+            del self.rights[client]
+            self._watches.client_gone(client)
+        self.ending |= ending
+        self._state.due_ms = 0
+
+    def close_some(self) -> None:
+        """Close some connections of tokens that have ended."""
+        for client, text in list(islice(self.ending.items(), CLOSED_A_TURN)):
+            if self.ending.pop(client, None) is not None:   # one closing may cause another
+                self._state.links.disconnect(client, ErrorCode.UNAUTHENTICATED, text)
+        if self.ending:
+            self._state.due_ms = 0

@@ -1,0 +1,224 @@
+"""Rights: which frames and commands a token may send (docs/security.md).
+
+KINDS has the rule for each kind of frame, and wire/operations.py the rule for each operation.
+Anything without a rule is forbidden. Root is never checked.
+"""
+
+import contextlib
+from functools import cache
+
+from raftnet.errors import MalformedError
+from raftnet.node.auth.prefixes import FindLease, confine, confine_condition, narrowed
+from raftnet.wire import commands, requests, transactions
+from raftnet.wire.auth import Grant, Role
+from raftnet.wire.fields import encode_counted, take_text
+from raftnet.wire.frames import Kind
+from raftnet.wire.operations import LISTS, ROWS, Field, Operation, Rule, select
+from raftnet.wire.requests import (
+    INTERNAL_SESSION,
+    NO_SESSION,
+    REQUEST_HEAD_BYTES,
+    SESSION_BYTES,
+)
+from raftnet.wire.slots import HOME_BYTES, SESSION_MARK
+from raftnet.wire.text.describevalues import describe_name
+from raftnet.wire.tokens import encode_forbidden
+from raftnet.wire.watches import Watch, WatchWhat
+
+# `fields` is () if a token with a prefix may send the kind. Rights checks the bodies.
+KINDS: dict[int, Rule] = {
+    **dict.fromkeys((Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH),
+                    Rule(Role.READ, ())),
+    **dict.fromkeys((Kind.LOG, Kind.STATISTICS, Kind.MEMORY), Rule(Role.READ)),
+    Kind.REQUEST: Rule(Role.WRITE, ()),
+    **dict.fromkeys((Kind.CHANGE, Kind.TAKE_SNAPSHOT, Kind.READ_SNAPSHOT), Rule(Role.ADMIN)),
+    **dict.fromkeys((Kind.JOIN, Kind.INVITE, Kind.PRE_VOTE, Kind.PRE_VOTE_REPLY, Kind.VOTE,
+                     Kind.VOTE_REPLY, Kind.APPEND, Kind.APPEND_REPLY, Kind.HEARTBEAT,
+                     Kind.HEARTBEAT_REPLY, Kind.TIMEOUT_NOW, Kind.SNAPSHOT, Kind.SNAPSHOT_REPLY),
+                    Rule(Role.ROOT)),
+    # A node accepts these from nobody: a second AUTH, and its own answers.
+    **dict.fromkeys((Kind.AUTH, Kind.AUTH_REPLY, Kind.HELLO_REPLY, Kind.ERROR, Kind.REPLY,
+                     Kind.READ_REPLY, Kind.LOG_REPLY, Kind.STATUS_REPLY, Kind.SNAPSHOT_TAKEN,
+                     Kind.SNAPSHOT_PART, Kind.WATCH_EVENT, Kind.JOIN_REPLY, Kind.INVITE_REPLY,
+                     Kind.CHANGE_REPLY, Kind.MEMORY_REPLY, Kind.STATISTICS_REPLY),
+                    Rule(Role.ROOT)),
+}
+_OPERATIONS = {row.number: row.rule for row in ROWS}
+_READS = select(lambda row: row.reads)
+_WRITES = select(lambda row: row.rule.role <= Role.WRITE and not (row.reads or row.hidden))
+# How a refusal describes the kinds of frames that users send.
+_ACTIONS: dict[int, str] = {
+    Kind.LOG: "read the log", Kind.STATISTICS: "read statistics",
+    Kind.MEMORY: "read the memory usage", Kind.REQUEST: "change queues or keys",
+    Kind.CHANGE: "change the members or the leader", Kind.TAKE_SNAPSHOT: "take a snapshot",
+    Kind.READ_SNAPSHOT: "download a snapshot", Kind.JOIN: "join the cluster as a node",
+    Kind.INVITE: "add a node"}
+# In a REQUEST, after the first command's length: its operation, and a name with its length.
+_FIRST_COMMAND = slice(REQUEST_HEAD_BYTES + 4, REQUEST_HEAD_BYTES + 4 + 2 + 255)
+_FORBIDDEN = encode_forbidden()
+# The commands and conditions in one request, including those in lists. The check runs in the loop,
+# and 2 MiB of tiny commands would otherwise hold it for nearly an election timeout.
+PARTS_MAX = 50_000
+
+
+class ForbiddenError(Exception):
+    """The refusal of a READ or a WATCH. Its text is for the client."""
+
+
+class TooManyPartsError(Exception):
+    """The refusal of a REQUEST with more than PARTS_MAX commands and conditions."""
+
+
+@cache
+def _allowed(role: Role, has_prefix: bool) -> tuple[frozenset[int], dict[int, tuple[Field, ...]]]:
+    """Return the kinds that such a token may send, and the fields to check by operation."""
+    def allows(rule: Rule) -> bool:
+        return role >= rule.role and not (has_prefix and rule.fields is None)
+
+    return (frozenset(kind for kind, rule in KINDS.items() if allows(rule)),
+            {number: rule.fields if has_prefix and rule.fields else ()
+             for number, rule in _OPERATIONS.items() if allows(rule)})
+
+
+def _action_of(command: bytes) -> str:
+    """Describe a command for a refusal, with its queue or key if it starts with one."""
+    row = Operation(command[0]).row
+    action = f"run `{row.display_name.removesuffix('_with')}`"
+    if row.rule.fields and row.rule.fields[0] in (Field.NAME, Field.PREFIX):
+        with contextlib.suppress(MalformedError):
+            action += f" on {describe_name(take_text(command, 1)[0])}"
+    return action
+
+
+class Rights:
+    """The rights of one token other than root."""
+
+    __slots__ = ("_fields", "_parts", "_session_hash", "expires_ms", "id", "kinds", "name",
+                 "prefix", "role")
+
+    def __init__(self, name: str, token_id: int, grant: Grant) -> None:
+        import hashlib  # a node without a secret does not load it
+
+        self._parts = 0         # of the request that is being checked
+        self.name = name
+        self.id = token_id
+        self.role, self.expires_ms, self.prefix = grant
+        self.kinds, self._fields = _allowed(grant.role, bool(grant.prefix))
+        self._session_hash = hashlib.blake2s(key=token_id.to_bytes(8, "big"),
+                                             digest_size=SESSION_BYTES)
+
+    def why_not_kind(self, kind: int, body: bytes) -> str:
+        """Return the text that refuses a kind of frame that is not in `kinds`."""
+        if kind not in KINDS:
+            return (f"this node does not know frame kind {kind}, so no token may send it: upgrade "
+                    "the cluster")
+        action = _ACTIONS.get(kind, f"send the frame {Kind(kind).name}")
+        if kind == Kind.REQUEST:
+            first = body[_FIRST_COMMAND]
+            if first and first[0] in _WRITES:
+                action = _action_of(first)
+        return self._why_not(action, KINDS[kind])
+
+    def _why_not(self, action: str, rule: Rule) -> str:
+        if rule.role == Role.ROOT:
+            return f"the token {self.name} may not {action}: use the secret file (--secret)"
+        if rule.role > self.role:
+            return (f"the token {self.name} has the role {self.role.name.lower()} and may not "
+                    f"{action}: use a token with the role {rule.role.name.lower()}")
+        return f"the token {self.name} may not {action}: use a token without a prefix"
+
+    def _outside(self, action: str) -> ForbiddenError:
+        return ForbiddenError(f"the token {self.name} may not {action}: use another token, or a "
+                              f"name that starts with {describe_name(self.prefix)}")
+
+    def checked_watch(self, asked: Watch) -> Watch:
+        """Return the watch to begin instead. Raises ForbiddenError."""
+        name = narrowed(asked.name, self.prefix)
+        if name is None or (name != asked.name and asked.what != WatchWhat.PREFIX):
+            raise self._outside(f"watch {describe_name(asked.name)}")
+        return asked._replace(name=name)
+
+    def checked_read(self, framed: bytes) -> bytes:
+        """Return the command for `prefixes.read_within`; both start with their length. Does not
+        use the machine, which may be lent. Raises ForbiddenError and MalformedError."""
+        pieces = commands.split_commands(framed, 0)
+        if len(pieces) != 1 or not pieces[0]:
+            raise MalformedError("a READ must have exactly one command")
+        command = pieces[0]
+        operation = command[0]
+        if operation not in _READS:
+            raise ForbiddenError(f"operation {operation} is not allowed in a READ: send a REQUEST")
+        if operation == Operation.QUEUES:
+            commands.decode_queues(command)     # `read_within` relies on its layout
+            return framed
+        if operation not in self._fields:
+            raise ForbiddenError(self._why_not(_action_of(command), _OPERATIONS[operation]))
+        checked = confine(command, self._fields[operation], self.prefix, lambda _: None)
+        if checked is None:
+            raise self._outside(_action_of(command))
+        return encode_counted(checked)
+
+    def checked_request(self, body: bytes, find_lease: FindLease) -> tuple[bytes, int]:
+        """Return the REQUEST to execute instead, and the number of its forbidden commands.
+
+        Each of those becomes the operation FORBIDDEN, so that it fails alone. The session is
+        replaced by one that no other token can name, and that has the same home. `body` has at
+        least a whole head. Raises TooManyPartsError.
+        """
+        session = body[:SESSION_BYTES]
+        if session != NO_SESSION and session != INTERNAL_SESSION:
+            hashed = self._session_hash.copy()
+            hashed.update(session)
+            home = session[:HOME_BYTES] if session.startswith(SESSION_MARK) else b""
+            session = home + hashed.digest()[len(home):]
+        head = session + body[SESSION_BYTES:REQUEST_HEAD_BYTES]
+        try:
+            pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
+        except MalformedError:
+            pieces = []
+        if len(pieces) != requests.REQUEST.unpack(head)[3]:
+            return head, 0      # the machine uses up its sequences and answers BAD_REQUEST
+        self._parts = len(pieces)
+        if self._parts > PARTS_MAX:
+            raise TooManyPartsError
+        checked = [self._checked(piece, find_lease) for piece in pieces]
+        if checked == pieces:
+            return head + body[REQUEST_HEAD_BYTES:], 0
+        parts = [_FORBIDDEN if piece is None else encode_counted(piece) for piece in checked]
+        return head + b"".join(parts), checked.count(None)
+
+    def _checked(self, command: bytes, find_lease: FindLease) -> bytes | None:
+        """Return the command to execute instead, or None if it is forbidden or unreadable."""
+        fields = self._fields.get(command[0]) if command else None
+        if fields is None:
+            return None
+        try:
+            if command[0] in LISTS:
+                return self._checked_list(command, find_lease)
+            return confine(command, fields, self.prefix, find_lease) if fields else command
+        except MalformedError:
+            return None
+
+    def _checked_list(self, command: bytes, find_lease: FindLease) -> bytes | None:
+        conditions, pieces = transactions.decode_list(command)
+        self._parts += len(conditions) + len(pieces)
+        if self._parts > PARTS_MAX:
+            raise TooManyPartsError
+        new_conditions, new_pieces = [], []
+        for condition in conditions:
+            confined = confine_condition(condition, self.prefix, find_lease) if self.prefix else (
+                condition)
+            if confined is None:
+                return None
+            new_conditions.append(confined)
+        for piece in pieces:
+            # The machine refuses a list in a list, and following it could exhaust the stack.
+            checked = self._checked(piece, find_lease) if piece and piece[0] not in LISTS else None
+            if checked is None:
+                return None
+            new_pieces.append(checked)
+        if new_pieces == pieces and new_conditions == conditions:
+            return command
+        # An EXECUTE has the same result as a TRANSACT without conditions.
+        framed = transactions.encode_transact(new_conditions, list(map(encode_counted, new_pieces)))
+        return commands.split_commands(framed, 0)[0]

@@ -1,0 +1,1 @@
+"""A node with a secret: the option --secret, and each connection until it is authenticated."""

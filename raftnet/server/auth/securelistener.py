@@ -1,0 +1,108 @@
+"""SecureListener: the Listener of a node with a secret.
+
+An accepted connection is a stranger (unauthenticated.py) until it is authenticated. Only then
+does it become a Connection, take a client's slot, or go to the process for a foreign protocol.
+"""
+
+import socket
+from collections.abc import Callable
+from typing import Any
+
+from raftnet.node.ports import ServerNumbers
+from raftnet.security.credentials import ROOT_ID
+from raftnet.server.auth.outdatedcallers import OutdatedCallers
+from raftnet.server.auth.unauthenticated import Caller, Strangers, unix_ms
+from raftnet.server.network.connection import Connection
+from raftnet.server.network.foreignprotocol import ForeignProtocol
+from raftnet.server.network.listener import Listener
+from raftnet.server.network.loop import Loop
+from raftnet.server.network.secureconnection import SecureConnection
+from raftnet.server.network.security import Security
+from raftnet.server.network.serverinterface import ServerInterface
+from raftnet.server.network.sockets import send_promptly
+from raftnet.wire.auth import encode_auth_reply
+from raftnet.wire.durations import Durations
+from raftnet.wire.frames import Kind, encode_frame
+
+_EXPIRY_CHECK_MS = 500
+_ROOM_CHECK_MS = 20         # while the strangers' queue is full: room may come at any time
+
+
+class SecureListener(Listener):
+    """The arguments after `security` are Listener's."""
+
+    def __init__(self, security: Security, server: ServerInterface, loop: Loop,
+                 listeners: list[socket.socket], dirty: set[Connection],
+                 handover: ForeignProtocol | None) -> None:
+        config = server.config.net
+        super().__init__(server, loop, listeners, dirty, handover,
+                         config.strangers_max + config.strangers_queued_max)
+        self._security = security
+        self._access = server.replica.access
+        self._strangers = Strangers(server, loop, security, self._places.strangers_max, self._admit)
+        self._outdated = OutdatedCallers()
+
+    def _client_of(self, callback: Callable[[int], None]) -> Any:
+        owner = getattr(callback, "__self__", None)
+        return owner if owner in self._strangers.waiting else super()._client_of(callback)
+
+    def numbers(self, disk_free_bytes: int | None, syncs: Durations) -> ServerNumbers:
+        """Return the server's numbers, with those about security."""
+        return super().numbers(disk_free_bytes, syncs)._replace(
+            security={"secrets": len(self._security.secrets),
+                      "accepts_plain": int(self._security.allows_plain),
+                      "unauthenticated_connections": len(self._strangers.waiting)
+                      + len(self._strangers.queued)},
+            outdated_callers=lambda: self._outdated.table(self._server.now_ms()))
+
+    def close(self) -> None:
+        """Close the strangers too."""
+        self._strangers.close()
+        super().close()
+
+    def deadlines_ms(self) -> list[int]:
+        """Return the times at which `tick` has something to do."""
+        return [*super().deadlines_ms(), *self._strangers.deadlines_ms(),
+                self._server.now_ms() + _EXPIRY_CHECK_MS]
+
+    def tick(self, now_ms: int) -> None:
+        """Close overdue connections, including those whose token has expired."""
+        self._strangers.tick(now_ms)
+        self._access.expire(unix_ms())
+        super().tick(now_ms)
+
+    def _accept_at(self, listener: socket.socket) -> bool:
+        next_ms = self._next_accept_ms()
+        if next_ms > self._server.now_ms():
+            self._pause(next_ms)
+            return False
+        return super()._accept_at(listener)
+
+    def _next_accept_ms(self) -> int:
+        return max(super()._next_accept_ms(),
+                   min(self._strangers.next_accept_ms(), self._server.now_ms() + _ROOM_CHECK_MS))
+
+    def _accepted(self, sock: socket.socket, name: str) -> None:
+        send_promptly(sock)
+        self._strangers.add(sock, name)
+
+    def _admit(self, caller: Caller) -> None:
+        arguments = self._connection_arguments(caller.sock, caller.name)
+        secure = None if caller.tls is None else SecureConnection(caller.tls, *arguments)
+        connection = secure or Connection(*arguments)
+        self._access.admit(connection, caller.grant, caller.token_name, caller.token_id)
+        self._take_in(connection)
+        if secure is None or caller.has_old_secret:
+            name = "" if caller.token_id == ROOT_ID else caller.token_name
+            self._outdated.opened(connection, name, is_plain=secure is None)
+        if secure is not None:
+            secure.send_bytes(encode_frame(Kind.AUTH_REPLY, caller.request_id,
+                                           encode_auth_reply(caller.grant)))
+            secure.take_early(caller.early)
+        elif self._handover is not None:
+            self._handover.watch(connection)
+
+    def _closed(self, connection: Connection, reason: str) -> None:
+        self._access.forget(connection)
+        self._outdated.closed(connection, self._server.now_ms())
+        super()._closed(connection, reason)

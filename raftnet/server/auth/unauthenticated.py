@@ -1,0 +1,272 @@
+"""Strangers: the connections to a node with a secret, from `accept` until they are authenticated.
+
+They have slots of their own, so they never displace a client or a member. Their time and their
+bytes are limited, and they receive only the handshake and at most one ERROR.
+"""
+
+import contextlib
+import socket
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftnet.errors import ErrorCode, FrameError, MalformedError
+from raftnet.node.logs.actionlog import WARNING
+from raftnet.security.credentials import ROOT_ID, ROOT_NAME
+from raftnet.security.tls import FIRST_BYTE, RECORD_BYTES, Tls
+from raftnet.server.network.idlecheck import ENDS_A_TURN
+from raftnet.server.network.loop import HEARD_END, READ, Loop
+from raftnet.server.network.security import Security
+from raftnet.server.network.serverinterface import ServerInterface
+from raftnet.wire.auth import ROOT_GRANT, Grant, decode_auth
+from raftnet.wire.frames import HEADER_BYTES, FrameReader, Kind, encode_frame
+from raftnet.wire.requests import encode_error
+
+_HANDSHAKE_BYTES_MAX = 16 * 1024
+# The record that contains AUTH may be full of the frames that follow it.
+_BYTES_MAX = _HANDSHAKE_BYTES_MAX + RECORD_BYTES + 1024
+_FIRST_FRAME_BYTES_MAX = 1024
+_READ_BYTES = 4096
+_RECORD_HEAD_BYTES = 5          # the last two are the length of the rest
+_HEARD_HANDSHAKE = 6_000        # as Loop.heard counts: about ten handshakes in a turn
+_NO_TOKEN = ("this cluster requires a token: set RAFTNET_URL to a URL from `raftnet token create`, "
+             "or use --secret FILE (upgrade raftnet if your version supports neither)")
+_WRONG_TOKEN = ("the token is not valid for this cluster: check RAFTNET_URL for typos, or the "
+                "--secret file for damage; `raftnet token url NAME` prints the URL again")
+
+
+class Caller(NamedTuple):
+    """An authenticated connection."""
+
+    sock: socket.socket
+    name: str                       # its address
+    tls: Tls | None = None          # None: a plain connection, of which nothing has been read
+    grant: Grant = ROOT_GRANT
+    token_name: str = ROOT_NAME
+    token_id: int = ROOT_ID
+    has_old_secret: bool = False
+    request_id: int = 0             # of its AUTH
+    early: bytes = b""              # decrypted bytes after AUTH
+
+
+class Stranger:
+    """One connection. To the loop it is a busy client, so connected clients are heard first."""
+
+    __slots__ = ("_read", "data", "is_refused", "name", "received_bytes", "since_ms", "sock", "tls",
+                 "uses_tls")
+    is_free = False
+
+    def __init__(self, sock: socket.socket, name: str, now_ms: int,
+                 read: Callable[["Stranger"], None]) -> None:
+        self.sock, self.name, self.since_ms, self._read = sock, name, now_ms, read
+        self.uses_tls = False
+        self.tls: Tls | None = None     # made once its first record is complete
+        self.received_bytes = 0
+        self.data = b""             # the start of its first record, and later of its first frame
+        self.is_refused = False     # its input is discarded, because closing could lose the ERROR
+
+    def hear(self, events: int, bytes_max: int = 0) -> None:
+        """Read from the socket once."""
+        self._read(self)
+
+
+class Strangers:
+    """All strangers of a node, on at most `sockets_max` sockets. `admit` receives the authenticated
+    ones.
+
+    If all slots are taken, new sockets are queued unread, and the newest gets the next slot. In the
+    kernel's backlog a client would wait behind all idle connections, longer than its time limit."""
+
+    def __init__(self, host: ServerInterface, loop: Loop, security: Security, sockets_max: int,
+                 admit: Callable[[Caller], None]) -> None:
+        self._host, self._loop, self._security = host, loop, security
+        self._config = host.config.net
+        self._slots = min(self._config.strangers_max, max(1, sockets_max // 2))
+        self._queued_max = max(1, sockets_max - self._slots)
+        self._admit = admit
+        # One eviction a millisecond. After a burst of them, no slot would be freed for a second.
+        self._eviction_ms = 0
+        self.waiting: dict[Stranger, None] = {}     # those with a slot, oldest first
+        self.queued: deque[Stranger] = deque()      # oldest first
+
+    def next_accept_ms(self) -> int:
+        """Return when another connection may be added; 0 if there is room."""
+        if len(self.queued) < self._queued_max:
+            return 0
+        return self.queued[0].since_ms + self._config.stranger_ms_min
+
+    def add(self, sock: socket.socket, name: str) -> None:
+        """Take a new connection. If the queue is full, its oldest one is closed."""
+        if len(self.queued) >= self._queued_max:
+            self.queued.popleft().sock.close()
+        now_ms = self._host.now_ms()
+        sock.setblocking(False)
+        self.queued.append(Stranger(sock, name, now_ms, self._read))
+        if now_ms >= self._next_slot_ms():
+            self._give_slot(now_ms)
+        self._loop.stirred = True       # for the new deadline
+
+    def _give_slot(self, now_ms: int) -> None:
+        """Start reading the newest queued connection, in place of the oldest one if necessary."""
+        if len(self.waiting) >= self._slots:
+            self._close(next(iter(self.waiting)), "a newer connection needs its slot")
+            self._eviction_ms = max(self._eviction_ms, now_ms - ENDS_A_TURN) + 1
+        stranger = self.queued.pop()
+        stranger.since_ms = now_ms
+        self.waiting[stranger] = None
+        self._loop.watch(stranger.sock, READ, stranger.hear)
+
+    def _next_slot_ms(self) -> int:
+        if len(self.waiting) < self._slots:
+            return 0
+        return max(next(iter(self.waiting)).since_ms + self._config.stranger_ms_min,
+                   self._eviction_ms)
+
+    def tick(self, now_ms: int) -> None:
+        """Close the strangers whose time is over, and give slots to queued ones."""
+        too_old_ms = now_ms - self._config.stranger_ms_max
+        for _ in range(ENDS_A_TURN):
+            if self.waiting and (oldest := next(iter(self.waiting))).since_ms <= too_old_ms:
+                self._close(oldest, "it did not authenticate in time")
+            elif self.queued and self.queued[0].since_ms <= too_old_ms:
+                self.queued.popleft().sock.close()
+            elif self.queued and now_ms >= self._next_slot_ms():
+                self._give_slot(now_ms)
+            else:
+                return
+
+    def deadlines_ms(self) -> list[int]:
+        """Return the times at which `tick` has something to do."""
+        oldest = [next(iter(group)) for group in (self.waiting, self.queued) if group]
+        return [*(stranger.since_ms + self._config.stranger_ms_max for stranger in oldest),
+                *([self._next_slot_ms()] if self.queued else [])]
+
+    def close(self) -> None:
+        """Close all strangers."""
+        while self.queued:
+            self.queued.pop().sock.close()
+        for stranger in list(self.waiting):
+            self._close(stranger, "this node is stopping")
+
+    def _remove(self, stranger: Stranger) -> None:
+        del self.waiting[stranger]
+        self._loop.forget(stranger.sock)
+
+    def _close(self, stranger: Stranger, reason: str) -> None:
+        self._remove(stranger)
+        stranger.sock.close()
+        if not stranger.is_refused:
+            self._host.actions.say("accept", "unauthenticated connection from %s ended: %s",
+                                   stranger.name, reason)
+
+    # --- reading
+
+    def _read(self, stranger: Stranger) -> None:
+        self._loop.heard += HEARD_END
+        try:
+            caller = self._advance(stranger)
+        except BlockingIOError:
+            return
+        except OSError as error:
+            self._close(stranger, error.strerror or str(error))
+            return
+        except FrameError as error:
+            if not stranger.is_refused:
+                self._count_refusal(stranger, ErrorCode.UNAUTHENTICATED, str(error))
+            self._close(stranger, str(error))
+            return
+        if caller is not None:
+            self._remove(stranger)
+            self._admit(caller)
+
+    def _advance(self, stranger: Stranger) -> Caller | None:
+        """Read once, and return the caller if that authenticates it."""
+        if not stranger.received_bytes:
+            first = stranger.sock.recv(1, socket.MSG_PEEK)
+            stranger.uses_tls = FIRST_BYTE in first
+            if first and not stranger.uses_tls and self._security.allows_plain:
+                return Caller(stranger.sock, stranger.name)
+        data = stranger.sock.recv(_READ_BYTES)
+        if not data:
+            raise ConnectionError("closed by the other side")
+        in_handshake = stranger.uses_tls and not (stranger.tls and stranger.tls.is_established)
+        stranger.received_bytes += len(data)
+        if stranger.received_bytes > (_HANDSHAKE_BYTES_MAX if in_handshake else _BYTES_MAX):
+            raise FrameError(f"it sent {stranger.received_bytes} bytes without authenticating")
+        if stranger.is_refused:
+            return None
+        if in_handshake:
+            if not self._handshake(stranger, data):
+                return None
+            data = b""
+        stranger.data += data if stranger.tls is None else stranger.tls.decrypt(data)
+        reader = FrameReader(_FIRST_FRAME_BYTES_MAX)
+        for frame in reader.feed(stranger.data[:_FIRST_FRAME_BYTES_MAX]):
+            return self._authenticate(stranger, *frame)
+        if reader.error is not None:
+            self._refuse(stranger, 0, ErrorCode.UNAUTHENTICATED, _NO_TOKEN)
+        return None
+
+    def _handshake(self, stranger: Stranger, data: bytes) -> bool:
+        """Continue the handshake, and return whether it is complete."""
+        if stranger.tls is None:
+            stranger.data = data = stranger.data + data
+            if len(data) < _RECORD_HEAD_BYTES + int.from_bytes(data[3:_RECORD_HEAD_BYTES]):
+                return False
+            stranger.tls, stranger.data = self._security.certificates.accept(data), b""
+        if answer := stranger.tls.handshake(data):
+            self._loop.heard += _HEARD_HANDSHAKE
+            _send(stranger.sock, answer)
+        return stranger.tls.is_established
+
+    def _authenticate(self, stranger: Stranger, kind: int, request_id: int,
+                      body: bytes) -> Caller | None:
+        if stranger.tls is None or kind != Kind.AUTH:
+            self._refuse(stranger, request_id, ErrorCode.UNAUTHENTICATED, _NO_TOKEN)
+            return None
+        secret, token = self._security.certificates.secret_of(stranger.tls), None
+        with contextlib.suppress(MalformedError):
+            token = secret.verify(decode_auth(body))
+        if token is None:
+            self._refuse(stranger, request_id, ErrorCode.UNAUTHENTICATED, _WRONG_TOKEN)
+            return None
+        grant = (ROOT_GRANT if token == (ROOT_NAME, ROOT_ID)
+                 else self._host.replica.access.check_token(*token, unix_ms()))
+        if not isinstance(grant, Grant):
+            self._refuse(stranger, request_id, *grant)
+            return None
+        return Caller(stranger.sock, stranger.name, stranger.tls, grant, *token,
+                      secret.pin != self._security.secrets[0].pin, request_id,
+                      stranger.data[HEADER_BYTES + len(body):])
+
+    def _refuse(self, stranger: Stranger, request_id: int, code: ErrorCode, text: str) -> None:
+        self._count_refusal(stranger, code, text)
+        stranger.data = b""
+        # Only the holder of a genuine token gets NOT_LEADER, and with it an address.
+        leader = self._host.replica.state.leader_address if code == ErrorCode.NOT_LEADER else ""
+        frame = encode_frame(Kind.ERROR, request_id, encode_error(code, text, leader))
+        _send(stranger.sock, frame if stranger.tls is None else stranger.tls.encrypt(frame))
+        stranger.sock.shutdown(socket.SHUT_WR)
+
+    def _count_refusal(self, stranger: Stranger, code: ErrorCode, text: str) -> None:
+        stranger.is_refused = True
+        self._host.replica.state.refusals[code] += 1
+        say = self._host.actions.say
+        if code == ErrorCode.NOT_LEADER:
+            say("redirect", "refused %s: %s: %s", stranger.name, code.name, text)
+        else:
+            say("refusal", "refused %s: %s: %s", stranger.name, code.name, text, level=WARNING)
+
+
+def unix_ms() -> int:
+    """Return the time by which tokens expire."""
+    return int(time.time() * 1000)
+
+
+def _send(sock: socket.socket, data: bytes) -> None:
+    """Send a few hundred bytes, for which a new socket always has room."""
+    try:
+        sock.sendall(data)
+    except BlockingIOError:
+        raise ConnectionError("the other side is not reading") from None

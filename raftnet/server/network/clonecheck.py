@@ -1,0 +1,57 @@
+"""A check that this data directory is not also in use at its node's previous address.
+
+A cloned machine includes the directory. The copy would be the same node at another address, and the
+members would follow it. So a node that has moved checks its old address before it contacts any
+member.
+"""
+
+import socket
+from typing import TYPE_CHECKING
+
+from raftnet.errors import PinError, RaftnetError
+from raftnet.wire import greeting
+from raftnet.wire.address import parse_address
+from raftnet.wire.frames import FrameReader, Kind
+
+if TYPE_CHECKING:
+    from raftnet.server.network.security import Security
+
+_READ_BYTES = 4096
+
+
+def runs_at(address: str, node_id: int, limit_s: float, security: "Security | None" = None) -> bool:
+    """Return whether that node answers at `address`. `limit_s` applies to connecting and to each
+    read. Raises PinError if a node answers there that does not share a secret with this one."""
+    try:
+        with socket.create_connection(parse_address(address), limit_s) as sock:
+            return _ask_node_id(sock, address, security) == node_id
+    except PinError as error:
+        if error.is_plain and security is not None and security.allows_plain:
+            return runs_at(address, node_id, limit_s)
+        raise
+    except (OSError, UnicodeError, RaftnetError):
+        return False    # nothing listens there, or another program does
+
+
+def _ask_node_id(sock: socket.socket, address: str, security: "Security | None") -> int:
+    tls, output = None, greeting.FRAME
+    if security is not None:
+        tls = security.dial()
+        sock.sendall(tls.handshake())
+        while not tls.is_established:
+            sock.sendall(tls.handshake(_receive(sock)))
+        output = tls.encrypt(security.auth_frame(tls) + output)
+    sock.sendall(output)
+    reader = FrameReader(_READ_BYTES)
+    while reader.error is None:
+        data = _receive(sock)
+        for frame in reader.feed(data if tls is None else tls.decrypt(data)):
+            if frame[0] != Kind.AUTH_REPLY:
+                return greeting.read_reply(address, frame).node_id
+    raise reader.error
+
+
+def _receive(sock: socket.socket) -> bytes:
+    if data := sock.recv(_READ_BYTES):
+        return data
+    raise ConnectionError("closed by the other side")

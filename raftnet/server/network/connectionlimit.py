@@ -1,0 +1,67 @@
+"""The limit on a node's connections, and who gets a connection when it is reached.
+
+Clients have a fixed number of slots. Two more groups of slots are reserved:
+
+- for members. Otherwise idle clients could lock out a returning node, and the cluster might lose
+  its quorum.
+- for guests. If all client slots are taken, every new connection is a guest until it identifies
+  itself. A member stops being a guest with its greeting. An operator may ask for the status and
+  change the members. A client is told why it must wait, and gets the next free slot.
+
+If the guest slots are full too, the guest that has been silent longest is closed to make room.
+"""
+
+from raftnet.config import NetConfig
+from raftnet.server.network.connection import Connection
+from raftnet.server.system.descriptors import allow_descriptors
+
+_OWN_DESCRIPTORS = 64           # files, listener, connections to peers
+_PART_KEPT = 4                  # with few slots, members and guests each get a quarter
+
+
+class ConnectionLimit:
+    """The count of connections. The Listener opens and closes them. Of the descriptors, up to
+    `strangers_max` are set aside for connections that are not authenticated yet."""
+
+    def __init__(self, config: NetConfig, strangers_max: int = 0):
+        self._config = config
+        wanted = config.connections_max + config.member_connections + config.guests_max
+        allowed = allow_descriptors(wanted + strangers_max + _OWN_DESCRIPTORS) - _OWN_DESCRIPTORS
+        self.strangers_max = min(strangers_max, max(1, allowed // _PART_KEPT))
+        self.total = min(wanted, allowed - self.strangers_max)
+        self.guests_max = min(config.guests_max, self.total // _PART_KEPT)
+        self.clients_max = (self.total - self.guests_max
+                            - min(config.member_connections, self.total // _PART_KEPT))
+        # When each guest was last heard, the longest silent first.
+        self._guests: dict[Connection, int] = {}
+
+    def has_place(self, others: int) -> bool:
+        """Return whether a client slot is free. `others` is the number of open connections, without
+        members and the one that asks."""
+        return self.taken(others) < self.clients_max
+
+    def taken(self, others: int) -> int:
+        """Return how many of the `others` occupy a client slot."""
+        return others - len(self._guests)
+
+    # --- guests
+
+    def heard(self, connection: Connection, now_ms: int) -> None:
+        """Record that a guest has connected or sent something."""
+        self._guests.pop(connection, None)
+        self._guests[connection] = now_ms
+
+    def leave(self, connection: Connection) -> None:
+        """Forget a guest that has disconnected or has got another slot."""
+        self._guests.pop(connection, None)
+
+    def next_guest_ms(self, open_count: int) -> int:
+        """Return when another guest can be admitted: 0 for now, or else when the longest silent
+        guest has had its time to identify itself. `open_count` counts all connections."""
+        if not self._guests or len(self._guests) < self.guests_max and open_count < self.total:
+            return 0
+        return next(iter(self._guests.values())) + self._config.guest_ms
+
+    def longest_silent(self) -> Connection | None:
+        """Return the guest that is closed next."""
+        return next(iter(self._guests), None)

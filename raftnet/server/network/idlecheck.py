@@ -1,0 +1,140 @@
+"""A check of each incoming connection, about once a second.
+
+It closes a connection if the remote machine has vanished, a frame stays unfinished, or replies are
+not read. If clients together hold too much memory, it closes the worst at once: those that hold the
+most and have stalled longest. It also tracks idle clients, whose slots others may need. Rules: with
+thousands of connections, one turn checks only some and closes few; the next turn continues.
+"""
+
+import heapq
+from collections.abc import Callable, Collection
+
+from raftnet.config import MIB, NetConfig
+from raftnet.errors import ErrorCode
+from raftnet.server.network.buffers import Buffers
+from raftnet.server.network.connection import Connection
+from raftnet.server.network.sockets import (
+    bytes_under_way,
+    unacknowledged_ms,
+    unanswered_ms,
+)
+
+_SCAN_MS = 1_000            # between two scans; a node's turns are no further apart
+_CHECKS_A_TURN = 1_000
+ENDS_A_TURN = 50            # closing is costly: all of the node's state for it is removed
+_STALLED_MS = 2_000         # a connection that holds memory and stalls this long may be closed
+_RANKED = 500               # how many of the largest holders of memory are ranked
+
+
+class IdleCheck:
+    """The check of the open `connections`, whose memory is counted in `buffers`.
+    `refuse(connection, code, text)` closes one with an ERROR."""
+
+    def __init__(self, config: NetConfig, connections: Collection[Connection],
+                 buffers: Buffers[Connection],
+                 refuse: Callable[[Connection, ErrorCode, str], None]):
+        self._config = config
+        self._connections = connections
+        self._buffers = buffers
+        self._refuse = refuse
+        self.election_timeout_ms = 0            # peers may be silent longer if elections are slow
+        self._scan_ms = 0                       # when the next scan begins
+        self._unchecked: list[Connection] = []     # in the current scan
+        self._idle: list[Connection] = []       # idle when scanned, perhaps no longer
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether the next turn has something to do."""
+        return bool(self._unchecked) or self._buffers.is_over
+
+    def tick(self, now_ms: int) -> None:
+        """Check some connections if a scan is due, and free memory if necessary."""
+        if self._buffers.is_over or self._buffers.wanted:
+            self._make_room(now_ms)
+        if not self._unchecked:
+            if now_ms < self._scan_ms:
+                return
+            self._scan_ms = now_ms + _SCAN_MS
+            self._unchecked = list(self._connections)
+            self._idle = []
+        ended = 0
+        for _ in range(min(_CHECKS_A_TURN, len(self._unchecked))):
+            connection = self._unchecked.pop()
+            if not connection.closed:
+                self._check(connection, now_ms)
+                ended += connection.closed
+            if ended == ENDS_A_TURN:
+                break
+
+    def _check(self, connection: Connection, now_ms: int) -> None:
+        if self._has_vanished(connection):
+            # Messages that it waits for must go to other clients.
+            connection.close("the remote machine is unreachable")
+        elif not connection.identity:           # peers detect stalls themselves
+            config, stalled_ms = self._config, self._stalled_ms(connection, now_ms)
+            if connection.reader.held and not connection.is_paused:
+                if stalled_ms >= config.unfinished_frame_ms:
+                    self._refuse(connection, ErrorCode.BAD_FRAME, "the rest of the frame did not "
+                                 f"arrive within {config.unfinished_frame_ms / 1000:g} s")
+            elif connection.out_bytes:
+                if stalled_ms >= config.untaken_ms:
+                    connection.close(f"the client read nothing for {config.untaken_ms / 1000:g} s "
+                                     f"while {connection.out_bytes} bytes were waiting")
+            elif stalled_ms >= config.idle_ms and connection.is_free:
+                self._idle.append(connection)
+
+    def _stalled_ms(self, connection: Connection, now_ms: int) -> int:
+        """Return how long the scans have seen no progress: no byte received of an unfinished frame,
+        no byte taken of waiting replies, or otherwise no byte in either direction."""
+        reader = connection.reader
+        received = reader.offset + reader.held
+        if reader.held and not connection.is_paused:
+            moved = ("in", received)
+        elif connection.out_bytes:
+            moved = ("out", connection.sent_bytes - bytes_under_way(connection.sock))
+        else:
+            moved = ("", received + connection.sent_bytes)
+        if moved != connection.moved:
+            connection.moved, connection.moved_ms = moved, now_ms
+        return now_ms - connection.moved_ms
+
+    def _has_vanished(self, connection: Connection) -> bool:
+        """Return whether the remote machine neither acknowledges data nor sends anything."""
+        if connection.arrived_bytes == connection.sent_bytes:
+            return False        # TCP keepalive covers this case
+        silent_ms = unanswered_ms(connection.sock)
+        if silent_ms is None:
+            connection.arrived_bytes = connection.sent_bytes
+            return False
+        limit_ms = self._config.vanished_ms
+        if connection.identity:
+            limit_ms = max(limit_ms, unacknowledged_ms(self.election_timeout_ms))
+        return silent_ms >= limit_ms
+
+    def _make_room(self, now_ms: int) -> None:
+        """Close the worst connections: any of them while too much memory is held, and only stalled
+        ones if a frame merely found no room."""
+        buffers = self._buffers
+        for pool in (buffers.frames, buffers.answers):
+            sizes = pool.sizes
+            stalled_ms = {connection: self._stalled_ms(connection, now_ms)
+                          for connection in heapq.nlargest(_RANKED, sizes, key=sizes.__getitem__)}
+            worst = sorted(stalled_ms, key=lambda one: -sizes[one] * (_SCAN_MS + stalled_ms[one]))
+            for connection in worst[:ENDS_A_TURN]:
+                if pool.is_over or (pool is buffers.frames and stalled_ms[connection] >= _STALLED_MS
+                                    and not buffers.has_room(buffers.wanted)):
+                    self._refuse(connection, ErrorCode.BUSY, "this connection uses "
+                                 f"{sizes[connection] / MIB:.1f} MiB of buffers that other clients "
+                                 "need (buffer_bytes_max): reconnect, read replies promptly, and "
+                                 "send each frame without pausing")
+        buffers.wanted = 0
+
+    def end_idle(self, now_ms: int) -> bool:
+        """Close a long-idle client with no request in flight. Returns False if there is none."""
+        while self._idle:
+            connection = self._idle.pop()
+            if (not connection.closed and connection.is_free
+                    and self._stalled_ms(connection, now_ms) >= self._config.idle_ms):
+                connection.close("it was idle, and another client needs its connection slot")
+                return True
+        return False

@@ -1,0 +1,113 @@
+"""SecureConnection: a Connection whose bytes go through TLS.
+
+Frames wait unencrypted, so urgent ones can still overtake. Only the record that is about to leave
+is encrypted; if the kernel takes a part of it, the rest is sent before anything else.
+"""
+
+import socket
+from typing import Any, cast
+
+from raftnet.errors import FrameError
+from raftnet.security.tls import RECORD_BYTES, Tls
+from raftnet.server.network.connection import Connection
+from raftnet.wire.frames import FrameReader
+
+
+class _EncryptingSocket:
+    """A non-blocking socket whose `send` encrypts. Everything else goes to the socket itself."""
+
+    __slots__ = ("_sock", "_tls", "recv_into", "unsent")
+
+    def __init__(self, sock: socket.socket, tls: Tls) -> None:
+        self._sock, self._tls = sock, tls
+        self.recv_into = sock.recv_into
+        self.unsent = b""           # the rest of a record whose data was reported as sent
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._sock, name)
+
+    def send(self, data: bytes | memoryview) -> int:
+        """Send the rest of the previous record, then as much of the data as the kernel takes."""
+        taken = 0
+        while not self.unsent or self._send_unsent():
+            if taken == len(data):
+                break
+            piece = data[taken:taken + RECORD_BYTES]
+            taken += len(piece)
+            try:
+                self.unsent = self._tls.encrypt(piece)
+            except FrameError as error:
+                raise ConnectionError(str(error)) from None
+        return taken
+
+    def _send_unsent(self) -> bool:
+        try:
+            self.unsent = self.unsent[self._sock.send(self.unsent):]
+        except BlockingIOError:
+            return False
+        return not self.unsent
+
+
+class _DecryptingReader(FrameReader):
+    """A FrameReader that is fed TLS records."""
+
+    __slots__ = ("tls",)
+
+    def __init__(self, tls: Tls) -> None:
+        super().__init__()
+        self.tls = tls
+
+    def feed(self, data: bytes) -> list[tuple[int, int, bytes]]:
+        """Decrypt the data, and return the frames that it completes."""
+        try:
+            data = self.tls.decrypt(data)
+        except FrameError as error:
+            self.error = self.error or FrameError(str(error))   # no traceback, which is a cycle
+            return []
+        return FrameReader.feed(self, data) if data else []
+
+
+class SecureConnection(Connection):
+    """A connection whose handshake is complete. The arguments after `tls` are Connection's."""
+
+    __slots__ = ("_encrypting", "_tls")
+
+    def __init__(self, tls: Tls, sock: socket.socket, *arguments: Any) -> None:
+        self._tls = tls
+        self._encrypting = _EncryptingSocket(sock, tls)
+        super().__init__(cast(socket.socket, self._encrypting), *arguments)
+        may_hold, self.reader = self.reader.may_hold, _DecryptingReader(tls)
+        self.reader.may_hold = may_hold
+
+    def take_early(self, data: bytes) -> None:
+        """Process decrypted bytes that arrived together with AUTH."""
+        frames = FrameReader.feed(self.reader, data)
+        self._owed += len(frames)
+        if frames or self.reader.error is not None:
+            self._on_frames(self, frames)
+        if self._tls.has_ended:
+            self._on_close_notify()
+
+    def flush(self) -> None:
+        """Send what waits, as far as the socket takes it."""
+        if self._encrypting.unsent and not self._out and not self.closed:
+            try:
+                self._encrypting.send(b"")
+            except OSError as error:
+                self._send_failed(error)
+                return
+        Connection.flush(self)
+        if self._encrypting.unsent:
+            self._go_on()
+
+    def _is_sending(self) -> bool:
+        return bool(self._out or self._encrypting.unsent)
+
+    def _on_events(self, events: int) -> None:
+        Connection._on_events(self, events)
+        if self._tls.has_ended:
+            self._on_close_notify()
+
+    def _on_close_notify(self) -> None:
+        if not (self.closed or self._half_closed or self._closing):
+            self._ended()

@@ -1,0 +1,62 @@
+"""Service: the state that all requests of a web process share."""
+
+import functools
+from collections import Counter
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
+
+from raftnet.client.aio.client import AsyncClient
+from raftnet.web.api.delivery import Acks
+from raftnet.web.idempotency import Idempotency
+from raftnet.web.metrics.scraper import Scraper
+from raftnet.web.observer.observer import Observer
+from raftnet.web.page.stream import Stream
+from raftnet.web.shardservices import ShardServices
+from raftnet.web.streams.streams import Streams
+from raftnet.wire.auth import Grant
+
+
+@dataclass
+class Service:
+    """The shared state of a web process; if the cluster has tokens, that of one token's calls."""
+
+    client: AsyncClient                 # for all calls without an Idempotency-Key
+    page: Stream | None = None          # feeds the dashboard; None if there is none
+    grant: Grant | None = None          # the token's rights; None if the cluster has no tokens
+    idempotency: Idempotency = field(init=False)        # for calls with an Idempotency-Key
+    acks: Acks = field(init=False)      # acknowledges messages that were taken
+    observer: Observer = field(init=False)      # polls the nodes
+    streams: Streams = field(init=False)
+    requests: Counter[tuple[str, int]] = field(default_factory=Counter)     # by route and status
+    scraper: Scraper = field(init=False)
+    shards: ShardServices = field(init=False)   # for the parameter `shard`
+
+    def __post_init__(self) -> None:
+        self.idempotency = Idempotency(self.client)
+        self.acks = Acks(self.client)
+        self.observer = Observer(self.client)
+        self.streams = Streams(self.client)
+        self.scraper = Scraper(self.observer, self.requests)
+        self.shards = ShardServices(self.client, self._of_shard)
+
+    def for_token(self, client: AsyncClient, grant: Grant, scope: str) -> "Service":
+        """Return the service of a token, whose `client` it uses for everything. Only a token
+        without a prefix shares this service's view of the cluster. `scope`: see Idempotency."""
+        service = Service(client, grant=grant, requests=self.requests)
+        service.idempotency = Idempotency(client, scope, self.idempotency)
+        service.shards = ShardServices(client, functools.partial(self._of_token, grant))
+        if not grant.prefix:
+            service.observer, service.scraper, service.page = self.observer, self.scraper, self.page
+        return service
+
+    async def _of_shard(self, client: AsyncClient, _: int, stack: AsyncExitStack) -> "Service":
+        """Return the service of another shard. Its plots are kept in memory only."""
+        service = Service(client, requests=self.requests)
+        if self.page is not None:
+            service.page = await stack.enter_async_context(self.page.of_shard(service.observer))
+        return service
+
+    async def _of_token(self, grant: Grant, client: AsyncClient, number: int,
+                        _: AsyncExitStack) -> "Service":
+        """Return a token's service of another shard, which shares this process's view of it."""
+        return (await self.shards.get(number) or self).for_token(client, grant, "")

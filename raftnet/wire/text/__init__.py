@@ -1,0 +1,1 @@
+"""Commands, results and limits as text for people. describe.py selects each operation's text."""
