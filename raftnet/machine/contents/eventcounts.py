@@ -7,10 +7,13 @@ counted where it happens. What an atomic list counts is undone with it.
 """
 
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 
 from raftnet.machine.contents.queue import Queue
 from raftnet.wire.queueresults import Reason
+
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
 
 # Places in Queue.events. Those of a Reason are its number: a lease ended by it; or a message became
 # a dead letter, or was sent back, for that reason. The others:
@@ -31,7 +34,7 @@ def add_events(queue: Queue, event: int, number: int) -> None:
     queue.events[event] += number
 
 
-def count_events(executor: Any, queue: Queue, event: int, number: int = 1) -> None:
+def count_events(executor: "Executor", queue: Queue, event: int, number: int = 1) -> None:
     """The same, undone with the atomic list in which it happens."""
     add_events(queue, event, number)
     if executor.journal is not None:

@@ -8,7 +8,7 @@ The state of a rate is `Queue.free_ns`, the time at which all deliveries so far 
 delivery may be up to 100 ms early, so that a late wake-up loses nothing. Idle time saves nothing.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from raftnet.machine.containers.deadlines import DueQueues
 from raftnet.machine.contents.eventcounts import DONE, count_events
@@ -17,6 +17,9 @@ from raftnet.machine.contents.queue import Queue
 from raftnet.machine.operations.handlers import EMPTY, OK, REPLY_FULL, Result
 from raftnet.wire import commands
 from raftnet.wire.queueresults import Bound
+
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
 
 _MS_NS = 1_000_000
 _DAY_NS = 86_400_000 * _MS_NS
@@ -64,7 +67,7 @@ class DeliveryLimits:
 
     __slots__ = ("_executor", "_index", "_left", "due")
 
-    def __init__(self, executor: Any) -> None:
+    def __init__(self, executor: "Executor") -> None:
         self._executor = executor
         self.due = DueQueues(executor.queues.by_name, first_wake)
         executor.queues.due += (self.due,)

@@ -166,7 +166,7 @@ class Enqueues:
 
     # --- room
 
-    def make_room(self, name: bytes, queue: Queue, messages: list[bytes],
+    def make_room(self, name: bytes, queue: Queue, messages: list[Body],
                   is_alone: bool = False) -> Result | None:
         """Let the messages fit into the queue's maxima, or return the refusal. `is_alone` says that
         the open journal belongs to this enqueue, and not to a transaction."""

@@ -6,13 +6,16 @@ Every path into a queue calls `enter` for a message with tags, and every path ou
 same journal as the change itself. A dead letter keeps its tags, but joins no group and is no job.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 from raftnet.machine.contents.groups import Groups
 from raftnet.machine.contents.message import U64_MAX, Message, later
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.contents.settings import DEAD_LETTER_ENDING, DEFAULTS
 from raftnet.wire import jobs
+
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
 
 # The reasons of failed jobs whose history has none.
 DEAD, EXPIRED, PURGED, MOVED = b"dead", b"expired", b"purged", b"moved"
@@ -24,7 +27,7 @@ class GroupsAndJobs:
 
     __slots__ = ("_executor",)
 
-    def __init__(self, executor: Any) -> None:
+    def __init__(self, executor: "Executor") -> None:
         self._executor = executor
 
     def why_no_jobs(self, name: bytes, queue: Queue, count: int) -> bytes:

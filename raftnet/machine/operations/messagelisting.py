@@ -7,7 +7,7 @@ page continues. The other rules are those of queueoperations.py.
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
-from typing import Any
+from typing import TYPE_CHECKING
 
 from raftnet.machine.contents import plainbyid
 from raftnet.machine.contents.groups import was_delivered
@@ -28,6 +28,9 @@ from raftnet.wire.listings import DELAYED, START, Counts, Position, Query, State
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event, Reason
 
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
+
 _READY, _SCHEDULED, _RETRYING, _LEASED, _BEHIND = map(int, State)
 _BYTES_PER_WORK = 1_024
 # A search also finds the reasons that have no text.
@@ -44,7 +47,7 @@ class MessageListing:
 
     __slots__ = ("_executor",)
 
-    def __init__(self, executor: Any) -> None:
+    def __init__(self, executor: "Executor") -> None:
         self._executor = executor
 
     @handles(Operation.LIST_MESSAGES)

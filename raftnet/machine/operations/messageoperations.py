@@ -5,7 +5,7 @@ that is given twice is handled once. In a transaction, each id must succeed.
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING
 
 from raftnet.machine.contents import plainbyid
 from raftnet.machine.contents.eventcounts import PURGED, count_events
@@ -26,6 +26,9 @@ from raftnet.wire import jobs, messagecommands, queueresults
 from raftnet.wire.messagecommands import IdOutcome
 from raftnet.wire.operations import Operation
 
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
+
 _CANCELLED = b"cancelled"       # the reason in a job's result
 _READY_PER_MOVE = 10_000        # reaching the middle of a long queue counts as moving messages
 
@@ -37,7 +40,7 @@ class MessageOperations:
 
     __slots__ = ("_executor",)
 
-    def __init__(self, executor: Any) -> None:
+    def __init__(self, executor: "Executor") -> None:
         self._executor = executor
 
     @handles(Operation.CANCEL_MESSAGES, Operation.PROMOTE)

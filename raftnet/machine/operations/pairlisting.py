@@ -1,17 +1,20 @@
 """One page of a listing that is sorted by pairs of names: subscriptions or schedules."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING
 
 from raftnet.machine.containers.sortedset import SortedSet
 from raftnet.machine.operations.handlers import LIMIT, OK, REPLY_FULL, Prepared, Result
 from raftnet.wire import pages
 from raftnet.wire.pages import Cursor
 
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
+
 EncodeRow = Callable[[Cursor], bytes]       # returns b"" for a pair that is not listed
 
 
-def prepare_page(executor: Any, pairs: SortedSet, prefix: bytes, after: Cursor, limit: int,
+def prepare_page(executor: "Executor", pairs: SortedSet, prefix: bytes, after: Cursor, limit: int,
                  encode_row: EncodeRow) -> Prepared:
     """Check a command that lists the pairs after `after` whose first name has the prefix."""
     if not 1 <= limit <= pages.ROWS_MAX:

@@ -7,7 +7,8 @@ over those that were only enqueued, at no cost, and says where the next one is t
 Both leave a message where it is if its original queue is on another shard.
 """
 
-from typing import Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from raftnet.machine.contents import plainbyid
 from raftnet.machine.contents.eventcounts import PURGED, PURGED_LEASED, count_events
@@ -28,6 +29,9 @@ from raftnet.wire import queuecommands, queueresults
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event, Reason
 
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
+
 _REDRIVEN = int(Reason.REDRIVEN)
 _MOVED_BYTES = 16           # the result of PURGE and REDRIVE
 _PASSED_PER_MOVED = 10      # messages that REDRIVE looks at for each that it may move
@@ -36,6 +40,7 @@ _INDEXED_SINCE = 4          # from this state version, REDRIVE_WITH examines onl
 
 # Of a REDRIVE_WITH: where to, limit, (priority, place) behind which to look, ids in their order.
 Choice = tuple[bytes, int, tuple[int, int] | None, list[int]]
+_Found = tuple[int, Message, int]       # an Item that is not plain
 
 
 class PurgeRedrive:
@@ -43,7 +48,7 @@ class PurgeRedrive:
 
     __slots__ = ("_config", "_deliveries", "_executor")
 
-    def __init__(self, executor: Any, deliveries: Deliveries) -> None:
+    def __init__(self, executor: "Executor", deliveries: Deliveries) -> None:
         self._executor = executor
         self._config = executor.config
         self._deliveries = deliveries
@@ -179,7 +184,7 @@ class PurgeRedrive:
         queue = executor.queues.by_name.get(name)
         if not executor.moves or to and executor.moves < len(ids):
             return REPLY_FULL, b""
-        found: list[Item] = []
+        found: list[_Found] = []
         following = b""
         if queue is not None:
             found, following = self._look(name, queue, choice)
@@ -195,22 +200,23 @@ class PurgeRedrive:
             queue.remove(message)
             if journal is not None:
                 journal.append((queue.put, place, message, priority))
+        items: Sequence[Item] = found
         if to and ids and after is None:
             plain = plainbyid.take_out(queue, ids)
             executor.moves = max(0, executor.moves - len(plain))
             if journal is not None:
                 journal.append((plainbyid.put_back, queue, plain))
-            found = sorted(found + plain, key=lambda item: (-item[2], item[0]))
-        self._send_back(name, queue, [(_destination(item, name, to), item) for item in found])
-        return OK, queueresults.encode_redrive_with_result(len(found), queue.ready(), following)
+            items = sorted([*found, *plain], key=lambda item: (-item[2], item[0]))
+        self._send_back(name, queue, [(_destination(item, name, to), item) for item in items])
+        return OK, queueresults.encode_redrive_with_result(len(items), queue.ready(), following)
 
-    def _look(self, name: bytes, queue: Queue, choice: Choice) -> tuple[list[Item], bytes]:
+    def _look(self, name: bytes, queue: Queue, choice: Choice) -> tuple[list[_Found], bytes]:
         """The messages that are to go, of those that are not plain; and where to go on, empty where
         nothing is left to look at."""
         executor = self._executor
         to, limit, after, ids = choice
         wanted = frozenset(ids)
-        found: list[Item] = []
+        found: list[_Found] = []
         last = None
         is_indexed = ids and executor.state_version >= _INDEXED_SINCE
         for message in _chosen(queue, ids, after) if is_indexed else queue.special_behind(after):

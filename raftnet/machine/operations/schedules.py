@@ -5,7 +5,7 @@ and rule, and proposes a TICK. The machine only compares and sets: a TICK takes 
 the schedule's version and next time. Each tick therefore happens once, whichever node leads.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 from raftnet.machine.containers.deadlines import Deadlines
 from raftnet.machine.containers.sortedset import SortedSet
@@ -23,6 +23,9 @@ from raftnet.wire.operations import Operation
 from raftnet.wire.pages import Cursor
 from raftnet.wire.schedules import TICK_PLACEHOLDER, Schedule, Tick
 
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
+
 _LENGTH_BYTES = 4           # before a command
 
 
@@ -31,7 +34,7 @@ class Schedules:
 
     __slots__ = ("_executor", "by_key", "by_next", "keys")
 
-    def __init__(self, executor: Any) -> None:
+    def __init__(self, executor: "Executor") -> None:
         self._executor = executor
         self.by_key: dict[Cursor, Schedule] = {}    # by (queue, name)
         self.keys = SortedSet()

@@ -5,7 +5,7 @@ counter therefore changes after the table: a reader that sees a serial also sees
 """
 
 from collections.abc import Iterator
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from raftnet.machine.containers.sortedset import SortedSet
 from raftnet.machine.operations.handlers import (
@@ -19,11 +19,13 @@ from raftnet.machine.operations.handlers import (
     Result,
     handles,
 )
-from raftnet.machine.sharding.table import Shards
 from raftnet.wire import pages, tokens
 from raftnet.wire.auth import Role
 from raftnet.wire.operations import Operation
 from raftnet.wire.tokens import SERIAL_MAX, TOKENS_MAX, TokenRow
+
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
 
 
 class Tokens:
@@ -57,24 +59,10 @@ class Tokens:
         return (self.by_name[name.decode()] for name in self._names.after(after.encode()))
 
 
-class _Executor(Protocol):
-    """The part of executor.py's Executor that the handlers use."""
-
-    tokens: Tokens
-    shards: Shards
-    room: int
-    is_alone: bool
-    journal: list[tuple] | None
-
-    def text(self, status: int, text: bytes) -> Result: ...
-
-    def no_room(self) -> Result: ...
-
-
 class TokenOperations:
     """The handlers of an executor's commands on tokens."""
 
-    def __init__(self, executor: _Executor) -> None:
+    def __init__(self, executor: "Executor") -> None:
         self._executor = executor
 
     @handles(Operation.TOKEN_PUT)

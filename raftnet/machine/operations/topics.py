@@ -5,7 +5,7 @@ The subscribers are stored in the topic's Queue. Only enqueues are forwarded, an
 there are no chains or cycles. All copies of a message share one body, also if it is paged.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 from raftnet.machine.containers.sortedset import SortedSet
 from raftnet.machine.contents.queue import Queue
@@ -27,13 +27,16 @@ from raftnet.wire import topics
 from raftnet.wire.operations import Operation
 from raftnet.wire.pages import Cursor, encode_pair
 
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
+
 
 class Topics:
     """The subscriptions of an executor, and the handlers of their commands."""
 
     __slots__ = ("_executor", "by_queue", "by_topic")
 
-    def __init__(self, executor: Any) -> None:
+    def __init__(self, executor: "Executor") -> None:
         self._executor = executor
         self.by_topic = SortedSet()     # of (topic, queue), for listings
         self.by_queue = SortedSet()     # of (queue, topic)

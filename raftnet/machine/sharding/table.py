@@ -5,7 +5,7 @@ slot session that exists needs no check. The texts here are in replies, so they 
 and must not change.
 """
 
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.machine.operations.handlers import (
@@ -31,6 +31,9 @@ from raftnet.wire.slots import (
     slot_of_session,
     subjects_of,
 )
+
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
 
 _UPGRADE = "upgrade raftnet on this client, which then follows moves unless it reads with --local"
 RESTORED_TEXT = ("this shard was restored from a backup, and serves nothing until you run "
@@ -143,7 +146,7 @@ class Shards:
 class ShardReads:
     """The handlers of an executor's commands that read its Shards."""
 
-    def __init__(self, executor: Any) -> None:
+    def __init__(self, executor: "Executor") -> None:
         self._executor = executor
 
     @handles(Operation.SHARDS)
@@ -178,7 +181,7 @@ class ShardReads:
         return OK, payload
 
 
-def holds_names(executor: Any) -> bool:
+def holds_names(executor: "Executor") -> bool:
     """Return whether there is any queue, key or schedule."""
     return bool(executor.queues.by_name or executor.kv.by_key or executor.schedules.by_key)
 
