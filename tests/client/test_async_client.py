@@ -83,7 +83,7 @@ class SlotsTest(AsyncCase):
 
     async def test_no_answer_is_held(self) -> None:
         await self.client.kv_get("k")
-        (slot,) = self.client._for_this_loop.link._free
+        (slot,) = self.client._for_this_loop.home._free
         self.assertIs(slot.exchange, slot.session)
 
 
@@ -190,7 +190,7 @@ class CancelledTest(AsyncCase):
         task = asyncio.ensure_future(self.queue.enqueue("a"))
         await self.until(lambda: self.leader.served)
         await self.cancel(task)
-        await self.until(lambda: not self.client._cancelled.link.in_flight)
+        await self.until(lambda: not self.client._links.home.in_flight)
         self.leader.script.clear()
         await self.queue.enqueue("b")
         self.assertEqual(self.left(), ["b"])

@@ -77,7 +77,8 @@ class LeavingTest(AsyncCase):
         self.assertEqual(self.left(), list("234"), "1 was dealt with")
 
     async def test_a_wait_with_a_time_limit_keeps_its_place(self) -> None:
-        self.client._for_this_loop._park_s = LIMIT_S        # however slow this machine is
+        links = self.client._for_this_loop
+        links.cancelled[links.home].park_s = LIMIT_S        # however slow this machine is
         messages = aiter(self.client.queue("later").consume())
         for _ in range(3):
             with self.assertRaises(TimeoutError):
@@ -100,7 +101,7 @@ class LeavingTest(AsyncCase):
             with self.assertNoLogs("raftnet"), \
                     self.assertRaisesRegex(NoAnswerError, "the client was closed"):
                 await asyncio.wait_for(ends, LIMIT_S)
-        self.assertIsNone(client._cancelled, "nobody has opened it again")
+        self.assertIsNone(client._links, "nobody has opened it again")
 
     async def test_what_is_given_back_while_the_client_is_closed(self) -> None:
         """It is no call that ends then."""
@@ -159,7 +160,7 @@ class LocksTest(AsyncCase):
         lock = self.client.lock("a", ttl_s=600)
         with self.cluster.lock:             # nobody answers
             task = asyncio.ensure_future(lock.acquire())
-            await self.until(lambda: self.client._cancelled.link.in_flight)
+            await self.until(lambda: self.client._links.home.in_flight)
             await self.cancel(task)
         self.assertIsNone(await self.client.kv_get("a"))
         self.assertEqual(len(self.cluster.bodies), 2, "it was taken, and let go")
@@ -171,7 +172,7 @@ class LocksTest(AsyncCase):
             async with client.lock("a", ttl_s=0.05) as lock:
                 await client.close()
                 await asyncio.wait_for(lock.lost.wait(), LIMIT_S)
-        self.assertIsNone(client._cancelled, "nobody has opened it again")
+        self.assertIsNone(client._links, "nobody has opened it again")
 
 
 class WordsTest(unittest.TestCase):

@@ -105,7 +105,7 @@ class WatchingTest(OnAsyncClient, test_watching.AgainstNodes):
 
     def push(self, node: FakeNode, _: int, kind: int, body: bytes) -> None:
         """The ids of requests are others here."""
-        for slot in list(self.client.target._cancelled.link.in_flight.values()):
+        for slot in list(self.client.target._links.home.in_flight.values()):
             super().push(node, slot.exchange._request_id, kind, body)
 
 

@@ -342,7 +342,7 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
         await idle.service.client.kv_get("a")
         (await found.check(tokens[2])).requests.add(None)
         self.assertEqual((busy.is_valid, idle.is_valid), (True, False))
-        await self.until(lambda: idle.service.client._cancelled is None)
+        await self.until(lambda: idle.service.client._links is None)
         await self.assert_unavailable(found, tokens[1], "limit of 2 tokens")
 
     async def test_unknown_tokens_do_not_hold_up_known_ones(self):

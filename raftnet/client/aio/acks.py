@@ -29,14 +29,13 @@ class AsyncAcks(AckPipeline):
     def __init__(self, client: AsyncRunner, held: HeldLeases, say: Callable[[str], None],
                  queue: bytes) -> None:
         super().__init__(client, held, say, queue)
-        self._cancelled = client._for_this_loop
-        self._there = self._cancelled       # of the shard that has the slot
-        self._link = self._cancelled.link
+        self._links = client._for_this_loop
+        self._link = self._links.home       # of the shard that has the slot
         self._taken: tuple[CallSlot, _Reading] | None = None
 
     def is_usable(self) -> bool:
         """Return whether the caller may use the pipeline; never after the client was closed."""
-        return (super().is_usable() and self._client._cancelled is self._cancelled
+        return (super().is_usable() and self._client._links is self._links
                 and self._link.loop is asyncio.get_running_loop())
 
     def post(self) -> bool:
@@ -60,7 +59,7 @@ class AsyncAcks(AckPipeline):
         except BaseException:
             if lease is not None and not self._link.loop.is_closed():
                 self._client._precede_next_call(
-                    self._cancelled.start(self._give_back(reading, lease, replies)))
+                    self._links.start(self._give_back(reading, lease, replies)))
             raise
         if lease is not None and is_moved(replies[0]):
             return await self._client._send(lease)
@@ -87,19 +86,18 @@ class AsyncAcks(AckPipeline):
         """Return the messages of a lease whose caller was cancelled."""
         await asyncio.wait([reading])
         if replies:
-            await self._cancelled.run_quietly(returns.give_back_reply(lease, replies[0]))
+            await self._links.run_quietly(returns.give_back_reply(lease, replies[0]))
 
     def _send(self, lease: Command[Any] | None = None,
               replies: list[Reply] | None = None) -> _Reading:
         if self._taken is not None and self._taken[1].done():   # cancelled before it began
             self._free(self._taken[0], is_intact=False)
         if self._taken is None:
-            self._there = self._cancelled.at(self._shard())
-            self._link = self._there.link
+            self._link = self._links.at(self._shard())
             slot = self._link.take()
             slot.future = None          # that of its last call
-            self._there.internal.add(slot.number)
-            self._taken = slot, self._cancelled.start(self._read_all(slot))
+            self._link.internal.add(slot.number)
+            self._taken = slot, self._links.start(self._read_all(slot))
         (slot, reading), link, limit_s = self._taken, self._link, self._client._timeout_s
         self._submit(slot.session, lease, replies)
         if slot.number in link.in_flight:
@@ -120,7 +118,7 @@ class AsyncAcks(AckPipeline):
                 self._read(session)
                 if not self._moved:
                     break
-                await self._cancelled.run_internal(self._ack_moved())
+                await self._links.run_internal(self._ack_moved())
         except BaseException as error:
             with contextlib.suppress(RaftnetError):
                 self._read(session)
@@ -133,7 +131,7 @@ class AsyncAcks(AckPipeline):
 
     def _free(self, slot: CallSlot, is_intact: bool) -> None:
         self._taken = None
-        self._there.internal.discard(slot.number)
+        self._link.internal.discard(slot.number)
         if is_intact:
             slot.used = session_clock()
             self._link.give_back(slot)

@@ -1,5 +1,4 @@
-"""CancelledCalls: keeps cancelled calls from losing messages, and runs the library's internal
-commands, such as those that return messages.
+"""CancelledCalls: keeps cancelled calls from losing messages.
 
 A cancelled dequeue or lease stays in flight and is parked for PARK_S. The next call for the same
 messages adopts it, so a loop with a timeout around each dequeue keeps its place and sends nothing.
@@ -11,29 +10,14 @@ calls continue, and nodes of every version support this.
 """
 
 import asyncio
-import contextlib
-from collections.abc import Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import Any, NamedTuple
 
 from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.slots import CallSlot
-from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls import returns
-from raftnet.client.calls.routing import Router
-from raftnet.client.calls.state import CallerState, ClientState
-from raftnet.client.calls.steps import (
-    OPERATION_AT,
-    PAUSE,
-    Command,
-    Question,
-    Result,
-    Steps,
-    follow,
-    result_of,
-)
+from raftnet.client.calls.steps import OPERATION_AT, Command, follow
 from raftnet.client.core.clocks import clock
-from raftnet.client.core.exchange import Read
-from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import RESEND_S
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire import commands
@@ -49,40 +33,27 @@ class _Parked(NamedTuple):
 
 
 class CancelledCalls:
-    """The cancelled calls of one link, which it creates. `give_up_s` limits returning messages.
-    A client has one for each shard; `home` is that of the cluster which it was given."""
+    """The cancelled calls of one link. `start` and `run_internal` are those of its Links."""
 
-    def __init__(self, client_state: ClientState, nodes: Nodes, give_up_s: float,
-                 home: "CancelledCalls | None" = None) -> None:
-        self.shards: dict[Nodes, CancelledCalls] = {nodes: self} if home is None else home.shards
-        self._client_state = client_state
-        self.link = AsyncLink(nodes, self._on_abandoned)
-        self._nodes = nodes
-        self._give_up_s = give_up_s
+    def __init__(self, link: AsyncLink, start: Callable[[Coroutine[Any, Any, None]], object],
+                 run_internal: Callable[[Command], Awaitable[Any]]) -> None:
+        self._link = link
+        self._start = start
+        self._run_internal = run_internal
         self.parked: dict[int, _Parked] = {}        # by slot number, oldest first
+        self.park_s = PARK_S
         self._timer: asyncio.TimerHandle | None = None
-        self._tasks: set[asyncio.Task[Any]] = set()
-        self.internal: set[int] = set()        # slot numbers of internal commands
-        self._park_s = PARK_S
-
-    def at(self, nodes: Nodes) -> "CancelledCalls":
-        """Return the one for that shard, creating it if necessary."""
-        found = self.shards.get(nodes)
-        if found is None:
-            found = self.shards[nodes] = CancelledCalls(self._client_state, nodes, self._give_up_s,
-                                                        self)
-            found._park_s, found.link.is_closed = self._park_s, self.link.is_closed
-        return found
+        link.on_abandoned = self._on_abandoned
 
     # --- cancelling a call
 
     def abandon(self, slot: CallSlot, future: "asyncio.Future[CallSlot]") -> None:
         """Take over the slot of a command whose caller was cancelled."""
-        if self.link.loop.is_closed():      # nothing can be sent any more
+        if self._link.loop.is_closed():      # nothing can be sent any more
             return
         if future.done() and not future.cancelled():
             if future.exception() is not None:
-                self.link.discard(slot)
+                self._link.discard(slot)
                 return
             slot = future.result()          # the answer had already arrived
         slot.future = None
@@ -93,14 +64,14 @@ class CancelledCalls:
         if not session.unanswered:
             self._on_abandoned(slot, None)
         elif session.known:                 # it was never sent, or always refused
-            self.link.discard(slot)
+            self._link.discard(slot)
         elif slot.request is not None:
             self._park(slot)
 
     def _park(self, slot: CallSlot) -> None:
-        self.parked[slot.number] = _Parked(slot, clock() + self._park_s)
+        self.parked[slot.number] = _Parked(slot, clock() + self.park_s)
         if self._timer is None:
-            self._timer = self.link.loop.call_later(self._park_s, self._on_timer)
+            self._timer = self._link.loop.call_later(self.park_s, self._on_timer)
 
     # --- adopting a parked call
 
@@ -117,10 +88,10 @@ class CancelledCalls:
             if not returns.can_adopt(request, earlier):
                 continue
             if not slot.session.unanswered:
-                future = slot.future = self.link.loop.create_future()
+                future = slot.future = self._link.loop.create_future()
                 future.set_result(slot)
             elif slot.waits and slot.deadline <= now + limit_s:
-                future = self.link.expect(slot, slot.deadline - now)
+                future = self._link.expect(slot, slot.deadline - now)
             else:
                 continue
             del self.parked[slot.number]
@@ -134,17 +105,17 @@ class CancelledCalls:
             self.parked.pop(slot.number, None)
             if slot.request is not None and not slot.session.known:
                 self._report_unknown([slot], str(error))
-            self.link.discard(slot)
+            self._link.discard(slot)
         elif not _payload(slot) or slot.request is None:
             self.parked.pop(slot.number, None)
-            self.link.give_back(slot)
+            self._link.give_back(slot)
         elif not self._hand_over(slot):
             self._park(slot)
 
     def _hand_over(self, slot: CallSlot) -> bool:
         """Pass the messages to a call that waits for the same, and park that call's request."""
         assert slot.request is not None
-        for other in self.link.in_flight.values():
+        for other in self._link.in_flight.values():
             future, request = other.future, other.request
             if (future is None or future.done() or request is None
                     or not returns.can_adopt(request, slot.request)):
@@ -160,36 +131,29 @@ class CancelledCalls:
 
     def _on_timer(self) -> None:
         self._timer, now = None, clock()
-        soon = now + self._park_s / 4   # include calls parked at about the same time
+        soon = now + self.park_s / 4   # include calls parked at about the same time
         waiting = []
         for slot, until in list(self.parked.values()):
             if until > soon:
                 continue
             if not slot.session.unanswered:
                 del self.parked[slot.number]
-                self.start(self._put_back(slot))
-            elif slot.waits or slot.number not in self.link.in_flight:
+                self._start(self._put_back(slot))
+            elif slot.waits or slot.number not in self._link.in_flight:
                 del self.parked[slot.number]
                 waiting.append(slot)
             else:                               # its answer is on the way
                 self.parked[slot.number] = _Parked(slot, now + PARK_S)
         if waiting:
-            self.start(self._end_waits(waiting))
+            self._start(self._end_waits(waiting))
         if self.parked:
             until = min([parked.until for parked in self.parked.values()])
-            self._timer = self.link.loop.call_later(max(0.0, until - now), self._on_timer)
-
-    def start(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
-        """Start a task that closing the client waits for."""
-        task = self.link.loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+            self._timer = self._link.loop.call_later(max(0.0, until - now), self._on_timer)
 
     async def _end_waits(self, slots: list[CallSlot]) -> None:
         """Make the node cancel these waiting requests, or return their results."""
-        link = self.link
-        other = AsyncLink(self._nodes, half_close=True)
+        link = self._link
+        other = AsyncLink(link.nodes, half_close=True)
         other.search.target = link.address or None
         link.has_moved_calls = True
         futures = []
@@ -212,58 +176,15 @@ class CancelledCalls:
         """Return the messages in the slot's reply to their queue."""
         request, payload = slot.request, _payload(slot)
         assert request is not None
-        self.link.give_back(slot)
+        self._link.give_back(slot)
         try:
-            await follow(returns.give_back(request, payload), self.run_internal)
+            await follow(returns.give_back(request, payload), self._run_internal)
         except (RaftnetError, asyncio.CancelledError) as error:
             if request.command[OPERATION_AT] == Operation.DEQUEUE:      # a lease expires anyway
                 self._report([request], "removed messages that could not all be returned to the "
                              f"queue: {error or 'timed out'}", commands.decode_messages(payload))
             if not isinstance(error, RaftnetError):
                 raise
-
-    # --- internal commands
-
-    async def run_internal(self, command: Command, limit_s: float | None = None) -> Any:
-        """Run a command at its shard and return its result. `end_calls` does not interrupt it."""
-        limit_s = self._give_up_s if limit_s is None else limit_s
-        router = Router(CallerState(self._client_state), limit_s, limit_s)
-        return await follow(router.send(command), lambda request: self.at(
-            request.nodes or self._nodes)._run(request, limit_s + request.wait_s))
-
-    async def _run(self, request: Command | Question, limit_s: float) -> Any:
-        """Run one request of an internal command on this link."""
-        if isinstance(request, Question) and request.kind == PAUSE:
-            return await asyncio.sleep(request.wait_s)
-        link = self.link
-        slot = link.take()
-        self.internal.add(slot.number)
-        try:
-            if isinstance(request, Question):
-                read: Any = Read(request.kind, request.body, request.reply_kind, slot.next_id())
-                await link.begin(slot, read, limit_s)
-                found = request.read(CallerState(self._client_state), read.answer)
-            else:
-                slot.session.submit(request.command)
-                await link.begin(slot, slot.session, limit_s)
-                found = result_of(request, slot.reply())
-        except BaseException:
-            link.discard(slot)
-            raise
-        finally:
-            self.internal.discard(slot.number)
-        link.give_back(slot)
-        return found
-
-    def run_in_background(self, operation: Command | Steps) -> asyncio.Task[None]:
-        """Run commands in their own task, each for at most END_S, even if the caller is
-        cancelled."""
-        return self.start(self.run_quietly(operation))
-
-    async def run_quietly(self, operation: Command | Steps) -> None:
-        """Run commands, each for at most END_S, and ignore their errors."""
-        with contextlib.suppress(RaftnetError):
-            await follow(operation, lambda command: self.run_internal(command, END_S))
 
     # --- reporting lost messages
 
@@ -277,7 +198,7 @@ class CancelledCalls:
                 messages: Iterable[tuple[int, bytes]] = ()) -> None:
         """Call the event loop's exception handler, which logs the problem by default."""
         queues = ", ".join(sorted({returns.queue_of(request.command) for request in requests}))
-        self.link.loop.call_exception_handler({
+        self._link.loop.call_exception_handler({
             "message": f"raftnet: a cancelled dequeue ({queues}) {text}",
             "messages": list(messages)})
 
@@ -285,9 +206,9 @@ class CancelledCalls:
 
     def end_calls(self) -> None:
         """Fail the program's calls in flight. Dequeues and leases among them are parked."""
-        for slot in list(self.link.in_flight.values()):
+        for slot in list(self._link.in_flight.values()):
             future, exchange = slot.future, slot.exchange
-            if future is None or future.done() or slot.number in self.internal:
+            if future is None or future.done() or slot.number in self._link.internal:
                 continue
             if exchange.known:
                 error = NoAnswerError("the client was closed during the call", True)
@@ -302,33 +223,17 @@ class CancelledCalls:
             if slot.streaming:
                 future.exception()          # mark as retrieved: the caller checks it later
 
-    async def settle(self) -> None:
-        """End all parked calls now, and wait until their messages are returned."""
-        self._park_s = 0.0
-        await asyncio.sleep(0)          # let ending consumer loops return their messages
-        while self.parked or self._tasks:
-            self.parked = {slot.number: _Parked(slot, 0.0) for slot, _ in self.parked.values()}
-            if self._timer is not None:
-                self._timer.cancel()
-            self._on_timer()
-            if self._tasks:
-                await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
-            else:
-                await asyncio.sleep(0.001)
+    def end_parking(self) -> None:
+        """End all parked calls now, and each later one as soon as it is parked."""
+        self.park_s = 0.0
+        self.parked = {slot.number: _Parked(slot, 0.0) for slot, _ in self.parked.values()}
+        self.stop_timer()
+        self._on_timer()
 
-    def close(self) -> None:
-        """Cancel the remaining work of all shards, which reports any messages that may be lost."""
-        for each in self.shards.values():
-            if each._timer is not None:
-                each._timer.cancel()
-            for task in each._tasks:
-                task.cancel()
-            each.link.close()
-
-    async def wait_closed(self) -> None:
-        """Wait until the tasks that `close` cancelled have made their reports."""
-        if tasks := [task for each in self.shards.values() for task in each._tasks]:
-            await asyncio.wait(tasks)
+    def stop_timer(self) -> None:
+        """Leave the parked calls as they are."""
+        if self._timer is not None:
+            self._timer.cancel()
 
 
 def _payload(slot: CallSlot) -> bytes:

@@ -71,9 +71,9 @@ class AsyncClient(AsyncRunner):
         await self.close()
 
     def __del__(self) -> None:
-        cancelled = self.__dict__.get("_cancelled")
-        if cancelled is not None:
-            cancelled.link.call_from_any_thread(cancelled.close)
+        links = self.__dict__.get("_links")
+        if links is not None:
+            links.home.call_from_any_thread(links.close)
 
     async def close(self) -> None:
         """End all calls that are under way, put back what cancelled ones have taken, and end the
@@ -83,9 +83,9 @@ class AsyncClient(AsyncRunner):
     def keep_replies(self) -> None:
         """Let the cluster keep the replies until the sessions expire, 10 minutes: whoever lost the
         newest one can ask again (`resume_token`)."""
-        if self._cancelled is not None:
-            for each in self._cancelled.shards.values():
-                each.link.leave_sessions()
+        if self._links is not None:
+            for link in self._links.by_nodes.values():
+                link.leave_sessions()
 
     def keep_connections(self) -> None:
         """Keep the connections of questions to single nodes open, for a program that asks often."""

@@ -143,7 +143,7 @@ class _MessageIterator:
     def _check(self) -> None:
         """Raise NoAnswerError in another event loop or process, or after the client was closed."""
         self._keeper.link.check_owner()
-        if self._client._cancelled is not self._keeper.cancelled:
+        if self._client._links is not self._keeper.links:
             raise NoAnswerError("the client was closed while consume() was running; unacknowledged "
                                 "messages are redelivered when their leases expire", True)
 
@@ -165,8 +165,8 @@ class _LeaseKeeper:
     """The task that extends the leases of one loop. It does not keep the loop's iterator alive."""
 
     def __init__(self, client: AsyncRunner, consuming: ConsumeLoop, acks: AsyncAcks) -> None:
-        self.cancelled = client._for_this_loop
-        self.link = self.cancelled.link
+        self.links = client._for_this_loop
+        self.link = self.links.home
         self._client = client
         self._consuming = consuming
         self._acks = acks
@@ -186,12 +186,12 @@ class _LeaseKeeper:
     async def _extend(self) -> None:
         while self._held:
             await asyncio.sleep(self._every_s)
-            if self._client._cancelled is not self.cancelled:   # the client was closed
+            if self._client._links is not self.links:   # the client was closed
                 return
             self._acks.post()           # those whose session has failed during a long job
             for command in self._held.extensions():
                 try:
-                    await self.cancelled.run_internal(command)
+                    await self.links.run_internal(command)
                 except RaftnetError as error:
                     self._held.extension_failed(error)
 
@@ -221,9 +221,9 @@ class _LeaseKeeper:
     def leave(self) -> None:
         """Return the loop's messages, and stop once the program has settled those it was handed."""
         operation = self._consuming.leave()
-        if self._acks and self._client._cancelled is self.cancelled:    # else `close` waits
+        if self._acks and self._client._links is self.links:    # else `close` waits
             self._acks.post()
-            self._client._precede_next_call(self.cancelled.start(self._acks.finish()))
+            self._client._precede_next_call(self.links.start(self._acks.finish()))
         self._has_left = True
         self._notice_change()
         if operation is not None:
@@ -231,4 +231,4 @@ class _LeaseKeeper:
 
     def finish(self, operation: Command | Steps) -> None:
         """Run an operation in the background; the next call of this task waits for it."""
-        self._client._precede_next_call(self.cancelled.run_in_background(operation))
+        self._client._precede_next_call(self.links.run_in_background(operation))

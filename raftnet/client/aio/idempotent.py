@@ -19,8 +19,8 @@ import itertools
 from collections.abc import Awaitable, Callable
 from typing import Any, NoReturn
 
-from raftnet.client.aio.cancelled import CancelledCalls
 from raftnet.client.aio.client import AsyncClient
+from raftnet.client.aio.links import Links
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.calls import dequeues, leases
 from raftnet.client.calls.acks import is_moved
@@ -137,7 +137,7 @@ async def _send_to_owner(client: AsyncClient, session: bytes, command: Command[A
 async def _send(client: AsyncClient, nodes: Nodes, session: bytes, command: Command[Any],
                 only_asks: bool, earlier_wait_s: float = 0.0) -> Reply:
     """Send the command to one shard. An earlier command of the session may still be waiting."""
-    link, wait_s = client._for_this_loop.at(nodes).link, max(command.wait_s, earlier_wait_s)
+    link, wait_s = client._for_this_loop.at(nodes), max(command.wait_s, earlier_wait_s)
     slot = link.take()
     own = slot.session          # restored below, or the next call would open a new session
     slot.session = _NamedSession(session, 1, slot.ids, late=only_asks)
@@ -175,7 +175,7 @@ class IdempotentClient(AsyncClient):
         self._commands = itertools.count()
         self.servers, self._nodes = client.servers, client._nodes
         self._timeout_s = client.timeout_s
-        self._cancelled = None
+        self._links = None
         self._client_state = _OldestForms(client._nodes)
         self._routes = self._client_state.routes = client._routes
         self._client_state.client = client._client_state.client     # acknowledges the messages
@@ -190,7 +190,7 @@ class IdempotentClient(AsyncClient):
         return self._own
 
     @property
-    def _for_this_loop(self) -> CancelledCalls:
+    def _for_this_loop(self) -> Links:
         raise _refusal("this operation")
 
     async def _ask(self, question: Question[Any]) -> Any:

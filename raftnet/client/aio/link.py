@@ -43,9 +43,7 @@ class AsyncLink(LoopOwner, SlotPool):
     fails. With `half_close`, the connection is shut down for writing after all calls are sent, so
     that the node ends those that wait (protocol.md, Connections)."""
 
-    def __init__(self, nodes: Nodes,
-                 on_abandoned: Callable[[CallSlot, RaftnetError | None], None] | None = None,
-                 half_close: bool = False) -> None:
+    def __init__(self, nodes: Nodes, half_close: bool = False) -> None:
         LoopOwner.__init__(self)
         SlotPool.__init__(self, nodes.shard)
         self.nodes = nodes
@@ -53,7 +51,8 @@ class AsyncLink(LoopOwner, SlotPool):
         self.has_moved_calls = False        # calls sent here have moved to another connection
         self.is_closed = False
         self.watch_turns = asyncio.Semaphore(JOB_WATCHES_MAX)
-        self._on_abandoned = on_abandoned
+        self.on_abandoned: Callable[[CallSlot, RaftnetError | None], None] | None = None
+        self.internal: set[int] = set()     # slot numbers of the library's own commands
         self._half_close = half_close
         # the connection
         self._connection: AsyncConnection | None = None
@@ -154,8 +153,8 @@ class AsyncLink(LoopOwner, SlotPool):
         """Fail the slot's call with this error."""
         self.in_flight.pop(slot.number, None)
         if slot.future is None:
-            if self._on_abandoned is not None:
-                self._on_abandoned(slot, error)
+            if self.on_abandoned is not None:
+                self.on_abandoned(slot, error)
         elif not slot.future.done():
             slot.future.set_exception(error)
             if slot.streaming:
@@ -210,8 +209,8 @@ class AsyncLink(LoopOwner, SlotPool):
         if not slot.streaming:
             del self.in_flight[slot.number]
         if future is None:
-            if self._on_abandoned is not None:
-                self._on_abandoned(slot, None)
+            if self.on_abandoned is not None:
+                self.on_abandoned(slot, None)
         elif not future.done():             # a cancelled call finds the answer in `abandon`
             future.set_result(slot)
 

@@ -5,7 +5,7 @@ import asyncio
 import contextlib
 from typing import Self
 
-from raftnet.client.aio.cancelled import CancelledCalls
+from raftnet.client.aio.links import Links
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.watching import AsyncWatching
 from raftnet.client.calls import keys
@@ -40,16 +40,16 @@ class AsyncLock(LockState):
         """Wait for it; False where `wait_s` is over before. Nobody has it after a call that was
         cancelled."""
         claim, end = self._begin_acquire()
-        cancelled = self._cancelled = self._client._for_this_loop
+        links = self._links = self._client._for_this_loop
         try:
             while not await self._client._perform(claim.take()):
                 if not await self._wait_until_free(end):
                     return False
         except BaseException:
-            cancelled.run_in_background(claim.release())     # the lock may be ours already
+            links.run_in_background(claim.release())     # the lock may be ours already
             raise
         self._note_acquired(claim)
-        self._renewing = _Renewer(self, cancelled, claim)
+        self._renewing = _Renewer(self, links, claim)
         return True
 
     async def release(self) -> None:
@@ -63,7 +63,7 @@ class AsyncLock(LockState):
             with contextlib.suppress(RaftnetError):     # the stream's own caller gets the error
                 await self._client._settle()
         finally:
-            await asyncio.wait([self._cancelled.run_in_background(self._claim.release())])
+            await asyncio.wait([self._links.run_in_background(self._claim.release())])
 
     async def __aenter__(self) -> Self:
         if not await self.acquire():
@@ -94,9 +94,9 @@ class AsyncLock(LockState):
 class _Renewer:
     """The task that renews a lock, until `end`."""
 
-    def __init__(self, lock: AsyncLock, cancelled: CancelledCalls, claim: LockClaim) -> None:
+    def __init__(self, lock: AsyncLock, links: Links, claim: LockClaim) -> None:
         self._lock = lock
-        self._cancelled = cancelled
+        self._links = links
         self._claim = claim
         self._task = asyncio.create_task(self._run(), name="raftnet lock")
 
@@ -111,7 +111,7 @@ class _Renewer:
             left_s, problem = claim.sure_until - clock(), None
             if left_s > 0:
                 try:
-                    await self._cancelled.run_internal(claim.renew(), min(left_s, every_s))
+                    await self._links.run_internal(claim.renew(), min(left_s, every_s))
                 except RaftnetError as error:       # retried in the next round
                     problem = error
             self._lock._note_renewal(claim, problem)

@@ -1,7 +1,7 @@
 """AsyncRunner: runs the operations of calls/ for an AsyncClient.
 
-All calls share one AsyncLink, and each holds a CallSlot until it is answered. A cancelled call
-leaves its slot to CancelledCalls.
+All calls to a shard share one AsyncLink, and each holds a CallSlot until it is answered. A
+cancelled call leaves its slot to CancelledCalls.
 """
 
 import asyncio
@@ -12,9 +12,9 @@ import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
-from raftnet.client.aio.cancelled import CancelledCalls
 from raftnet.client.aio.connection import IdleConnections, ask_node
 from raftnet.client.aio.link import AsyncLink
+from raftnet.client.aio.links import Links
 from raftnet.client.aio.slots import CallSlot
 from raftnet.client.base import ClientBase
 from raftnet.client.blocking import pool
@@ -59,7 +59,7 @@ class AsyncRunner(ClientBase):
 
     def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
         super().__init__(nodes, timeout_s, resume)
-        self._cancelled: CancelledCalls | None = None
+        self._links: Links | None = None
         self._idle_connections: IdleConnections | None = None       # for questions to one node
         self._taskless_state = _TaskState(self._client_state)       # used outside any task
         self._task_states: weakref.WeakKeyDictionary[asyncio.Task[Any], _TaskState] = (
@@ -70,22 +70,21 @@ class AsyncRunner(ClientBase):
     async def _close(self, limit_s: float) -> None:
         if self._idle_connections is not None:
             self._idle_connections.close()
-        if self._cancelled is None:
+        if self._links is None:
             return
-        cancelled, self._cancelled = self._for_this_loop, None
-        for each in cancelled.shards.values():
-            each.end_calls()
+        links, self._links = self._for_this_loop, None
+        for cancelled in links.cancelled.values():
+            cancelled.end_calls()
         with contextlib.suppress(TimeoutError):
             try:
                 await self._finish_pipelines()
                 async with asyncio.timeout(min(limit_s, self._timeout_s)):
-                    for each in list(cancelled.shards.values()):
-                        await each.settle()
-                    for each in list(cancelled.shards.values()):
-                        await _end_sessions(each.link, limit_s)
+                    await links.settle()
+                    for link in list(links.by_nodes.values()):
+                        await _end_sessions(link, limit_s)
             finally:
-                cancelled.close()
-                await cancelled.wait_closed()
+                links.close()
+                await links.wait_closed()
 
     async def _finish_pipelines(self) -> None:
         """Wait for the acknowledgements of consume() loops; only briefly after a cancellation."""
@@ -97,23 +96,22 @@ class AsyncRunner(ClientBase):
     # --- the current event loop and task
 
     @property
-    def _for_this_loop(self) -> CancelledCalls:
-        """The CancelledCalls and link of the running event loop, created on first use."""
-        cancelled = self._cancelled
-        if (cancelled is None or cancelled.link.loop is not asyncio.get_running_loop()
-                or cancelled.link.forks != forks.count):
-            return self._move_to_this_loop(cancelled)
-        return cancelled
+    def _for_this_loop(self) -> Links:
+        """The links of the running event loop, created on first use."""
+        links = self._links
+        if (links is None or links.home.loop is not asyncio.get_running_loop()
+                or links.home.forks != forks.count):
+            return self._move_to_this_loop(links)
+        return links
 
-    def _move_to_this_loop(self, old: CancelledCalls | None) -> CancelledCalls:
-        if old is not None and old.link.belongs_to_other_loop:
+    def _move_to_this_loop(self, old: Links | None) -> Links:
+        if old is not None and old.home.belongs_to_other_loop:
             raise MalformedError("this AsyncClient is in use by another event loop: create one "
                                  "client per loop, or close the other loop first")
-        cancelled = self._cancelled = CancelledCalls(self._client_state, self._nodes,
-                                                     self._timeout_s)
-        self._nodes.awaited = cancelled.link.awaited
+        links = self._links = Links(self._client_state, self._nodes, self._timeout_s)
+        self._nodes.awaited = links.home.awaited
         self._pipelines.clear()         # they belong to the old loop
-        return cancelled
+        return links
 
     @property
     def _caller(self) -> _TaskState:        # type: ignore[override]
@@ -177,11 +175,12 @@ class AsyncRunner(ClientBase):
 
     async def _send(self, request: Command) -> Any:
         """Run a command in the session of a slot and return its result."""
-        cancelled, caller, client_state = self._for_this_loop, self._caller, self._client_state
+        links, caller, client_state = self._for_this_loop, self._caller, self._client_state
         command, _, wait_s, marked, nodes = request
         if nodes is not None:
-            cancelled = cancelled.at(nodes)
+            link = links.at(nodes)
         else:
+            link = links.home
             if caller.unsettled:
                 await self._settle()
             if self._routes.is_needed:
@@ -189,7 +188,7 @@ class AsyncRunner(ClientBase):
         if marked is None:
             marked = command
         limit_s = wait_s + self._timeout_s
-        link, resumed, sent = cancelled.link, None, time.time()
+        cancelled, resumed, sent = links.cancelled[link], None, time.time()
         adopted = (cancelled.adopt(request, limit_s)
                    if cancelled.parked and not client_state.resumed else None)
         if adopted is not None:
@@ -236,10 +235,10 @@ class AsyncRunner(ClientBase):
 
     async def _route(self, steps: Operation) -> Any:
         """Run the steps of a Router. They end if the client is closed during a pause."""
-        cancelled = self._for_this_loop
+        links = self._for_this_loop
 
         def perform(request: Any) -> Any:
-            if self._cancelled is not cancelled:
+            if self._links is not links:
                 raise NoAnswerError("the client was closed during the call", True)
             return self._perform(request)
 
@@ -263,15 +262,15 @@ class AsyncRunner(ClientBase):
         caller, limit_s = self._caller, wait_s + self._timeout_s
         if kind == _WATCH:
             owner = self._routes.owner_of(slot_of(decode_watch(body).name))
-            value = await _next_change(self._for_this_loop.at(owner).link, body, wait_s)
+            value = await _next_change(self._for_this_loop.at(owner), body, wait_s)
             return None if value is None else read(caller, value)
         if kind == PAUSE:
             return await asyncio.sleep(wait_s)
         if address is None:
             if shard is not None:
-                link = self._for_this_loop.at(shard).link
+                link = self._for_this_loop.at(shard)
             else:
-                link = self._for_this_loop.link
+                link = self._for_this_loop.home
                 if caller.unsettled:
                     await self._settle()
                 if self._routes.is_needed and kind == _READ:

@@ -67,7 +67,7 @@ class AsyncStream:
             self._link.give_back(self._slot)
 
     def _connect(self, nodes: Nodes) -> None:
-        self._link = self._links.at(nodes).link
+        self._link = self._links.at(nodes)
         self._slot = self._link.take()
         self._slot.future = None
 

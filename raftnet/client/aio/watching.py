@@ -86,7 +86,7 @@ class AsyncWatching(Outages):
         self._local = local is not None
         self._own_link = None if local is None else AsyncLink(client._nodes.only(local))
         self._link = self._own_link or client._for_this_loop.at(
-            client._routes.owner_of(slot_of_watch(client, what, name))).link
+            client._routes.owner_of(slot_of_watch(client, what, name)))
         self._exchange = _Exchange(self._link, what, name, from_index, self._local)
         self._until = clock() + self._timeout_s     # for the first answer
         self._lost_at: float | None = None          # start of the outage; None if there is none
@@ -122,7 +122,7 @@ class AsyncWatching(Outages):
                 nodes = await client._route(
                     self._follow(client, error, self._link.nodes, math.inf, self._until))
                 if not self._is_closed:
-                    self._link = client._for_this_loop.at(nodes).link
+                    self._link = client._for_this_loop.at(nodes)
                     exchange.move_to(self._link)
         return exchange.take()
 

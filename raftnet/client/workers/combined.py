@@ -58,7 +58,7 @@ class Combined(NamedTuple):
         if runner._client_state.resumed:        # only the shard that has the session knows it
             nodes = runner._routes.nodes_of(
                 shard_of_session(runner._client_state.resumed[-1].session_id))
-        link, marked, sent = runner._for_this_loop.at(nodes).link, b"".join(commands), time.time()
+        link, marked, sent = runner._for_this_loop.at(nodes), b"".join(commands), time.time()
         slot = link.take()
         if runner._client_state.resumed and (resumed := runner._resume(link, slot, marked)):
             sent = resumed.sent

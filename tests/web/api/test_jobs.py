@@ -204,7 +204,7 @@ class Results(QueueCase):
 
     async def test_a_wait_ends_with_its_job_or_its_client(self):
         job, receipt = await self.leased_job()
-        turns = self.client._for_this_loop.link.watch_turns
+        turns = self.client._for_this_loop.home.watch_turns
 
         async def until_watches(count):
             while turns._value != JOB_WATCHES_MAX - count:

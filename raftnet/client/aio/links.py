@@ -1,0 +1,124 @@
+"""Links: a client's link to each shard on one event loop, and its background work on them."""
+
+import asyncio
+import contextlib
+from collections.abc import Coroutine
+from typing import Any
+
+from raftnet.client.aio.cancelled import CancelledCalls
+from raftnet.client.aio.link import AsyncLink
+from raftnet.client.blocking.stopping import END_S
+from raftnet.client.calls.routing import Router
+from raftnet.client.calls.state import CallerState, ClientState
+from raftnet.client.calls.steps import (
+    PAUSE,
+    Command,
+    Question,
+    Result,
+    Steps,
+    follow,
+    result_of,
+)
+from raftnet.client.core.exchange import Read
+from raftnet.client.core.nodes import Nodes
+from raftnet.errors import RaftnetError
+
+
+class Links:
+    """`home` is the link to `nodes`, the cluster that the client was given. `give_up_s` limits the
+    library's internal commands, such as those that return messages."""
+
+    def __init__(self, client_state: ClientState, nodes: Nodes, give_up_s: float) -> None:
+        self._client_state = client_state
+        self._give_up_s = give_up_s
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self.by_nodes: dict[Nodes, AsyncLink] = {}
+        self.cancelled: dict[AsyncLink, CancelledCalls] = {}
+        self._is_closed = False
+        self.home = self.at(nodes)
+
+    def at(self, nodes: Nodes) -> AsyncLink:
+        """Return the link to that shard, creating it if necessary."""
+        link = self.by_nodes.get(nodes)
+        if link is None:
+            link = self.by_nodes[nodes] = AsyncLink(nodes)
+            link.is_closed = self._is_closed
+            self.cancelled[link] = CancelledCalls(link, self.start, self.run_internal)
+        return link
+
+    def start(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
+        """Start a task that closing the client waits for."""
+        task = self.home.loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    # --- internal commands
+
+    async def run_internal(self, command: Command, limit_s: float | None = None) -> Any:
+        """Run a command at its shard and return its result. `end_calls` does not interrupt it."""
+        limit_s = self._give_up_s if limit_s is None else limit_s
+        router = Router(CallerState(self._client_state), limit_s, limit_s)
+        return await follow(router.send(command), lambda request: self._run(
+            request, limit_s + request.wait_s))
+
+    async def _run(self, request: Command | Question, limit_s: float) -> Any:
+        """Run one request of an internal command on the link of its shard."""
+        if isinstance(request, Question) and request.kind == PAUSE:
+            return await asyncio.sleep(request.wait_s)
+        link = self.at(request.nodes or self.home.nodes)
+        slot = link.take()
+        link.internal.add(slot.number)
+        try:
+            if isinstance(request, Question):
+                read: Any = Read(request.kind, request.body, request.reply_kind, slot.next_id())
+                await link.begin(slot, read, limit_s)
+                found = request.read(CallerState(self._client_state), read.answer)
+            else:
+                slot.session.submit(request.command)
+                await link.begin(slot, slot.session, limit_s)
+                found = result_of(request, slot.reply())
+        except BaseException:
+            link.discard(slot)
+            raise
+        finally:
+            link.internal.discard(slot.number)
+        link.give_back(slot)
+        return found
+
+    def run_in_background(self, operation: Command | Steps) -> asyncio.Task[None]:
+        """Run commands in their own task, each for at most END_S, even if the caller is
+        cancelled."""
+        return self.start(self.run_quietly(operation))
+
+    async def run_quietly(self, operation: Command | Steps) -> None:
+        """Run commands, each for at most END_S, and ignore their errors."""
+        with contextlib.suppress(RaftnetError):
+            await follow(operation, lambda command: self.run_internal(command, END_S))
+
+    # --- closing
+
+    async def settle(self) -> None:
+        """End all parked calls now, and wait until their messages are returned."""
+        await asyncio.sleep(0)          # let ending consumer loops return their messages
+        while self._tasks or any(each.parked for each in self.cancelled.values()):
+            for each in list(self.cancelled.values()):
+                each.end_parking()
+            if self._tasks:
+                await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
+            else:
+                await asyncio.sleep(0.001)
+
+    def close(self) -> None:
+        """Cancel the remaining work, which reports any messages that may be lost."""
+        self._is_closed = True
+        for task in self._tasks:
+            task.cancel()
+        for link, cancelled in self.cancelled.items():
+            cancelled.stop_timer()
+            link.close()
+
+    async def wait_closed(self) -> None:
+        """Wait until the tasks that `close` cancelled have made their reports."""
+        if self._tasks:
+            await asyncio.wait(self._tasks)
