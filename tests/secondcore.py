@@ -17,7 +17,7 @@ from tests.support import forks
 # The folders of tests/ that each fork runs. Many tests wait for nodes, so it takes three processes
 # to keep two cores busy.
 FORKS = (("architecture", "cli", "machine", "raft", "simulation", "workers"),
-         ("client", "security", "web"))
+         ("client", "report", "security", "web"))
 
 
 class OnTwoCores(unittest.TestSuite):

@@ -13,7 +13,7 @@ from raftnet.report.clusterview import Look
 from raftnet.report.why import explain, look_around
 from tests.cli import test_commandline
 from tests.client.fakenode import FakeCluster
-from tests.client.test_why import REFUSED, Play
+from tests.report.test_why import REFUSED, Play
 from tests.support import timelimits
 
 

@@ -4,7 +4,7 @@ from raftnet.wire import commands, jobs, queuecommands, queueresults, requests, 
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind, encode_kv_put
 from tests.machine.driver import contents_of
-from tests.machine.test_leases import QueueCase
+from tests.machine.operations.test_leases import QueueCase
 
 _FAILING = encode_kv_put(b"absent", b"", condition=Condition(ConditionKind.PRESENT))
 

@@ -6,7 +6,7 @@ from raftnet.machine.describe import describe_state
 from raftnet.wire import commands, jobs, kvcommands, queuecommands, schedules, topics
 from raftnet.wire.commands import Status
 from tests.machine.driver import A, B, MachineCase
-from tests.machine.test_state import copy_of
+from tests.machine.snapshot.test_state import copy_of
 
 
 class DescribeTest(MachineCase):

@@ -13,7 +13,7 @@ from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.queuecommands import encode_ack, encode_lease
 from tests.machine.driver import A, B, C, MachineCase, state_of
-from tests.machine.test_state import copy_of
+from tests.machine.snapshot.test_state import copy_of
 
 LIMITS = {"sessions_max": 500, "waiters_max": 100, "kept_reply_bytes_max": 1_000_000}
 PUT = commands.encode_enqueue(b"q", [b"m"])

@@ -21,7 +21,7 @@ from raftnet.wire.transactions import decode_aborted_result
 from tests.machine.driver import A, B, C, contents_of
 from tests.machine.histories import NEVER_MS, HistoryCase, Seen, Work
 from tests.machine.jobhistories import JobHistoryCase
-from tests.machine.test_state import copy_of
+from tests.machine.snapshot.test_state import copy_of
 from tests.thorough import only_thorough, runs
 from tools.simulation.jobinvariants import JobInvariants
 from tools.simulation.messagepicks import Target

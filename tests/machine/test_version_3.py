@@ -12,8 +12,8 @@ from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Expired, Setting
 from tests.machine.driver import A, B, contents_of
-from tests.machine.test_leases import QueueCase
-from tests.machine.test_state import copy_of
+from tests.machine.operations.test_leases import QueueCase
+from tests.machine.snapshot.test_state import copy_of
 
 EVERYTHING = [b"q", b"q.dead", b"high", b"late"]
 

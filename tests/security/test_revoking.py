@@ -7,8 +7,8 @@ from raftnet.wire import commands, kvcommands, queuecommands, requests, tokens
 from raftnet.wire.auth import Grant, Role
 from raftnet.wire.frames import Kind
 from raftnet.wire.watches import WatchWhat, encode_watch
+from tests.node.snapshots.test_snapshots import small
 from tests.node.test_applying_beside import Later
-from tests.node.test_snapshots import small
 from tests.security.tokennodes import HOUR_MS, ROOT, TokenCase
 
 WAIT = commands.encode_dequeue(b"q", 1, 10_000)

@@ -6,7 +6,7 @@ from raftnet.report.clusterview import Look
 from raftnet.report.statusview import Refusal
 from raftnet.report.why import explain
 from raftnet.wire.statistics import NUMBERS, OUTDATED_CALLERS, Statistics, Table
-from tests.client.test_why import NONE, Play
+from tests.report.test_why import NONE, Play
 
 PLAIN, SECURED = {}, {"secrets": 1, "accepts_plain": 0}
 BOTH_WAYS, TWO_SECRETS = SECURED | {"accepts_plain": 1}, SECURED | {"secrets": 2}

@@ -2,7 +2,7 @@
 
 from unittest import mock
 
-from tests.server import test_accepting
+from tests.server.network import test_accepting
 
 
 class PausesTest(test_accepting.AcceptingCase):

@@ -7,7 +7,7 @@ from raftnet.client.calls import restoring
 from raftnet.client.calls.routing import merge
 from raftnet.wire.shards import Label, ShardMap, View
 from raftnet.wire.slots import slot_of
-from tests.machine.shardcase import THREE_SHARDS
+from tests.machine.sharding.shardcase import THREE_SHARDS
 
 
 def rows(*names):

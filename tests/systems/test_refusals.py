@@ -21,7 +21,7 @@ from raftnet.errors import StorageError
 from raftnet.server.network import sockets
 from raftnet.storage import syncing
 from raftnet.storage.disk import Disk
-from tests.server.test_accepting import AcceptingCase
+from tests.server.network.test_accepting import AcceptingCase
 from tests.support import forks
 from tools.processes import NODE_PROGRAM, LocalCluster, NodeProcess
 

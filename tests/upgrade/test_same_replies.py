@@ -8,7 +8,7 @@ import tempfile
 import unittest
 
 from raftnet.raft.entry import Entry
-from tests.machine import test_random_sessions as sessions
+from tests.machine.clients import test_random_sessions as sessions
 from tests.machine.histories import LIMITS, HistoryCase
 from tests.thorough import runs
 from tests.upgrade import programs

@@ -17,7 +17,7 @@ from raftnet.web.page.sentences import finding_object
 from raftnet.web.page.stream import Stream
 from raftnet.wire.requests import UNKNOWN_AGE
 from raftnet.wire.statistics import NUMBERS, Statistics, Table
-from tests.client.test_why import Play, address
+from tests.report.test_why import Play, address
 
 NOW = 1_800_000_000.0
 

@@ -14,9 +14,9 @@ from raftnet.web.page.rings import ALL, STEPS, Point, Rings
 from raftnet.web.page.stream import Stream
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.statistics import Page, Statistics, decode_statistics
+from tests.machine.contents.test_eventcounts import told
 from tests.machine.driver import A
-from tests.machine.test_eventcounts import told
-from tests.machine.test_leases import QueueCase
+from tests.machine.operations.test_leases import QueueCase
 
 HOUR_MS = 3_600_000
 
