@@ -9,6 +9,7 @@ import functools
 import gc
 import graphlib
 import os
+import pathlib
 import re
 import subprocess
 import sys
@@ -26,6 +27,7 @@ TOP_LEVEL = {"README.md", "protocol.md", "pyproject.toml", "node.py", "mqclient.
 # The most Python files that may lie directly in a folder; parts belong in the folders below it.
 LOOSE_FILES_MAX = {"raftnet/client": 10, "raftnet/cli": 9, "tools": 16, "tests": 3} | {
     f"raftnet/{folder}": 10 for folder in ("machine", "node", "server", "web")}
+UNMARKED = "tests/tools/delayed_bench.py"       # a long test, named in pyproject.toml
 # These use the client through its public attributes only.
 CLIENT_USERS = ("raftnet.cli.", "raftnet.web.", "raftnet.report.", "raftnet.zatt.")
 
@@ -401,6 +403,18 @@ class TestLayers(unittest.TestCase):
             folders[:] = [name for name in folders if name != "__pycache__"]
             if any(name.endswith(".py") for name in names):
                 self.assertIn("__init__.py", names, folder)
+
+    def test_a_file_with_tests_is_named_for_who_runs_it(self):
+        scripts = "".join(pathlib.Path(ROOT, ".ci", name).read_text("utf-8")
+                          for name in ("run", "measure"))
+        for path in _files():
+            name, text = os.path.basename(path), pathlib.Path(ROOT, path).read_text("utf-8")
+            with self.subTest(path):
+                if name.startswith("long_"):
+                    self.assertTrue(re.search(rf"{_module(path)}\b", scripts), "CI does not run it")
+                elif path.startswith("tests") and path != UNMARKED and not name.startswith("test_"):
+                    self.assertIsNone(re.search(r"(?m)^    (async )?def test_", text),
+                                      "its name needs the prefix test_ or long_")
 
     def test_the_rules_find_what_they_are_for(self):
         def faults(module, text):

@@ -1,10 +1,10 @@
-"""No command can be advised without a test in advised_commands.py that runs it."""
+"""No command can be advised without a test in long_advised_commands.py that runs it."""
 
 import ast
 import re
 import unittest
 
-from tests.cli.advised_commands import COVERED, PACKAGE, call_sites, trees
+from tests.cli.long_advised_commands import COVERED, PACKAGE, call_sites, trees
 
 
 class CoverageTest(unittest.TestCase):

@@ -1,4 +1,4 @@
-"""`lock` as a process, against a real node. lock_loops.py has the cases that wait for an expiry."""
+"""`lock` as a process, against a real node. long_lock_loops.py has the cases with an expiry."""
 
 import json
 import os

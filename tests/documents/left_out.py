@@ -8,13 +8,13 @@ from tests.documents.blocks import Block
 DOCUMENTS = {
     "demonstration.md": "tests/tools/test_demo.py plays the same",
     "files.md": "tests/wire compares its tables and examples",
-    "sqs.md": "needs the SDKs: with_examples.py and with_celery.py in tests/web/sqs run it",
-    "workers.md": "tests/workers/test_programs.py and tests/systems/frameworks.py run its programs",
-    "machines.md": "fourmachines.py runs it, on hosts of an emulated network",
+    "sqs.md": "needs the SDKs: long_with_examples.py and long_with_celery.py in web/sqs run it",
+    "workers.md": "workers/test_programs.py and systems/long_frameworks.py run its programs",
+    "machines.md": "long_fourmachines.py runs it, on hosts of an emulated network",
     "peers.md": "tests/wire compares its tables and examples",
 }
 BLOCKS = {
-    "pip install .": "needs packages from elsewhere: tests/systems/installed.py does the same",
+    "pip install .": "needs packages from elsewhere: tests/systems/long_installed.py does the same",
     "python3 -m venv /opt/raftnet": "as `pip install`",
     "pip install redis nats-py": "as `pip install`: tests/tools/test_clientcost.py runs it alone",
     "pip install boto3": "as `pip install`: `.ci/measure sqs` does the same",
@@ -27,13 +27,13 @@ BLOCKS = {
     "python3 tools/netem.py": "needs root: tests/tools/test_netem.py does the same",
     "from tools.netem import": "needs root: tests/tools/test_emulatednetwork.py does the same",
     "python3 tools/bench.py --delay": "needs root: tests/tools/delayed_bench.py does the same",
-    "python3 tools/experiment.py": "takes minutes: tests/tools/experiment_run.py does the same",
+    "python3 tools/experiment.py": "takes minutes: tools/long_experiment_run.py does the same",
     "python3 tools/simulate.py --seeds": "takes minutes: .ci/run has the same line",
     "python3 tools/count.py": "takes minutes: .ci/run has the last line",
     "zattd -c zatt.conf": "tests/zatt/test_commandlines.py does the same",
     "raftnet zatt import": "tests/zatt/test_clients.py does the same",
 }
-# `.ci/run` runs them, by longer.py.
+# `.ci/run` runs them, by long_examples.py.
 LONGER = ("python3 tools/exactlyonce.py", "python3 tools/simulate.py --seed ",
           "python3 tools/bench.py --reference")
 

@@ -27,7 +27,7 @@ from raftnet.errors import RaftnetError
 from tests.documents import addresses, blocks, system
 from tests.documents.blocks import Block, Step
 from tests.support import bytecode
-from tests.systems.installed import free_row_of_ports
+from tests.systems.long_installed import free_row_of_ports
 from tools.processes import HOST, ROOT, LocalCluster, port_is_taken, wait_until
 
 LIMIT_S = 60.0

@@ -1,4 +1,4 @@
-"""The checks of crash.py. Each function returns a line for each problem that it finds."""
+"""The checks of long_crash.py. Each function returns a line for each problem that it finds."""
 
 from collections import Counter
 from itertools import pairwise

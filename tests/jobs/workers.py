@@ -1,8 +1,8 @@
-"""The workers of crash.py and load.py: functions for a pool, and a consumer of groups.
+"""The workers of long_crash.py and long_load.py: functions for a pool, and a consumer of groups.
 
     python3 -m tests.jobs.workers SERVERS QUEUE
 
-The workers of crash.py print their process id when they start on a message.
+The workers of long_crash.py print their process id when they start on a message.
 """
 
 import os

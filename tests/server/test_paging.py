@@ -1,4 +1,4 @@
-"""A real node whose scratch files fail. The long form is tests/lasting/paging.py."""
+"""A real node whose scratch files fail. The long form is tests/lasting/long_paging.py."""
 
 import os
 import resource

@@ -1,4 +1,4 @@
-"""tools/bench.py with a secret or a URL; secured_bench.py compares the rates."""
+"""tools/bench.py with a secret or a URL; long_secured_bench.py compares the rates."""
 
 import contextlib
 import io

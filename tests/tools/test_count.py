@@ -1,7 +1,7 @@
 """tools/count.py: bounds, strace's output, clean ends.
 
 What the counts are is for the bounds file; here it is that they can be relied on. That they are
-the same beside a busy process takes longer: busy_count.py.
+the same beside a busy process takes longer: long_busy_count.py.
 """
 
 import contextlib

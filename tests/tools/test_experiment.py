@@ -1,5 +1,5 @@
 """tools/experiment.py without nodes: its report and plots out of recorded results, what it refuses,
-and how it ends early. experiment_run.py has it whole, on real processes."""
+and how it ends early. long_experiment_run.py has it whole, on real processes."""
 
 import contextlib
 import io

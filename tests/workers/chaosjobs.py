@@ -1,4 +1,4 @@
-"""The jobs of chaos.py. A message is a JSON object with the fields of a Plan.
+"""The jobs of long_chaos.py. A message is a JSON object with the fields of a Plan.
 
 Each job appends a record to a shared file when it starts, and another if it reaches its end.
 """

@@ -1,4 +1,4 @@
-"""The verdict of chaos.py: compares the jobs' own records, the pools' logs and the dead letters.
+"""The verdict of long_chaos.py, from the jobs' own records, the pools' logs and the dead letters.
 
 Rules: no outcome is assumed from timing. A healthy job may hit the time limit on a busy machine,
 and an async job may die with its process, but the records must show that this is what happened.

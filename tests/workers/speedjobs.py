@@ -1,4 +1,4 @@
-"""The jobs of speed.py. Each prints the time at which it started."""
+"""The jobs of long_speed.py. Each prints the time at which it started."""
 
 import asyncio
 import time

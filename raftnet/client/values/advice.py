@@ -2,7 +2,7 @@
 
 Operators paste these, so a command is advised only if it is known to be right. No command restarts
 a member: its `--data` is unknown here, and an empty node at its address would replace it. No
-command removes a member or deletes files. tests/cli/advised_commands.py runs the command of
+command removes a member or deletes files. tests/cli/long_advised_commands.py runs the command of
 every call to a `*_command` function, and test_advice.py fails if a command is built elsewhere.
 """
 

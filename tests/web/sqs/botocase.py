@@ -1,4 +1,4 @@
-"""BotoCase: the base class of the tests in with_boto3.py."""
+"""BotoCase: the base class of the tests in long_with_boto3.py."""
 
 import importlib
 import itertools

@@ -1,4 +1,4 @@
-"""The rules by which fifocrash.py judges what its clients saw.
+"""The rules by which long_fifocrash.py judges what its clients saw.
 
 A client only knows that the cluster acted between the start and the end of its call. So one event
 counts as earlier than another only if its call ended before the other call began, and a thread that

@@ -1,5 +1,5 @@
-// The JavaScript SDK as a client of raftnet. with_javascript.py runs this, with the endpoint and a
-// token's credentials in the environment, and the npm prefix as the argument.
+// The JavaScript SDK as a client of raftnet. long_with_javascript.py runs this, with the endpoint
+// and a token's credentials in the environment, and the npm prefix as the argument.
 
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";

@@ -1,0 +1,54 @@
+"""The headline's colours and links in a real browser.
+
+`python3 -m unittest tests.web.page.long_browser_headline`
+"""
+
+import unittest
+
+from tests.web.page.browser import MISSING, PROGRAM, Browser
+from tests.web.page.whole import Whole
+
+HEADLINE = "document.querySelector('.sentence h1')?.innerText"
+GREEN, AMBER, RED = "rgb(18, 112, 60)", "rgb(138, 90, 0)", "rgb(179, 38, 30)"
+NAME = "<img src=x>/é"
+
+
+@unittest.skipIf(PROGRAM is None, MISSING)
+class HeadlineTest(unittest.TestCase):
+    def setUp(self):
+        self.whole = self.enterContext(Whole(3))
+        self.page = self.enterContext(Browser()).open(self.whole.url)
+
+    def colour(self, selector):
+        return self.page.run(f"getComputedStyle(document.querySelector('{selector}')).color")
+
+    def test_from_green_through_amber_to_red(self):
+        page, client, cluster = self.page, self.whole.client, self.whole.cluster
+        page.wait(f"{HEADLINE} === 'All is well.'")
+        self.assertEqual(self.colour("h1"), GREEN)
+
+        client.queue(NAME).enqueue("job")
+        client.queue(NAME).lease(60)[0].reject(reason="<b>KeyError</b>")
+        page.wait(f"{HEADLINE} === 'Queue \"{NAME}\" has new dead letters.'")
+        page.sees('("<b>KeyError</b>")')
+        page.sees("The cluster itself is healthy.")
+        self.assertEqual(self.colour("h1 a"), AMBER)
+        self.assertEqual(page.run("document.querySelector('h1 a').hash"),
+                         "#/queues/%3Cimg%20src%3Dx%3E%2F%C3%A9/dead")
+        client.queue(f"{NAME}.dead").redrive()
+        page.wait(f"{HEADLINE} === 'All is well.'")
+        self.assertEqual(page.errors, [])
+
+        leader = cluster.leader()
+        first, second = (node for node in cluster.nodes if node is not leader)
+        first.kill()
+        page.wait(f"{HEADLINE} === '{first.address} is unreachable. The cluster is still serving.'")
+        self.assertEqual([self.colour("h1"), self.colour(".tile.dead .role")], [AMBER, AMBER])
+        self.assertEqual(page.run("document.title"), "(1) raftnet")
+        second.kill()
+        page.wait(f"{HEADLINE}.startsWith('No quorum')")
+        self.assertEqual([self.colour("h1"), self.colour(".tile.dead .role")], [RED, RED])
+
+
+if __name__ == "__main__":
+    unittest.main()

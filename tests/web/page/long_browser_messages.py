@@ -1,0 +1,250 @@
+"""A queue's tabs in a real browser: finding messages and acting on them.
+
+`python3 -m unittest tests.web.page.long_browser_messages`
+"""
+
+import json
+import unittest
+
+from tests.web.page.browser import MISSING, PROGRAM, Browser
+from tests.web.page.failures import bury, ids_in
+from tests.web.page.whole import Whole
+
+MARKUP = "<img src=x onerror=alert(1)><b>x</b>"
+ROWS = ("[...document.querySelectorAll('.rows:not([inert]) .row:not(.gone)')]"
+        ".map(each => +each.id.slice(8))")
+REASONS = ("[...document.querySelectorAll('.reasons button')]"
+           ".map(each => [each.firstChild.title, each.lastChild.innerText])")
+
+
+@unittest.skipIf(PROGRAM is None, MISSING)
+class TabsTest(unittest.TestCase):
+    """One node and one browser for all tests; each test has its own queue."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.whole = cls.enterClassContext(Whole(1))
+        cls.client = cls.whole.client
+        cls.browser = cls.enterClassContext(Browser())
+
+    def open(self, path, whole=None):
+        self.page = self.browser.open(f"{(whole or self.whole).url}#/queues/{path}")
+        self.addCleanup(self.page.close)
+        return self.page
+
+    def tearDown(self):
+        self.assertEqual([each for each in self.page.errors if "409" not in each], [])
+        self.assertEqual(self.page.run("document.querySelectorAll('img, b b').length"), 0)
+
+    def shows(self, script, value):
+        self.page.wait(f"JSON.stringify({script}) === JSON.stringify({json.dumps(value)})")
+
+    def choose(self, reason):
+        self.page.click(f".reasons button:has([title={json.dumps(reason, ensure_ascii=False)}])")
+
+    def point_at(self, selector):
+        x, y = self.page.run(f"(box => [box.x + 5, box.y + 5])(document.querySelector("
+                             f"{json.dumps(selector)}).getBoundingClientRect())")
+        self.page.call("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
+        return f"document.elementFromPoint({x}, {y}).closest('.row')?.id"
+
+    def test_other_messages_in_the_dead_letter_queue_are_named(self):
+        self.client.queue("fast").configure(dead_letter="slow")
+        bury(self.client, "fast", ["boom"] * 2)
+        jobs = list(self.client.queue("slow").enqueue_batch(["job"] * 100))
+        page = self.open("fast/dead")
+        page.click("text=Delete all 102")
+        page.sees("This includes 100 messages that are not dead letters.", 10)
+        page.click("text=Go back")
+        page.click("text=Only from this queue")
+        page.click("text=Delete all 2")
+        page.type("dialog input", "fast")
+        page.press("Enter")
+        page.sees("Deleted 2 dead letters.")
+        self.assertEqual(ids_in(self.client, "slow"), jobs)
+
+    def test_ten_key_errors_among_5000_dead_letters_are_retried(self):
+        reasons = ["TimeoutError: timed out"] * 3_000 + ["HTTP 503"] * 1_500 + [""] * 500
+        for number in range(10):
+            reasons[17 + 500 * number] = f"KeyError: 'field{number}' (jobs.py:12)"
+        ids = bury(self.client, "orders", reasons)
+        wanted = ids[17::500]
+        page = self.open("orders.dead")
+        page.wait("location.hash === '#/queues/orders/dead'")
+        self.shows(REASONS, [["All reasons", "5,000"], ["TimeoutError: timed out", "2,994"],
+                             ["HTTP 503", "1,497"], ["The consumer rejected the message.", "499"],
+                             ["KeyError: … (jobs.py:12)", "10"]])
+        self.choose("KeyError: … (jobs.py:12)")
+        self.shows(ROWS, wanted)
+        for number, each in enumerate(wanted):
+            page.click(f"#message-{each} .history-button")
+            self.assertRegex(
+                page.wait(f"document.querySelector('#message-{each} .history')?.innerText"),
+                rf"attempt 1 · consumer worker-1 · held for \d+ m?s\s+KeyError: 'field{number}'")
+        page.click("text=Retry all 10")
+        page.click("text=Retry 10")
+        page.sees("Retried 10 dead letters.")
+        self.assertEqual(ids_in(self.client, "orders"), wanted)
+        self.assertEqual(sorted(ids_in(self.client, "orders.dead") + wanted), ids)
+
+        self.choose("HTTP 503")
+        page.click("text=Delete all 1,497")
+        page.sees('Selected: all with the reason "HTTP 503".')
+        self.assertTrue(page.run("document.querySelector('dialog .danger').disabled"))
+        late = bury(self.client, "late", ["x"])     # fails in `orders` while the dialog is open
+        self.client.queue("orders").purge()
+        self.client.queue("late.dead").redrive("orders")
+        self.client.queue("orders").lease(60)[0].reject("HTTP 503")
+        page.type("dialog input", "orders")
+        page.press("Enter")
+        page.sees("Deleted 1,497 dead letters.")
+        self.assertEqual(sorted(ids_in(self.client, "orders.dead")), [
+            each for each, reason in zip(ids, reasons)
+            if reason in ("", "TimeoutError: timed out")] + late)
+
+    def test_a_dead_letter_that_fails_again_during_the_question_is_kept(self):
+        ids = bury(self.client, "again", ["HTTP 503"] * 3 + ["other"])
+        page = self.open("again/dead")
+        self.choose("HTTP 503")
+        page.click("text=Delete all 3")
+        page.type("dialog input", "again")
+        self.client.queue("again.dead").redrive(ids=ids[:1])
+        self.client.queue("again").lease(60)[0].reject("KeyError")
+        page.press("Enter")
+        page.sees("Deleted 2 dead letters. Skipped 1: no longer selected.", 10)
+        self.assertEqual(sorted(ids_in(self.client, "again.dead")), [ids[0], ids[3]])
+
+    def test_one_of_1000_scheduled_messages_is_cancelled_and_another_runs_now(self):
+        ids = list(self.client.queue("reports").enqueue_batch(
+            [f"report for customer-{number:03}" for number in range(1_000)], delay_s=3_600))
+        page = self.open("reports")
+        page.sees("No messages are ready.")
+        page.click("text=Scheduled 1,000")
+        self.shows(ROWS, ids[:25])
+        self.assertEqual(page.run("[location.hash, document.activeElement.innerText]"),
+                         ["#/queues/reports/scheduled", "Scheduled 1,000"])
+        page.press("/")
+        page.call("Input.insertText", text="CUSTOMER-777")
+        self.shows(ROWS, [ids[777]])
+        page.click(f"[aria-label='Cancel: message {ids[777]}']")
+        page.click("text=Cancel message")
+        page.sees(f"Cancelled message {ids[777]}.")
+        self.assertEqual(ids_in(self.client, "reports", "all"), ids[:777] + ids[778:])
+        page.type("#search", str(ids[500]))
+        page.click(f"[aria-label='Run now: message {ids[500]}']")
+        page.sees(f"Message {ids[500]} is in Ready.")
+        self.assertEqual(ids_in(self.client, "reports"), [ids[500]])
+        self.assertEqual(len(ids_in(self.client, "reports", "scheduled")), 998)
+        page.click(".elsewhere a")
+        page.wait(f"document.querySelector('#message-{ids[500]}')?.innerText.includes('ago')")
+
+    def test_a_bulk_action_that_failed_keeps_the_chosen_reason(self):
+        bury(self.client, "kept", ["a"] * 2 + ["b"] * 5)
+        page = self.open("kept/dead")
+        self.choose("a")
+        page.click("text=Retry all 2")
+        page.call("Network.setBlockedURLs", urls=["*/redrive*"])
+        page.click("text=Retry 2")
+        page.sees("No response.")
+        self.assertEqual(page.wait("document.querySelector('.tools .actions button:enabled')"
+                                   "?.innerText"), "Retry all 2")
+        page.errors.clear()
+
+    def test_paging_to_the_end_and_back(self):
+        ids = list(self.client.queue("paged").enqueue_batch(["x"] * 60))
+        page = self.open("paged")
+        for label, first in (("", 0), ("Next", 25), ("Next", 50), ("Previous", 25)):
+            if label:
+                page.click(f"text={label}")
+            self.shows(ROWS, ids[first:first + 25])
+            page.sees(f"{first + 1} to {min(first + 25, 60)} of 60")
+            self.assertEqual(page.run("[...document.querySelectorAll('.pager > button')].map("
+                                      "each => each.ariaDisabled === 'true')"),
+                             [first == 0, first == 50])
+
+    def test_dead_letters_that_are_not_ready_are_mentioned(self):
+        bury(self.client, "held", ["x"] * 3)
+        first, _, _ = self.client.queue("held.dead").lease(600, 3)
+        self.client.nack([first.receipt], delay_s=600)
+        self.open("held/dead").sees("also has 3 leased or delayed messages", 10)
+
+    def test_a_long_search_continues_and_is_not_repeated_at_once(self):
+        queue = self.client.queue("haystack")
+        for _ in range(12):
+            queue.enqueue_batch(["hay"] * 10_000)
+        needle = queue.enqueue("needle")
+        page = self.open("haystack")
+        page.type("#search", "needle")
+        self.shows(ROWS, [needle])
+        page.sees("Searched at ")
+        queue.enqueue("hay")
+        page.sees("Ready 120,002")
+        self.assertEqual(sum("find=needle" in each for each in page.requests), 3)
+
+    def test_the_delayed_count_leads_to_retries_if_nothing_is_scheduled(self):
+        queue = self.client.queue("backing-off")
+        number = queue.enqueue("x")
+        self.client.nack([queue.lease(60)[0].receipt], delay_s=600)
+        page = self.open("")
+        page.click("td.delayed a[href*=backing-off]")
+        page.wait(f"document.getElementById('message-{number}')", 10)
+
+    def test_rows_stay_under_the_pointer(self):
+        queue = self.client.queue("busy")
+        ids = list(queue.enqueue_batch(["first", "second", "third"]))
+        page = self.open("busy")
+        self.shows(ROWS, ids)
+        page.click(f"#message-{ids[0]} .danger")
+        page.sees("Keep it")
+        queue.lease(3_600)
+        page.click("text=Cancel message")
+        page.sees(f"Nothing was changed: message {ids[0]} is already running.")
+        page.run("document.activeElement.blur(); scrollTo(0, 0)")
+        page.wait("document.querySelector('.tab-running').innerText === 'Running 1'")
+        self.shows(ROWS, ids[1:])
+        under = self.point_at(f"#message-{ids[1]} .danger")
+        queue.enqueue("urgent", priority=7)
+        queue.configure(max_leased=9)       # adds a line above the tabs
+        page.sees("Limits: max-leased 9.")
+        page.sees("Updates are paused")
+        self.assertEqual(page.run(under), f"message-{ids[1]}")
+        self.point_at("#bar")
+        page.sees("urgent")
+
+    def test_markup_stays_text_in_a_shared_dead_letter_queue(self):
+        for name in ("mine", MARKUP):
+            self.client.queue(name).configure(dead_letter="failed")
+        theirs = bury(self.client, MARKUP, [MARKUP] * 2)
+        queue, body = self.client.queue("mine"), f"{MARKUP}\n" * 100
+        mine = queue.enqueue(body)
+        queue.lease(60, consumer=MARKUP)[0].reject(MARKUP)
+        page = self.open("mine/dead")
+        page.sees(f"which is shared. It also has 2 from {MARKUP}.")
+        self.shows(REASONS, [["All reasons", "3"], [MARKUP, "3"]])
+        page.click(f"#message-{mine} .history-button")
+        page.click("text=Show all 3.7 kB")
+        self.shows("document.querySelector('.whole')?.textContent", body)
+        page.click("text=Retry all 3")
+        page.sees(f"includes dead letters of other queues. There are 2 from {MARKUP}, 1 from mine.")
+        page.click("text=Go back")
+        page.click("text=Only from this queue")
+        page.click("text=Retry all 1")
+        page.click("text=Retry 1")
+        page.sees("Retried 1 dead letter.")
+        self.assertEqual((ids_in(self.client, "mine"), ids_in(self.client, "failed")),
+                         ([mine], theirs))
+
+    def test_read_only_mode_has_no_actions(self):
+        with Whole(1, "--read-only") as whole:
+            ids = bury(whole.client, "jobs", ["ValueError: no"])
+            page = self.open("jobs/dead", whole)
+            self.shows(ROWS, ids)
+            page.click("text=History")
+            page.sees("held for")
+            self.assertEqual(page.run("[...document.querySelectorAll('.actions button')].map("
+                                      "each => each.disabled)"), [True] * 4)
+            page.go("about:blank")
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,38 @@
+"""The table of shards, and each shard's dashboard, in a real browser.
+
+`python3 -m unittest tests.web.page.long_browser_shards`
+"""
+
+import unittest
+
+from raftnet.client.admin import shards
+from raftnet.localcluster.shards import form_store
+from tests.sharding.stores import clusters_of
+from tests.web.page.browser import MISSING, PROGRAM, Browser
+from tests.web.page.whole import Whole
+
+ROWS = "[...document.querySelectorAll('.shards tbody tr')].map(row => row.cells[1].innerText)"
+
+
+@unittest.skipIf(PROGRAM is None, MISSING)
+class ShardsTest(unittest.TestCase):
+    def test_each_shard_shows_its_own_nodes_and_queues(self):
+        whole, (other,) = self.enterContext(Whole(1)), self.enterContext(clusters_of(1))
+        page = self.enterContext(Browser()).open(whole.url)
+        page.sees("All is well.")
+        self.assertEqual(page.run(ROWS), [])
+        form_store([whole.cluster, other])
+        for number, name in ((1, "on the first"), (2, "on the second")):
+            shards.move(whole.client, [name.encode()], number)
+            whole.client.queue(name).enqueue("job")
+        page.wait(f"{ROWS}.length === 2")
+        for number, shown, hidden in ((2, "second", "first"), (1, "first", "second")):
+            page.click(f'.shards a[href^="?shard={number}"]')
+            page.sees(f"raftnet shard {number}")
+            page.sees(f"on the {shown}")
+            self.assertNotIn(f"on the {hidden}", page.run("document.body.innerText"))
+        self.assertEqual(page.errors, [])
+
+
+if __name__ == "__main__":
+    unittest.main()
