@@ -18,6 +18,7 @@ from raftnet.cli.output import Output
 from raftnet.cli.shell import Prompt
 from raftnet.client import Client
 from tests.client.fakenode import FakeCluster
+from tests.support import launch
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -33,13 +34,8 @@ class CommandLineCase(unittest.TestCase):
 
     def start(self, *words, **options) -> subprocess.Popen:
         """mqclient with the follower as its server, so that every command is redirected."""
-        options = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE,
-                   "stderr": subprocess.PIPE} | options
-        process = subprocess.Popen(
-            [sys.executable, str(ROOT / "mqclient.py"), *words], cwd=ROOT,
-            env=os.environ | {"RAFTNET_SERVERS": self.follower.address}, **options)
-        self.addCleanup(self.reap, process)
-        return process
+        return launch.start(self, [], *words, **options,
+                            env=os.environ | {"RAFTNET_SERVERS": self.follower.address})
 
     @staticmethod
     def reap(process: subprocess.Popen) -> None:

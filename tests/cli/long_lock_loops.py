@@ -7,17 +7,16 @@ gone. So an overlap is detected without a clock.
 """
 
 import itertools
-import os
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.support import launch
 from tests.thorough import runs
-from tools.processes import ROOT, LocalCluster, wait_until
+from tools.processes import LocalCluster, wait_until
 
 ROUNDS = runs(60, 200)      # in .ci/run, and in .ci/measure
 KILL_ROUND, FREEZE_ROUND = ROUNDS * 3 // 10, ROUNDS * 6 // 10
@@ -35,12 +34,8 @@ class LockLoops(unittest.TestCase):
         self.over = threading.Event()
 
     def start(self, *options):
-        process = subprocess.Popen(
-            [sys.executable, os.path.join(ROOT, "mqclient.py"), "lock", "job", *options, "-s",
-             ",".join(self.cluster.addresses), "--", "sh", "-c", SCRIPT, self.log.name],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-        self.addCleanup(process.kill)
-        return process
+        return launch.start(self, self.cluster.addresses, "lock", "job", *options, "--", "sh", "-c",
+                            SCRIPT, self.log.name, stdin=subprocess.PIPE, text=True)
 
     def check_log(self, at_least):
         lines = self.log.read().split()

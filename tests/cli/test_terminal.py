@@ -2,8 +2,6 @@
 
 import os
 import pty
-import subprocess
-import sys
 import tempfile
 import threading
 import unittest
@@ -14,8 +12,9 @@ from raftnet.cli.terminal.progress import WaitingLine
 from raftnet.errors import ErrorCode
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind
-from tests.cli.commandlines import ROOT, CommandLineCase
+from tests.cli.commandlines import CommandLineCase
 from tests.client.fakenode import Refuse
+from tests.support import launch
 
 
 class Terminal(CommandLineCase):
@@ -112,11 +111,9 @@ class AtThePrompt(CommandLineCase):
             for _ in range(2):
                 reads, writes = pty.openpty()
                 self.addCleanup(os.close, reads)
-                process = subprocess.Popen(
-                    [sys.executable, str(ROOT / "mqclient.py")], stdin=writes, stdout=writes,
-                    stderr=writes, env=os.environ | {
+                process = launch.start(
+                    self, [], stdin=writes, stdout=writes, stderr=writes, env=os.environ | {
                         "HOME": home, "TERM": "dumb", "RAFTNET_SERVERS": self.follower.address})
-                self.addCleanup(process.kill)
                 os.close(writes)
                 self.wait_for(reads, b"> ")
                 prompts.append((process, reads))

@@ -4,12 +4,11 @@ import json
 import os
 import select
 import subprocess
-import sys
 import unittest
 
 from raftnet.client import Client
-from tests.support import forks
-from tools.processes import ROOT, LocalCluster
+from tests.support import forks, launch
+from tools.processes import LocalCluster
 
 setUpModule = forks.instead_of_starts
 
@@ -25,13 +24,7 @@ class Processes(unittest.TestCase):
 
     def watch(self, *words: str) -> subprocess.Popen:
         """The program; its first line is read elsewhere."""
-        process = subprocess.Popen(
-            [sys.executable, os.path.join(ROOT, "mqclient.py"), "-s", ",".join(self.servers),
-             "watch", *words], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE)
-        self.addCleanup(process.communicate)
-        self.addCleanup(process.kill)
-        return process
+        return launch.start(self, self.servers, "watch", *words)
 
     def line(self, process: subprocess.Popen) -> list[bytes]:
         """Its next line, in parts."""
@@ -67,7 +60,7 @@ class Processes(unittest.TestCase):
             self.assertEqual(size[4], b"leased 0 delayed 0 bytes 5")
 
     def test_a_listing_then_a_watch_without_a_gap(self):
-        program = [sys.executable, os.path.join(ROOT, "mqclient.py"), "-s", ",".join(self.servers)]
+        program = launch.command(self.servers)
         help_text = subprocess.run([*program, "watch", "--help"], capture_output=True, check=True)
         self.assertIn(b"kv list PREFIX --verbose", b" ".join(help_text.stdout.split()))
         with Client(self.servers) as client:

@@ -7,8 +7,6 @@ import os
 import random
 import signal
 import stat
-import subprocess
-import sys
 import tempfile
 import threading
 import time
@@ -29,7 +27,7 @@ from raftnet.wire.snapshots import (Part, Taken, decode_read_snapshot, encode_sn
                                     encode_snapshot_taken)
 from tests.client import fakenode
 from tests.client.fakenode import FakeCluster, Refuse
-from tests.support import timelimits
+from tests.support import launch, timelimits
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 PARTS = 20              # of the snapshots here: more than are on their way at a time
@@ -332,22 +330,16 @@ class BackupTest(ClusterTest):
         asked = []
         self.leader.handlers[Kind.READ_SNAPSHOT] = asked.append     # and no answer
         self.cluster.snapshot_bytes = PARTS * PART_BYTES
-        process = subprocess.Popen(
-            [sys.executable, os.path.join(ROOT, "mqclient.py"), "-s", self.leader.address, "backup",
-             self.path], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        try:
-            deadline = time.monotonic() + 20
-            while len(asked) < PARTS_IN_FLIGHT:
-                if process.poll() is not None:
-                    self.fail(f"it has ended: {process.communicate()}")
-                self.assertLess(time.monotonic(), deadline, "it asked for no parts")
-                time.sleep(0.005)
-            self.assertEqual(self.names(), ["saved.partial"])
-            process.send_signal(signal.SIGINT)
-            found = process.communicate(timeout=20)
-        finally:
-            process.kill()
-            process.communicate()
+        process = launch.start(self, [self.leader.address], "backup", self.path)
+        deadline = time.monotonic() + 20
+        while len(asked) < PARTS_IN_FLIGHT:
+            if process.poll() is not None:
+                self.fail(f"it has ended: {process.communicate()}")
+            self.assertLess(time.monotonic(), deadline, "it asked for no parts")
+            time.sleep(0.005)
+        self.assertEqual(self.names(), ["saved.partial"])
+        process.send_signal(signal.SIGINT)
+        found = process.communicate(timeout=20)
         self.assertEqual((process.returncode, *found, self.names()), (130, b"", b"", []))
 
 

@@ -3,16 +3,14 @@
 import http.client
 import logging
 import os
-import subprocess
-import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from raftnet.client import Client
 from raftnet.errors import ErrorCode, LockError, RefusedError
-from tests.support import forks
+from tests.support import forks, launch
 from tests.thorough import only_thorough
-from tools.processes import HOST, ROOT, LocalCluster, free_ports, wait_until
+from tools.processes import LocalCluster, wait_until
 
 setUpModule = forks.instead_of_starts
 
@@ -56,18 +54,12 @@ class ReplacedClusterTest(unittest.TestCase):
             held.ack()
 
     def test_the_web_process_exits(self):
-        port, = free_ports(1)
-        web = self.enterContext(subprocess.Popen(
-            [sys.executable, "tools/dashboard.py", "-s", self.address, "--listen", str(port),
-             "--plots", os.path.join(self.old.directory, "plots")],
-            cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))
-        self.addCleanup(web.kill)
-        web.stdout.readline()
-        connection = http.client.HTTPConnection(HOST, port, timeout=LIMIT_S)
+        web = self.enterContext(launch.Web(self.old)).start()
+        connection = http.client.HTTPConnection(web.address, timeout=LIMIT_S)
         self.addCleanup(connection.close)
         connection.request("GET", "/status")    # returns after the first poll
         self.assertEqual(connection.getresponse().status, 200)
         self.restore()
-        line, = web.communicate(timeout=LIMIT_S)[1].splitlines()
+        self.assertEqual(web.wait(LIMIT_S), 1)
+        line, = web.warnings().splitlines()
         self.assertIn("now belongs to cluster", line)
-        self.assertEqual(web.returncode, 1)

@@ -8,7 +8,6 @@ import json
 import select
 import signal
 import subprocess
-import sys
 import threading
 import time
 import unittest
@@ -24,6 +23,7 @@ from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.watches import Change, EventType, Watch, WatchWhat
 from tests.client.fakenode import FakeCluster, Refuse
+from tests.support import launch
 from tools.processes import wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -273,12 +273,7 @@ class CommandLine(NodesCase):
     """The program."""
 
     def start(self, *words: str) -> subprocess.Popen:
-        process = subprocess.Popen(
-            [sys.executable, str(ROOT / "mqclient.py"), "-s", self.other.address, "watch", *words],
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, cwd=ROOT)
-        self.addCleanup(process.communicate)
-        self.addCleanup(process.kill)
-        return process
+        return launch.start(self, [self.other.address], "watch", *words)
 
     def line(self, process: subprocess.Popen) -> bytes:
         ready, _, _ = select.select([process.stdout], [], [], LIMIT_S)

@@ -8,8 +8,6 @@ import asyncio
 import contextlib
 import os
 import statistics
-import subprocess
-import sys
 import threading
 import time
 import unittest
@@ -18,9 +16,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 from raftnet.client import AsyncClient, Client, Outcome
 from tests.jobs.verdict import tick_problems
-from tests.support import timelimits
+from tests.support import launch, timelimits
 from tests.support.steadyleader import STEADY_LEADER
-from tools.processes import ROOT, LocalCluster, die_with_parent, wait_until
+from tools.processes import LocalCluster, die_with_parent, wait_until
 
 # The small sizes still exceed what a leader does in one entry: 1,000 waiters and 100 ticks.
 BACKLOG, WAITERS, SCHEDULES, EVERY_S = ((1_000_000, 10_000, 10_000, 10)
@@ -157,11 +155,8 @@ class LoadTest(unittest.TestCase):
 
     @timelimits.only_measured
     def test_a_result_comes_soon(self):
-        pool = self.enterContext(subprocess.Popen(
-            [sys.executable, "mqclient.py", "work", "tests.jobs.workers:square", "--quiet", "-q",
-             self.queue.name, "-s", ",".join(self.cluster.addresses)], cwd=ROOT,
-            preexec_fn=die_with_parent))  # noqa: PLW1509  # it only calls prctl
-        self.addCleanup(pool.terminate)
+        launch.start(self, self.cluster.addresses, "work", "tests.jobs.workers:square",
+                     "--quiet", "-q", self.queue.name, preexec_fn=die_with_parent)
         self.assertEqual(self.queue.submit(json=3).result(WAIT_S), 9)
 
         def milliseconds(call, *arguments):

@@ -5,8 +5,6 @@ voting; with room again it catches up, the same process. Alone: DISK_FULL, and r
 """
 
 import os
-import subprocess
-import sys
 import time
 from collections.abc import Callable
 
@@ -14,7 +12,8 @@ from raftnet.client import Client
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from tests.lasting.passing import CALL_S, Load, Passing
 from tests.lasting.smalldisk import SmallDisk
-from tools.processes import HOST, ROOT, LocalCluster, NodeProcess, free_ports, wait_until
+from tests.support import launch
+from tools.processes import HOST, LocalCluster, NodeProcess, free_ports, wait_until
 
 ARGUMENTS = ["--snapshot-after", "256K", "--keep-log", "64K"]
 _LIMIT_S = 60.0
@@ -124,7 +123,7 @@ class FullDiskRun:
             found = client.queue("first").peek()
             if [message.id for message in found] != [first]:
                 raise FullDiskFailure(f"reads: {found}")
-            said = _mqclient(cluster, "--timeout", str(_COMMAND_S), "enqueue", "x")
+            said = launch.mqclient(cluster.addresses, "--timeout", _COMMAND_S, "enqueue", "x")
             if "disk is full" not in said.stderr or said.returncode == 0:
                 raise FullDiskFailure(f"mqclient says: {said}")
             self._say(f"alone, and full: reads go on, and mqclient says: {said.stderr.strip()}")
@@ -157,12 +156,6 @@ def _refusal(cluster: LocalCluster) -> int:
         except NoAnswerError:
             return 0
     return 0
-
-
-def _mqclient(cluster: LocalCluster, *words: str) -> subprocess.CompletedProcess:
-    return subprocess.run(
-        [sys.executable, os.path.join(ROOT, "mqclient.py"), "-s",
-         ",".join(cluster.addresses), *words], capture_output=True, text=True, timeout=_LIMIT_S)
 
 
 def _set_data(node: NodeProcess, directory: str) -> None:

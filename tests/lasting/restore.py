@@ -6,12 +6,11 @@ told in one line.
 """
 
 import os
-import subprocess
-import sys
 from collections.abc import Callable
 
 from raftnet.client import Client
 from tests.lasting.passing import CALL_S, Load, Passing
+from tests.support import launch
 from tools.processes import (
     HOST, ROOT, LocalCluster, NodeProcess, check_digests, free_ports, wait_until)
 
@@ -59,7 +58,7 @@ class RestoreRun:
             data = [b"%0100d" % number for number in range(self._count)]
             wanted = list(zip(queue.enqueue_many(data), data))
             load.wait_more(_MESSAGES, _LIMIT_S)
-            said = mqclient(cluster, "backup", path)
+            said = launch.mqclient(cluster.addresses, "backup", path)
             if said.returncode:
                 raise RestoreFailure(f"the backup failed: {said}")
         self._say(f"a backup of {os.path.getsize(path)} bytes, under load: {said.stdout.strip()}")
@@ -130,13 +129,6 @@ class RestoreRun:
                 raise RestoreFailure(f"--restore of {source} left {left}")
         if os.listdir(nothing):
             raise RestoreFailure(f"--restore writes into its source: {os.listdir(nothing)}")
-
-
-def mqclient(cluster: LocalCluster, *words: str) -> subprocess.CompletedProcess:
-    """The command line client, asking that cluster."""
-    return subprocess.run(
-        [sys.executable, os.path.join(ROOT, "mqclient.py"), "-s", ",".join(cluster.addresses),
-         *words], capture_output=True, text=True, timeout=_LIMIT_S)
 
 
 def _one_line(node: NodeProcess, status: int | None, words: str) -> str:

@@ -3,23 +3,17 @@
 import contextlib
 import http.client
 import random
-import signal
-import subprocess
-import sys
 import threading
 import time
 from collections import Counter
 from typing import NamedTuple
 
-from raftnet.localcluster.processes import free_ports, port_is_taken
 from raftnet.wire.address import parse_address
 from tests.support.load import LoadThread
-from tools.processes import ROOT, wait_until
 
 _ANSWER_S = 15.0            # for one answer: an election passes in that time
 _GIVE_UP_S = 60.0           # for all repetitions of a request
 _PAUSE_S = 0.05
-_START_S = 60.0
 _HANG_UPS = 0.04            # of requests with a key: the client closes before the answer
 _AGAIN = 0.1                # ... and so many are repeated though they were answered
 _REPEATED = (503, 504)
@@ -27,44 +21,6 @@ _REPEATED = (503, 504)
 
 class WebFailure(Exception):
     """Something does not hold."""
-
-
-class WebProcess:
-    """`raftnet web` at a port of its own."""
-
-    def __init__(self, servers: list[str], log_path: str) -> None:
-        (port,) = free_ports(1)
-        self.address = f"127.0.0.1:{port}"
-        self._servers = ",".join(servers)
-        self._log_path = log_path
-        self._process: subprocess.Popen[bytes] | None = None
-
-    def start(self) -> None:
-        """And wait until it listens."""
-        with open(self._log_path, "ab") as log:
-            self._process = subprocess.Popen(
-                [sys.executable, "-m", "raftnet", "web", "-s", self._servers, "--listen",
-                 self.address], cwd=ROOT, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        wait_until(lambda: port_is_taken(self.address), _START_S,
-                   f"the web process listens at {self.address}; its log: {self._log_path}")
-
-    @property
-    def pid(self) -> int:
-        """Of the newest start."""
-        assert self._process is not None
-        return self._process.pid
-
-    def kill(self) -> None:
-        """kill -9, reaped."""
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait()
-
-    def stop(self) -> int:
-        """By Ctrl-C; the exit status."""
-        assert self._process is not None
-        self._process.send_signal(signal.SIGINT)
-        return self._process.wait(_START_S)
 
 
 class Answer(NamedTuple):

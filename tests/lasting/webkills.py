@@ -4,7 +4,6 @@ process. Nothing that was acknowledged is lost, nothing with a key happens twice
 took that died comes back.
 """
 
-import os
 import random
 import threading
 import time
@@ -18,9 +17,9 @@ from tests.lasting.webclient import (
     Answer,
     WebClient,
     WebFailure,
-    WebProcess,
     Worker,
 )
+from tests.support import launch
 from tools.processes import LocalCluster, NodeProcess
 
 _CREATED, _OK, _NOTHING, _STALE = 201, 200, 204, 410
@@ -209,8 +208,7 @@ class WebKillsRun:
     def run(self) -> None:
         """Everything."""
         with LocalCluster(3).start() as cluster:
-            webs = [WebProcess(cluster.addresses, os.path.join(cluster.directory, f"web{number}"))
-                    for number in range(2)]
+            webs = [launch.Web(cluster), launch.Web(cluster)]
             try:
                 for web in webs:
                     web.start()
@@ -221,7 +219,7 @@ class WebKillsRun:
                 for web in webs:
                     web.kill()
 
-    def _load(self, cluster: LocalCluster, webs: list[WebProcess]) -> None:
+    def _load(self, cluster: LocalCluster, webs: list[launch.Web]) -> None:
         stop, late, ledger = threading.Event(), threading.Event(), _Ledger()
         addresses = [web.address for web in webs]
 
@@ -250,7 +248,7 @@ class WebKillsRun:
         self._say(f"{dict(self._counts)}; {len(ledger.acknowledged)} messages acknowledged, none "
                   "lost; nothing with a key happened twice")
 
-    def _kill(self, count: int, cluster: LocalCluster, webs: list[WebProcess],
+    def _kill(self, count: int, cluster: LocalCluster, webs: list[launch.Web],
               stop: threading.Event) -> None:
         """One of each kind, then again in another order."""
         kinds: list[str] = []
@@ -258,7 +256,7 @@ class WebKillsRun:
             kinds = kinds or self._chance.sample(["leader", "follower", "web 1", "web 2"], 4)
             kind = kinds.pop()
             self._counts[kind] += 1
-            victim: WebProcess | NodeProcess
+            victim: NodeProcess
             if kind.startswith("web"):
                 victim = webs[int(kind[-1]) - 1]
             else:
@@ -268,7 +266,7 @@ class WebKillsRun:
             victim.kill()
             stop.wait(_BETWEEN_S)
             victim.start()
-            if isinstance(victim, NodeProcess):
+            if victim not in webs:
                 victim.wait_ready()
             stop.wait(_BETWEEN_S)
             if stop.is_set():

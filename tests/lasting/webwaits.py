@@ -2,7 +2,6 @@
 a processor, and each of them gets the message that comes.
 """
 
-import os
 import selectors
 import socket
 import time
@@ -11,8 +10,8 @@ from collections.abc import Callable
 from raftnet.client import Client
 from raftnet.wire.address import parse_address
 from tests.lasting import measures
-from tests.lasting.webclient import WebFailure, WebProcess
-from tests.support import timelimits
+from tests.lasting.webclient import WebFailure
+from tests.support import launch, timelimits
 from tools.processes import LocalCluster, wait_until
 
 CLIENTS = 1_000
@@ -35,7 +34,7 @@ class WebWaitsRun:
     def run(self) -> None:
         """On a cluster of three."""
         with LocalCluster(3).start() as cluster:
-            web = WebProcess(cluster.addresses, os.path.join(cluster.directory, "web.log"))
+            web = launch.Web(cluster)
             web.start()
             sockets = []
             try:
@@ -55,7 +54,7 @@ class WebWaitsRun:
                     sock.close()
                 web.kill()
 
-    def _measure(self, web: WebProcess, nodes: list[int]) -> None:
+    def _measure(self, web: launch.Web, nodes: list[int]) -> None:
         pids = [web.pid, *nodes]
         before = [measures.cpu_seconds(pid) for pid in pids]
         time.sleep(self._seconds)

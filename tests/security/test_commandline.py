@@ -24,12 +24,11 @@ from raftnet.security.secret import read_secret
 from raftnet.wire import commands, greeting, kvcommands, requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tests.cli.terminals import Typed
-from tests.support import forks
+from tests.support import forks, launch
 from tests.support.secretfiles import secret, secret_file
 from tests.support.steadyleader import STEADY_LEADER
 
 WAIT_S = 60.0
-MQCLIENT = [sys.executable, os.path.join(ROOT, "mqclient.py")]
 
 
 def setUpModule():
@@ -76,11 +75,8 @@ class Case(unittest.TestCase):
         return out.strip()
 
     def start(self, *words, url, **options):
-        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-        process = self.enterContext(subprocess.Popen(
-            [*MQCLIENT, *words], env=os.environ | {"RAFTNET_URL": url}, **pipes | options))
-        self.addCleanup(process.kill)
-        return process
+        return launch.start(self, [], *words, env=os.environ | {"RAFTNET_URL": url},
+                            **{"stdin": subprocess.PIPE} | options)
 
     def assert_one_line(self, done, status, *parts):
         self.assertEqual((done[0], done[1], done[2].count("\n")), (status, "", 1), done)

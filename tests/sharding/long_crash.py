@@ -22,7 +22,8 @@ from pathlib import Path
 
 from raftnet.client import AsyncClient, Client, StateRefusedError
 from raftnet.client.admin import shards
-from tests.sharding.stores import WAIT_S, command, store_of
+from tests.sharding.stores import WAIT_S, store_of
+from tests.support import launch
 from tests.support.load import LoadThread
 from tools.processes import ROOT, wait_until
 
@@ -131,8 +132,9 @@ class Run:
         functions = (self._single, self._stream, self._tasks, self._submit, self._count,
                      self._count, self._lock, self._lock)
         with contextlib.ExitStack() as stack:
-            pool = stack.enter_context(subprocess.Popen(command(
-                self._clusters[1], "work", "-q", "jobs", "tests.sharding.long_crash:square",
+            pool = stack.enter_context(subprocess.Popen(launch.command(
+                self._clusters[1].addresses, "work", "-q", "jobs",
+                "tests.sharding.long_crash:square",
                 "--processes=2", "--quiet", f"--lease={WAIT_S}"), cwd=ROOT))
             stack.callback(pool.terminate)
             threads = [Load(function.__name__, function, addresses[place % 2], self._stop)
@@ -155,7 +157,7 @@ class Run:
         source, target = self._clusters[::-1] if number % 2 else self._clusters
         victim, seen = VICTIMS[number % len(VICTIMS)], _movers(source)
         words = "shards", "move", *map(os.fsdecode, NAMES), "--to", (number + 1) % 2 + 1
-        with subprocess.Popen(command(target, f"--timeout={WAIT_S}", *words),
+        with subprocess.Popen(launch.command(target.addresses, f"--timeout={WAIT_S}", *words),
                               stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as process:
             started = wait_until(lambda: _movers(source) - seen, WAIT_S, "the mover starts")
             self._kill(victim, process, int(started.pop()), source, target)

@@ -17,8 +17,8 @@ from raftnet.client import Client, NoAnswerError, Outcome, RefusedError
 from raftnet.client.admin import shards
 from raftnet.errors import ErrorCode
 from raftnet.localcluster.processes import reserve_port
-from tests.sharding.stores import WAIT_S, StoreCase, clusters_of, mqclient, store_of
-from tests.support import timelimits
+from tests.sharding.stores import WAIT_S, StoreCase, clusters_of, store_of
+from tests.support import launch, timelimits
 from tests.support.secretfiles import secret_file
 from tools.processes import (
     HOST,
@@ -46,8 +46,8 @@ class DownTest(StoreCase):
                 self.succeeds("enqueue", "-q", f"on{number}", "by a new one", shard=2)
             with self.assertRaises(NoAnswerError):
                 self.new_client(2, 1.0).queue(f"on{down}").enqueue("lost")
-            status, out, _ = mqclient(self.clusters[1], "why")
-            self.assertEqual((status, out[:8]), (1, f"shard {down}:"), out)
+            done = launch.mqclient(self.clusters[1].addresses, "why")
+            self.assertEqual((done.returncode, done.stdout[:8]), (1, f"shard {down}:"), done.stdout)
             self.succeeds("shards", "move", f"on{up[0]}", "--to", up[1], shard=2)
             self.succeeds("shards", "move", f"on{up[0]}", "--to", up[0], shard=2)
             self.fails(4, f"needs shard {down}", "--timeout=2", "shards", "move", "on2",
@@ -98,7 +98,8 @@ class DownTest(StoreCase):
         address = self.restore(2, path)
         for words in (["kv", "get", "stays"], ["dequeue", "-q", "on2"]):
             self.fails(4, "restored", "--timeout=1", *words, shard=2)
-        self.assertIn("restored from a backup", mqclient(self.clusters[1], "why")[1])
+        self.assertIn("restored from a backup",
+                      launch.mqclient(self.clusters[1].addresses, "why").stdout)
         self.fails(1, "deletes its outdated copy.*--accept-loss", "shards", "sync", address)
         self.fails(4, "restored", "--timeout=1", "kv", "get", "stays", shard=2)
         self.assertIn("starts empty in 1 slot",
@@ -148,7 +149,7 @@ class SecretTest(StoreCase):
         with Client(url, WAIT_S) as client:
             client.queue("jobs").enqueue("still allowed")
         self.assertIn("shard 2: its tokens are out of date",
-                      mqclient(self.clusters[0], "why", *secret)[1])
+                      launch.mqclient(self.clusters[0].addresses, "why", *secret).stdout)
         self.succeeds("shards", "sync", *secret)
         with Client(url, WAIT_S) as client, self.assertRaises(RefusedError) as raised:
             client.queue("jobs").enqueue("refused")

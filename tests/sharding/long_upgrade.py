@@ -4,8 +4,6 @@
 """
 
 import contextlib
-import subprocess
-import sys
 import tempfile
 import threading
 import unittest
@@ -15,15 +13,11 @@ from raftnet.wire.operations import STATE_VERSION
 from tests.crash.history import History
 from tests.crash.run import QUEUE, Worker, check
 from tests.sharding.stores import WAIT_S, StoreCase, clusters_of
-from tests.support import forks
+from tests.support import forks, launch
 from tests.upgrade import programs
 from tools.processes import (
-    HOST,
     ROOT,
     LocalCluster,
-    free_ports,
-    own_environment,
-    port_is_taken,
     wait_until,
 )
 
@@ -41,26 +35,17 @@ class UpgradeTest(StoreCase):
         super().setUp()
 
     @contextlib.contextmanager
-    def web(self, program):
+    def web(self, root):
         """Run a web process of that program, and yield a function that enqueues with a key."""
-        address = f"{HOST}:{free_ports(1)[0]}"
-
         def enqueue(key):
-            request = urllib.request.Request(f"http://{address}/queues/once", key.encode(),
+            request = urllib.request.Request(f"http://{web.address}/queues/once", key.encode(),
                                              {"Idempotency-Key": key})
             with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
                     request, timeout=WAIT_S) as response:
                 return response.read()
 
-        with subprocess.Popen(
-                [sys.executable, f"{program}/tools/dashboard.py", "--listen", address, "-s",
-                 ",".join(self.clusters[0].addresses)], env=own_environment(),
-                stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
-            try:
-                wait_until(lambda: port_is_taken(address), WAIT_S, "the web process listens")
-                yield enqueue
-            finally:
-                process.kill()
+        with launch.Web(self.clusters[0], root=root).start() as web:
+            yield enqueue
 
     def test_it(self):
         first, second = self.clusters
@@ -101,14 +86,14 @@ class UpgradeTest(StoreCase):
         self.check_the_released_client()
 
     def check_the_released_client(self):
-        self.succeeds("enqueue", "-q", "stays", "-", given="1\n2\n", program=self.old)
-        self.succeeds("kv", "put", "stays", "v", program=self.old)
-        self.assertEqual(self.succeeds("dequeue", "-q", "stays", "-n", 2, program=self.old),
+        self.succeeds("enqueue", "-q", "stays", "-", given="1\n2\n", root=self.old)
+        self.succeeds("kv", "put", "stays", "v", root=self.old)
+        self.assertEqual(self.succeeds("dequeue", "-q", "stays", "-n", 2, root=self.old),
                          "1\n2\n")
         for words in (["enqueue", "-q", "moved", "x"], ["dequeue", "-q", "moved"],
                       ["size", "-q", "moved"], ["kv", "put", "moved", "v"], ["kv", "list"],
                       ["queues"]):
-            self.fails(1, "upgrade raftnet on this client", *words, program=self.old)
+            self.fails(1, "upgrade raftnet on this client", *words, root=self.old)
         self.assertEqual(self.client.queue("moved").size().messages, 0)
 
 

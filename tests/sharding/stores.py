@@ -1,16 +1,14 @@
 """Real clusters as the shards of one store."""
 
 import contextlib
-import os
-import subprocess
-import sys
 import unittest
 
 from raftnet.client import Client
 from raftnet.client.admin import shards
 from raftnet.localcluster.shards import form_store
+from tests.support import launch
 from tests.support.steadyleader import STEADY_LEADER
-from tools.processes import ROOT, LocalCluster, own_environment
+from tools.processes import LocalCluster
 
 WAIT_S = 120.0          # only a guard against hanging
 
@@ -34,19 +32,6 @@ def store_of(count, nodes=1, **options):
         yield clusters
 
 
-def command(cluster, *words, program=ROOT):
-    """Return the command line of mqclient for a cluster."""
-    return [sys.executable, os.path.join(program, "mqclient.py"), "-s",
-            ",".join(cluster.addresses), *map(str, words)]
-
-
-def mqclient(cluster, *words, given="", program=ROOT):
-    """Return the exit status, stdout and stderr."""
-    done = subprocess.run(command(cluster, *words, program=program), input=given, text=True,
-                          capture_output=True, timeout=WAIT_S, env=own_environment(), check=False)
-    return done.returncode, done.stdout, done.stderr
-
-
 class StoreCase(unittest.TestCase):
     """A subclass sets `clusters`. `client` was given shard 1, and `operator` makes the moves."""
 
@@ -67,13 +52,13 @@ class StoreCase(unittest.TestCase):
         self.put(self.where(names[0]) % len(self.clusters) + 1, *names)
 
     def succeeds(self, *words, shard=1, **options):
-        status, out, err = mqclient(self.clusters[shard - 1], *words, **options)
-        self.assertEqual(status, 0, out + err)
-        return out
+        done = launch.mqclient(self.clusters[shard - 1].addresses, *words, **options)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        return done.stdout
 
     def fails(self, status, text, *words, shard=1, **options):
         """Check that a command fails with one line that has this text, and return that line."""
-        found, _, err = mqclient(self.clusters[shard - 1], *words, **options)
-        self.assertEqual((found, err.count("\n")), (status, 1), err)
-        self.assertRegex(err, text)
-        return err
+        done = launch.mqclient(self.clusters[shard - 1].addresses, *words, **options)
+        self.assertEqual((done.returncode, done.stderr.count("\n")), (status, 1), done.stderr)
+        self.assertRegex(done.stderr, text)
+        return done.stderr

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from raftnet.client import AsyncClient, Client, Outcome, RefusedError
 from raftnet.errors import ErrorCode
-from tests.sharding.stores import WAIT_S, StoreCase, command, mqclient, store_of
-from tests.support import forks
+from tests.sharding.stores import WAIT_S, StoreCase, store_of
+from tests.support import forks, launch
 from tests.thorough import only_thorough
 from tools.processes import wait_until
 
@@ -94,7 +94,8 @@ class AcrossAMoveTest(StoreCase):
     def test_an_interrupted_enqueue_of_lines_is_resumed_at_the_new_owner(self):
         self.put(2, "e")
         lines, (node,) = [f"{number}\n" for number in range(3_000)], self.clusters[1].nodes
-        with subprocess.Popen(command(self.clusters[0], "--timeout=2", "enqueue", "-q", "e", "-"),
+        with subprocess.Popen(launch.command(self.clusters[0].addresses, "--timeout=2", "enqueue",
+                                             "-q", "e", "-"),
                               stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                               stderr=subprocess.PIPE, text=True) as process:
             process.stdin.write(lines[0])
@@ -187,7 +188,8 @@ class CommandsTest(StoreCase):
         self.fails(1, "shard 1 cannot be removed", "shards", "remove", 1)
         self.fails(1, "original cluster", "shards", "add", self.clusters[0].addresses[0])
         self.assertEqual(self.succeeds("shards", "add", self.clusters[1].addresses[0]), "2\n")
-        self.assertEqual(mqclient(self.clusters[0], "shards", "move", "x", "--to", 0)[0], 2)
+        self.assertEqual(launch.mqclient(self.clusters[0].addresses, "shards", "move", "x", "--to",
+                                         0).returncode, 2)
         self.fails(2, "255 bytes", "shards", "where", "x" * 256)
 
 

@@ -5,6 +5,7 @@ the program, which is another one than this checkout for a release.
 """
 
 import os
+import re
 import subprocess
 import sys
 
@@ -18,7 +19,7 @@ _PIPES = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
 def command(servers, *words, root=ROOT):
     """Return the command line of mqclient."""
     return [sys.executable, os.path.join(root, "mqclient.py"),
-            *(["-s", ",".join(servers)] if servers else []), *words]
+            *(["-s", ",".join(servers)] if servers else []), *map(str, words)]
 
 
 def mqclient(servers, *words, root=ROOT, given="", **options):
@@ -39,11 +40,13 @@ def start(case, servers, *words, **options):
 
 class Web(WebProcess):
     """A web process on a free port, with the secret of its cluster unless `has_secret` is false.
-    `start` returns once it listens. A context manager that kills."""
+    `servers` replaces the cluster's addresses. `start` returns once the process listens. A context
+    manager that kills."""
 
-    def __init__(self, cluster, *arguments, root=ROOT, has_secret=True):
+    def __init__(self, cluster, *arguments, root=ROOT, has_secret=True, servers=()):
         port = free_ports(1)[0]
         super().__init__(cluster, port)
+        self.arguments[1] = ",".join(servers or cluster.addresses)
         if not has_secret:
             self.set_secret(None)
         self.arguments += arguments
@@ -60,3 +63,7 @@ class Web(WebProcess):
                    "the web process listens")
         assert self.running, self.log_text()
         return self
+
+    def warnings(self):
+        """Return its log since the last start, without the line that announces its address."""
+        return re.sub(r"raftnet web: open .*\n", "", self.log_text(), count=1)

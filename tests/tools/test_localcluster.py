@@ -15,7 +15,7 @@ from raftnet.client import Client
 from raftnet.errors import RaftnetError
 from raftnet.localcluster import command as localcluster, webprocess
 from raftnet.localcluster.processes import reserve_port
-from tests.support import forks, timelimits
+from tests.support import forks, launch, timelimits
 from tests.support.load import LoadThread
 from tools.processes import HOST, ROOT, free_ports, wait_until
 
@@ -84,10 +84,7 @@ class LocalClusterTool(unittest.TestCase):
 
     def mqclient(self, port: int, *words: str) -> list[str]:
         """The lines of a command that is done."""
-        servers = ",".join(f"{HOST}:{port + place}" for place in range(3))
-        done = subprocess.run(
-            [sys.executable, os.path.join(ROOT, "mqclient.py"), "-s", servers, *words],
-            capture_output=True, text=True, timeout=60)
+        done = launch.mqclient([f"{HOST}:{port + place}" for place in range(3)], *words)
         self.assertEqual(done.returncode, 0, done.stderr + self.text())
         return done.stdout.splitlines()
 

@@ -9,6 +9,7 @@ with queues that use the new features.
 
 import contextlib
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -21,9 +22,9 @@ from raftnet.wire import commands, queuecommands
 from raftnet.wire.operations import STATE_VERSION
 from tests.crash.history import History
 from tests.crash.run import QUEUE, Worker, check
-from tests.support import forks
+from tests.support import forks, launch
 from tests.upgrade import programs
-from tools.processes import ROOT, LocalCluster, own_environment, wait_until
+from tools.processes import ROOT, LocalCluster, wait_until
 
 RELEASE = programs.VERSION_3
 UPGRADE = r"\A[^\n]*upgrade raftnet on all nodes[^\n]*\n?\Z"
@@ -249,7 +250,9 @@ class RollingUpgradeTest(unittest.TestCase):
         queue("limited").enqueue_batch(list("12345"))
         job = queue("results").submit("work")
 
-        done = self.python(self.old, "-c", OLD_PROGRAM, ",".join(self.cluster.addresses))
+        done = subprocess.run([sys.executable, "-c", OLD_PROGRAM, ",".join(self.cluster.addresses)],
+                              env=os.environ | {"PYTHONPATH": self.old}, cwd=self.old, text=True,
+                              capture_output=True, timeout=WAIT_S, check=False)
         self.assertEqual((done.returncode, done.stderr), (0, ""))
         seen = json.loads(done.stdout)
         bills, stock = (queue(name).dequeue_many(10) for name in ("bills", "stock"))
@@ -280,12 +283,7 @@ class RollingUpgradeTest(unittest.TestCase):
                 self.assertIn(expected, done.stdout)
 
     def mqclient(self, folder, *words):
-        return self.python(folder, "mqclient.py", "-s", ",".join(self.cluster.addresses), *words)
-
-    def python(self, folder, *arguments):
-        return subprocess.run([sys.executable, *arguments], cwd=folder, input="a line\n", text=True,
-                              env=own_environment() | {"PYTHONPATH": folder},
-                              capture_output=True, timeout=WAIT_S, check=False)
+        return launch.mqclient(self.cluster.addresses, *words, root=folder, given="a line\n")
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ from tests.crash.history import History
 from tests.crash.run import CLIENTS, Worker, check
 from tests.documents import blocks
 from tests.documents.terminal import Terminal
-from tests.support import forks
+from tests.support import forks, launch
 from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, free_ports, wait_until
 
@@ -192,9 +192,7 @@ class NewerEntriesTest(MixedCase):
                                     (["status"], "leader"), (["why"], ""),
                                     (["log"], "unknown command 30"),
                                     (["request_log"], 'enqueue default "after"')):
-                done = subprocess.run(
-                    [sys.executable, "mqclient.py", "-s", cluster.addresses[0], *words], text=True,
-                    cwd=self.folder(OLD), capture_output=True, check=False)
+                done = launch.mqclient(cluster.addresses, *words, root=self.folder(OLD))
                 self.assertEqual(done.returncode, 0, done.stderr)
                 self.assertIn(expected, done.stdout)
 

@@ -4,17 +4,15 @@
 """
 
 import asyncio
-import subprocess
-import sys
 import tempfile
 import unittest
 
 from raftnet.client import Client, Outcome, RefusedError, Reject
-from tests.support import forks
+from tests.support import forks, launch
 from tests.upgrade import programs
 from tests.web.api.asking import LIMIT_S
 from tests.web.nodes import NodesCase
-from tools.processes import ROOT, LocalCluster
+from tools.processes import LocalCluster
 
 RELEASE = programs.MIXED[0]
 UPGRADE = r"\A[^\n]*upgrade raftnet on all nodes[^\n]*\n?\Z"
@@ -71,9 +69,7 @@ class OlderNodeTest(NodesCase):
             self.assertEqual(answer.status, 501)
             self.assertRegex(answer.detail, UPGRADE)
         for words in (["reject", message.receipt], ["execute", steps]):
-            done = await asyncio.to_thread(
-                subprocess.run, [sys.executable, "mqclient.py", "-s", self.cluster.addresses[0],
-                                 *words], cwd=ROOT, capture_output=True, text=True, check=False)
+            done = await asyncio.to_thread(launch.mqclient, self.cluster.addresses, *words)
             self.assertEqual((done.returncode, done.stdout), (1, ""))
             self.assertRegex(done.stderr, UPGRADE)
         self.assertEqual((self.blocking.kv_get("k"), message.ack()), (None, Outcome.DONE))

@@ -15,10 +15,10 @@ from raftnet.client import Client, LeasedMessage
 from raftnet.localcluster.rollingrestart import is_caught_up
 from raftnet.wire.operations import STATE_VERSION
 from tests.crash.history import History, violations
-from tests.support import forks
+from tests.support import forks, launch
 from tests.thorough import only_thorough
 from tests.upgrade import programs
-from tools.processes import ROOT, LocalCluster, NodeProcess, wait_until
+from tools.processes import LocalCluster, NodeProcess, wait_until
 
 setUpModule = forks.instead_of_starts
 
@@ -87,10 +87,7 @@ class RunningNodesTest(unittest.TestCase):
 
     def ask_new(self, *words: str) -> str:
         """What today's mqclient prints."""
-        done = subprocess.run(
-            [sys.executable, os.path.join(ROOT, "mqclient.py"), "-s",
-             ",".join(self.cluster.addresses), *words], stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
+        done = launch.mqclient(self.cluster.addresses, *words, stderr=subprocess.STDOUT)
         self.assertEqual(done.returncode, 0, f"{words}: {done.stdout}")
         return done.stdout
 

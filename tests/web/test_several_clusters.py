@@ -1,14 +1,13 @@
 """A server list that names several clusters is a failure wherever the cluster is judged."""
 
 import json
-import subprocess
-import sys
 import unittest
 
 from raftnet.web.page.sentences import finding_object
 from tests.support import forks
+from tests.support.launch import mqclient
 from tests.web.nodes import NodesCase
-from tools.processes import ROOT, LocalCluster
+from tools.processes import LocalCluster
 
 TEXT = "the servers belong to 3 different clusters"
 
@@ -22,11 +21,6 @@ def setUpModule():
         node.wait_ready()
         assert mqclient([node.address], "enqueue", "hello").returncode == 0
     CommandLineTest.servers, WebTest.cluster = cluster.addresses, cluster
-
-
-def mqclient(servers: list[str], *words: str) -> subprocess.CompletedProcess:
-    return subprocess.run([sys.executable, f"{ROOT}/mqclient.py", "-s", ",".join(servers), *words],
-                          capture_output=True, text=True, timeout=60, check=False)
 
 
 class CommandLineTest(unittest.TestCase):

@@ -15,11 +15,11 @@ import random
 import re
 import signal
 import subprocess
-import sys
 import time
 from pathlib import Path
 
 from raftnet.client import Client
+from tests.support import launch
 from tests.workers.chaosjobs import VARIABLE, Plan, is_running
 from tests.workers.chaosverdict import BACKOFF_S, DELIVERY_LIMIT, TIME_LIMIT_S, Verdict
 from tools.processes import ROOT, LocalCluster, die_with_parent, wait_until
@@ -120,11 +120,11 @@ class Chaos:
 
     @contextlib.contextmanager
     def _pool(self, log):
-        command = [sys.executable, "mqclient.py", "work", "--log-format", "json",
-                   f"tests.workers.chaosjobs:{self._function}", *OPTIONS[self._function],
-                   "--servers", ",".join(self._cluster.addresses), f"--time-limit={TIME_LIMIT_S}",
-                   *(f"--{name}={WAIT_S}" for name in ("lease", "grace", "timeout")),
-                   *(f"--queue={name}" for name in QUEUES)]
+        command = launch.command(
+            self._cluster.addresses, "work", f"tests.workers.chaosjobs:{self._function}",
+            "--log-format", "json", *OPTIONS[self._function], f"--time-limit={TIME_LIMIT_S}",
+            *(f"--{name}={WAIT_S}" for name in ("lease", "grace", "timeout")),
+            *(f"--queue={name}" for name in QUEUES))
         with log.open("ab") as output, subprocess.Popen(
                 command, cwd=ROOT, env=os.environ | {VARIABLE: str(self._folder)}, stdout=output,
                 stderr=output, preexec_fn=die_with_parent) as pool:  # noqa: PLW1509  # only prctl

@@ -5,8 +5,6 @@
 
 import json
 import statistics
-import subprocess
-import sys
 import time
 import unittest
 from datetime import datetime
@@ -14,8 +12,8 @@ from pathlib import Path
 
 from raftnet.client import Client
 from tests.lasting.measures import cpu_seconds
-from tests.support import timelimits
-from tools.processes import ROOT, LocalCluster, die_with_parent, wait_until
+from tests.support import launch, timelimits
+from tools.processes import LocalCluster, die_with_parent, wait_until
 
 JOBS = 1_000
 QUEUES = [f"idle{number}" for number in range(10)]
@@ -33,13 +31,9 @@ class SpeedTest(unittest.TestCase):
 
     def start_pool(self, function, *options):
         with self.log.open("w") as log:
-            pool = self.enterContext(subprocess.Popen(
-                [sys.executable, "mqclient.py", "work", f"tests.workers.speedjobs:{function}",
-                 "--servers", ",".join(self.cluster.addresses), "--log-format", "json", *options],
-                cwd=ROOT, stdout=subprocess.PIPE, stderr=log, text=True,
-                preexec_fn=die_with_parent))  # noqa: PLW1509  # it only calls prctl
-        self.addCleanup(pool.kill)
-        return pool
+            return launch.start(self, self.cluster.addresses, "work",
+                                f"tests.workers.speedjobs:{function}", "--log-format", "json",
+                                *options, stderr=log, text=True, preexec_fn=die_with_parent)
 
     def test_async_jobs_in_one_process(self):
         options = "wait", "--processes", "1", "--concurrency", "100", "--burst"

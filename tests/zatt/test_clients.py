@@ -6,7 +6,6 @@ import re
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import threading
 import unittest
@@ -17,12 +16,12 @@ from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire.address import parse_address
 from raftnet.zatt import DistributedDict
 from raftnet.zatt.messagepack import pack, unpack
-from tests.support import forks
+from tests.support import forks, launch
 from tests.thorough import only_thorough
 from tests.tools.test_processes import is_alive
 from tests.zatt import PERSIST, recorded
 from tests.zatt.nodes import LIMIT_S, ZattCluster, ask, exchange
-from tools.processes import ROOT, NodeProcess, wait_until
+from tools.processes import NodeProcess, wait_until
 
 DONE, NOT_DONE = ({"type": "result", "success": success} for success in (True, False))
 
@@ -185,12 +184,10 @@ class Importing(Case):
 
     def run_import(self, *words: str, status: int = 0) -> str:
         """What it says."""
-        done = subprocess.run([sys.executable, os.path.join(ROOT, "mqclient.py"), "zatt", "import",
-                               *words, "-s", self.cluster.addresses[0]], stdin=subprocess.DEVNULL,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=LIMIT_S,
-                              check=False)
+        done = launch.mqclient(self.cluster.addresses[:1], "zatt", "import", *words,
+                               stderr=subprocess.STDOUT)
         self.assertEqual(done.returncode, status, done.stdout)
-        return done.stdout.decode()
+        return done.stdout
 
     def test_a_recorded_directory(self):
         expected = dict(recorded("persist.json")) | {"cluster": self.members}

@@ -6,16 +6,14 @@
 import json
 import os
 import subprocess
-import sys
 import tempfile
 import unittest
 
-import raftnet
+from tests.support import launch
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
 
 MARKUP = "<img src=x onerror=alert(1)>"
-MQCLIENT = os.path.join(os.path.dirname(os.path.dirname(raftnet.__file__)), "mqclient.py")
 ROW = "document.querySelector('.consumers tbody tr')?.innerText"
 FOUND = "[...document.querySelectorAll('.found .name')].map(each => each.textContent)"
 RECORD_BODIES = """{
@@ -51,10 +49,10 @@ class FormsTest(unittest.TestCase):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         with open(os.path.join(folder, "tasks.py"), "w", encoding="utf-8") as file:
             file.write("import time\ndef run(message): time.sleep(600)\n")
-        pool = self.enterContext(subprocess.Popen(
-            [sys.executable, MQCLIENT, "-s", self.whole.cluster.addresses[0], "work", "tasks:run",
-             "-q", "mail", "-q", "sms", "--processes", "1", "--grace", "0.1"],
-            cwd=folder, stderr=subprocess.DEVNULL))
+        pool = launch.start(self, self.whole.cluster.addresses, "work", "tasks:run", "-q", "mail",
+                            "-q", "sms", "--processes", "1", "--grace", "0.1", cwd=folder,
+                            stderr=subprocess.DEVNULL)
+        self.addCleanup(pool.wait)
         self.addCleanup(pool.terminate)
         return pool
 

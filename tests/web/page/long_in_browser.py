@@ -271,7 +271,7 @@ class PageTest(unittest.TestCase):
         page.sees("reconnecting")
         self.assertTrue(page.run("document.documentElement.classList.contains('stale')"))
         self.assertTrue(page.run("document.querySelector('button.main').disabled"))
-        whole.start()
+        whole.web.start()
         page.wait("document.querySelector('.state.live') && "
                   "document.querySelector('button.main:enabled')")
         # What the browser itself says of connections that it did not get.

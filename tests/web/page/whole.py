@@ -8,13 +8,8 @@ from typing import Any, Self
 from raftnet.client.client import Client
 from raftnet.localcluster.processes import (
     LocalCluster,
-    free_ports,
-    port_is_taken,
-    wait_until,
 )
-from raftnet.localcluster.webprocess import WebProcess
-
-_START_S = 20.0
+from tests.support import launch
 
 
 class Whole:
@@ -22,9 +17,7 @@ class Whole:
 
     def __init__(self, nodes: int = 3, *arguments: str):
         self.cluster = LocalCluster(nodes)
-        (port,) = free_ports(1)
-        self.web = WebProcess(self.cluster, port)
-        self.web.arguments += arguments
+        self.web = launch.Web(self.cluster, *arguments)
         self.address = self.web.address
         self.url = f"http://{self.address}/"
         self.client = Client(self.cluster.addresses)
@@ -33,7 +26,7 @@ class Whole:
         self.cluster.__enter__()
         try:
             self.cluster.start()
-            self.start()
+            self.web.start()
         except BaseException:
             self.__exit__()
             raise
@@ -43,11 +36,6 @@ class Whole:
         self.web.kill()
         self.client.close()
         self.cluster.__exit__(None, None, None)
-
-    def start(self) -> None:
-        """The web process, and wait until it listens."""
-        self.web.start()
-        wait_until(lambda: port_is_taken(self.address), _START_S, "the web process listens")
 
     def ask(self, path: str, method: str = "GET", body: bytes | None = None) -> tuple[int, Any]:
         """Status, and the answer: JSON where it is some."""

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 from raftnet.cli import arguments as kinds
 from raftnet.errors import RaftnetError
-from raftnet.localcluster.webprocess import WebProcess
+from tests.support import launch
 from tools.processes import HOST, LocalCluster, free_ports, port_is_taken, wait_until
 
 CLIENTS = (1, 32)
@@ -56,8 +56,7 @@ class Figures(NamedTuple):
 
 @contextlib.contextmanager
 def _raftnet() -> Iterator[Server]:
-    with LocalCluster(3).start() as cluster, WebProcess(cluster, free_ports(1)[0]).start() as web:
-        wait_until(lambda: port_is_taken(web.address), _START_S, "the web process listens")
+    with LocalCluster(3).start() as cluster, launch.Web(cluster).start() as web:
         yield Server("raftnet", f"http://{web.address}",
                      [each.pid for each in (*cluster.nodes, web) if each.pid is not None])
 

@@ -278,7 +278,7 @@ class Run:
             ledger.kills += 1
             ledger.changed.notify_all()
         if "web" in kill:
-            self._served.start_web()
+            self._served.web.start()
         cluster.start(WAIT_S)
         ledger.count("restarts from a snapshot",
                      sum(node.wait_ready(WAIT_S).snapshot_index > 0 for node in nodes))

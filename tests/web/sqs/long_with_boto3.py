@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 from raftnet.localcluster.processes import wait_until
-from raftnet.localcluster.webprocess import WebProcess, secret_options
+from tests.support import launch
 from tests.support.secretfiles import secret_file
 from tests.web.sqs.awsvariables import aws_variables
 from tests.web.sqs.botocase import (
@@ -28,7 +28,6 @@ from tests.web.sqs.botocase import (
 )
 from tests.web.sqs.cuttingproxy import CuttingProxy
 from tests.web.sqs.servicemodel import body_faults, error_faults
-from tools.processes import free_ports
 
 UNSIGNED = importlib.import_module("botocore").UNSIGNED
 MIB = 2 ** 20
@@ -528,12 +527,7 @@ class SecuredTest(BotoCase):
             getattr(sqs, method)(**valid_calls(self.url)[method])
 
     def test_a_web_process_without_the_secret(self):
-        web = WebProcess(self.served.cluster, free_ports(1)[0])
-        for word in secret_options(self.served.cluster):
-            web.arguments.remove(word)
-        self.addCleanup(web.kill)
-        web.start()
-        wait_until(lambda: f"http://{web.address}" in web.log_text(), DEADLINE_S, "it listens")
+        web = self.enterContext(launch.Web(self.served.cluster, has_secret=False)).start()
         sqs = self.connect(f"http://{web.address}", key=self.key)
         self.assertIn("--secret", self.all_refused("InvalidSecurity", sqs))
 

@@ -129,7 +129,7 @@ class AsPrinted(ProjectCase):
             self.wait_for_poll()
             self.served.web.kill()
             wait_until(lambda: not self.queue.describe().waiting, LIMIT_S, "the wait has ended")
-            self.served.start_web()
+            self.served.web.start()
             self.assertEqual(self.call(), "5\n")
             self.wait_until_empty(self.queue)
 

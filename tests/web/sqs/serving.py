@@ -3,11 +3,9 @@
 import importlib
 import os
 
-from raftnet.localcluster.processes import wait_until
-from raftnet.localcluster.webprocess import WebProcess
-from tools.processes import LocalCluster, free_ports
+from tests.support import launch
+from tools.processes import LocalCluster
 
-READY_S = 60.0
 # With these, an SDK reads none of the user's files and never looks for a metadata service.
 SDK_ENVIRONMENT = {
     "AWS_ACCESS_KEY_ID": "x", "AWS_SECRET_ACCESS_KEY": "y", "AWS_DEFAULT_REGION": "local",
@@ -17,7 +15,7 @@ SDK_ENVIRONMENT = {
 
 class Served:
     """A context manager. `options` are those of LocalCluster; with `secret`, the web process gets
-    the secret too. `web` can be killed, and `start_web` starts it again at the same `url`."""
+    the secret too. `web` can be killed, and started again at the same `url`."""
 
     def __init__(self, nodes=3, *web_arguments, **options):
         self.cluster = LocalCluster(nodes, **options)
@@ -27,10 +25,9 @@ class Served:
     def __enter__(self):
         try:
             self.cluster.start()
-            self.web = WebProcess(self.cluster, free_ports(1)[0])
-            self.web.arguments += self._web_arguments
+            self.web = launch.Web(self.cluster, *self._web_arguments)
             self.url = f"http://{self.web.address}"
-            self.start_web()
+            self.web.start()
         except BaseException:
             self.__exit__()
             raise
@@ -40,13 +37,6 @@ class Served:
         if self.web is not None:
             self.web.kill()
         self.cluster.close()
-
-    def start_web(self):
-        """Start the web process, and wait until it listens."""
-        self.web.start()
-        wait_until(lambda: "raftnet web: open " in self.web.log_text() or not self.web.running,
-                   READY_S, "the web process listens")
-        assert self.web.running, self.web.log_text()
 
     @property
     def environment(self):

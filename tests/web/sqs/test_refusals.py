@@ -3,11 +3,10 @@ a rotation, and the web processes in front of it have different credentials."""
 
 import json
 import os
+import signal
 import socket
 import ssl
 import struct
-import subprocess
-import sys
 import time
 import unittest
 from xml.etree import ElementTree
@@ -15,7 +14,6 @@ from xml.etree import ElementTree
 from raftnet.client import Client
 from raftnet.localcluster.processes import (
     HOST,
-    ROOT,
     LocalCluster,
     free_ports,
     wait_until,
@@ -24,7 +22,7 @@ from raftnet.security.credentials import read_token, read_url
 from raftnet.web import command  # noqa: F401  # loaded once, for all forked web processes
 from tests.security.leaks import Needles
 from tests.security.test_commandline import run
-from tests.support import forks
+from tests.support import forks, launch
 from tests.support.secretfiles import secret, secret_file
 from tests.support.steadyleader import STEADY_LEADER
 from tests.web.api.asking import LIMIT_S
@@ -36,24 +34,10 @@ NEEDLES = Needles()
 CLUSTER = OWNER = WEB = TOKEN = None
 
 
-class Web:
-    """A web process that runs until the tests of this module end."""
-
-    def __init__(self, *arguments, servers=None):
-        port = free_ports(1)[0]
-        self.address = f"{HOST}:{port}"
-        self.log_path = os.path.join(CLUSTER.directory, f"web-{port}.log")
-        with open(self.log_path, "w", encoding="utf-8") as log:
-            self.process = unittest.enterModuleContext(subprocess.Popen(
-                [sys.executable, "tools/dashboard.py", "-s", servers or CLUSTER.addresses[0],
-                 "--listen", self.address, "--plots", f"{self.log_path}.plots", *arguments],
-                cwd=ROOT, stdout=subprocess.PIPE, stderr=log, text=True))
-        unittest.addModuleCleanup(self.process.kill)
-        assert self.process.stdout.readline().startswith("raftnet web: open "), self.log()
-
-    def log(self):
-        with open(self.log_path, encoding="utf-8") as log:
-            return log.read()
+def start_web(*arguments, servers=None):
+    """Start a web process that runs until the tests of this module end."""
+    return unittest.enterModuleContext(launch.Web(CLUSTER, *arguments, has_secret=False,
+                                                  servers=servers and [servers])).start()
 
 
 def secrets(*names):
@@ -71,7 +55,7 @@ def setUpModule():
     forks.instead_of_starts()
     CLUSTER = unittest.enterModuleContext(LocalCluster(
         1, arguments=STEADY_LEADER, secret=[secret_file(), secret_file("2")])).start()
-    WEB = Web(*secrets("cluster", "2"))
+    WEB = start_web(*secrets("cluster", "2"))
     OWNER = unittest.enterModuleContext(Client(CLUSTER.endpoint, LIMIT_S))
     NEEDLES.add_secret(secret_file())
     TOKEN = token("app")
@@ -79,7 +63,7 @@ def setUpModule():
 
 def tearDownModule():
     assert not NEEDLES.found_under(CLUSTER.directory)
-    assert WEB.log() == "", WEB.log()
+    assert WEB.warnings() == "", WEB.warnings()
 
 
 class Case(unittest.TestCase):
@@ -196,7 +180,7 @@ class Rights(Case):
 
     def test_a_read_only_web_process_with_https(self):
         folder = os.path.join(CLUSTER.directory, "https")
-        web = Web(*secrets("cluster"), "--read-only", "--https", folder)
+        web = start_web(*secrets("cluster"), "--read-only", "--https", folder)
         peer = self.connect(web=web, context=ssl.create_default_context(
             cafile=os.path.join(folder, "cert.pem")))
         self.check_only_reads(peer, "--no-read-only")
@@ -237,27 +221,27 @@ class Rights(Case):
 
 class OtherWebProcesses(Case):
     def test_without_the_secret(self):
-        for web in (Web(servers=OWNER.token_url("app")), Web()):
+        for web in (start_web(servers=OWNER.token_url("app")), start_web()):
             peer = self.connect(web=web)
             for operation in ("ListQueues", "SendMessage", "ReceiveMessage"):
                 self.refused(peer.ask(operation, "jobs", MessageBody="x"), 403, "InvalidSecurity",
                              "--secret FILE")
-            self.assertNotIn("any access key", web.log())
+            self.assertNotIn("any access key", web.warnings())
 
     def test_with_another_secret(self):
-        web = Web(*secrets("3"))
-        wait_until(lambda: "different secret" in web.log(), LIMIT_S, "the web process warns")
+        web = start_web(*secrets("3"))
+        wait_until(lambda: "different secret" in web.warnings(), LIMIT_S, "the web process warns")
         self.refused(self.connect(web=web).ask("ListQueues"), 503, "ServiceUnavailable",
                      "restart the web process")
 
     def test_without_a_node(self):
-        web = Web(*secrets("cluster"), servers=f"{HOST}:{free_ports(1)[0]}")
+        web = start_web(*secrets("cluster"), servers=f"{HOST}:{free_ports(1)[0]}")
         for body in (b"{}", b" " * 20 * KIB):
             self.refused(self.connect(web=web).ask("ListQueues", body=body), 503,
                          "ServiceUnavailable", "no node is reachable")
 
     def test_an_allowed_page_and_a_shutdown_during_a_long_poll(self):
-        web = Web(*secrets("cluster"), "--allowed-host", "app.test")
+        web = start_web(*secrets("cluster"), "--allowed-host", "app.test")
         peer = self.connect(web=web)
         for operation, status in (("ListQueues", 200), ("Unknown", 400)):
             answer = peer.ask(operation, headers={"origin": "http://app.test"})
@@ -265,9 +249,9 @@ class OtherWebProcesses(Case):
                              (status, "http://app.test"))
             self.assertIn("x-amzn-query-error", answer.headers["Access-Control-Expose-Headers"])
         self.poll(peer)
-        web.process.terminate()
+        web.signal(signal.SIGTERM)
         self.refused(peer.read(), 503, "ServiceUnavailable", "shutting down")
-        self.assertEqual((web.process.wait(LIMIT_S), web.log()), (0, ""))
+        self.assertEqual((web.wait(LIMIT_S), web.warnings()), (0, ""))
 
 
 class Bodies(Case):
