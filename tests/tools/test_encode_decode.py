@@ -84,8 +84,8 @@ NEWER_WORDS = [
     (["purge", "-q", "q"], f"{_NONE}purge q limit 10000"),
     (["redrive", "-q", "q.dead", "--to", "q", "-n", "5"], f"{_NONE}redrive q.dead to q limit 5"),
     (["redrive", "-q", "q.dead"], f"{_NONE}redrive q.dead limit 1000"),
-    (["redrive", "-q", "q.dead", "--id", "4", "7"],
-     f"{_NONE}redrive_with q.dead limit 1000 ids 4 7"),
+    (["redrive", "-q", "q.dead", "--id", "4", "7", "4"],
+     f"{_NONE}redrive_with q.dead limit 2 ids 4 7"),
     (["purge", "-q", "q", "--leased"], f"{_NONE}purge_with q limit 10000 leased ones too"),
     (["describe"], "READ id 1: describe_with default"),
     (["leases", "-n", "5"], "READ id 1: leases default limit 5"),
@@ -127,6 +127,8 @@ class Words(unittest.TestCase):
     """encode speaks mqclient's words."""
 
     def test_each_word(self):
+        self.enterContext(mock.patch("socket.getaddrinfo", side_effect=AssertionError("it dials")))
+        self.enterContext(mock.patch.dict(os.environ, RAFTNET_SECRET_FILE="/nowhere"))
         none = "session none sequence 1 acknowledged 0 commands 1: "
         for words, expected in [
                 (["enqueue", "hello", "wörld"],
