@@ -430,7 +430,7 @@ class TestLayers(unittest.TestCase):
                 ("raftnet.machine.machine", "import os"),
                 ("raftnet.node.replica", "import threading"),
                 ("raftnet.node.replica", "from raftnet.server.server import Server"),
-                ("raftnet.node.replica", "from raftnet.server import loop"),
+                ("raftnet.node.replica", "from raftnet.server.network import loop"),
                 ("raftnet.wire.frames", "from raftnet.raft.entry import Entry"),
                 ("raftnet.client.client", "from raftnet.raft.core import Raft"),
                 ("raftnet.client.client", "from raftnet.machine import machine"),

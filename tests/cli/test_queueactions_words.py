@@ -357,7 +357,7 @@ class WordsTest(unittest.TestCase):
 
     def test_every_limit_of_a_status_has_a_meaning(self):
         source = "".join(path.read_text("utf-8")
-                         for path in Path(settings.__file__).parent.glob("*.py"))
+                         for path in Path(settings.__file__).parents[1].rglob("*.py"))
         names = set(re.findall(r'\bb"(?:[^"\n]* )?(\w+_max|priorities)"', source))
         names -= {"messages_max", "bytes_max"}      # these come with the status FULL
         self.assertEqual(names, set(LIMIT_MEANING))

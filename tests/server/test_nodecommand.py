@@ -28,7 +28,7 @@ LIMIT_S = 20.0
 PIPE_BYTES = 4096           # the smallest pipe
 LINE_BYTES = 400            # no line is longer
 # node.py that waits less long for its terminal.
-IMPATIENT = ("-c", "from raftnet.node import actionlog; actionlog._STOP_WAIT_S = 0.3; "
+IMPATIENT = ("-c", "from raftnet.node.logs import actionlog; actionlog._STOP_WAIT_S = 0.3; "
              "from raftnet.server.command import main; main()")
 # One that may be anywhere, as older versions.
 CARELESS = ("-c", "from raftnet.server import command; command._is_everywhere = lambda _: False; "

@@ -19,7 +19,8 @@ _PIPES = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
 def command(servers, *words, root=ROOT):
     """Return the command line of mqclient."""
     return [sys.executable, os.path.join(root, "mqclient.py"),
-            *(["-s", ",".join(servers)] if servers else []), *map(str, words)]
+            *(["-s", ",".join(servers)] if servers else []),
+            *(word if isinstance(word, bytes) else str(word) for word in words)]
 
 
 def mqclient(servers, *words, root=ROOT, given="", **options):
