@@ -60,7 +60,7 @@ class MoverProcess:
             self._note(f"cannot start the process: {error.strerror}")
             return
         self._loop.watch(self._child.stdout, READ, self._hear)
-        self._actions.say("move", "started the mover, process %d", self._child.pid)
+        self._actions.say("mover start", "started the mover, process %d", self._child.pid)
 
     def _hear(self, events: int) -> None:
         data = os.read(self._child.stdout.fileno(), _READ_BYTES)

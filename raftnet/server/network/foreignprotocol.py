@@ -96,7 +96,7 @@ class ForeignProtocol:
                 raise
         ours.setblocking(False)
         self._loop.watch(ours, READ, lambda events: self._ended())
-        self._actions.say("handover", "started process %d to serve %s clients", child.pid,
+        self._actions.say("helper start", "started process %d to serve %s clients", child.pid,
                           self._foreign.name)
         return _Process(child, ours)
 
@@ -104,7 +104,7 @@ class ForeignProtocol:
         """Handle the process's exit. It never writes, so a readable pair means that it closed."""
         child = self._detach()
         if child is not None:
-            self._actions.say("handover", "the process for %s clients has exited; the next "
+            self._actions.say("helper exit", "the process for %s clients has exited; the next "
                               "connection starts a new one", self._foreign.name, level=WARNING)
             threading.Thread(target=child.wait, name="handover end", daemon=True).start()
 
