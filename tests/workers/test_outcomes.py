@@ -111,7 +111,12 @@ class Endings(PoolCase):
         self.queue.enqueue_batch(["first", "second"])
         self.client.timeout_s = 0.1
         self.leader.script += [SILENT_AFTER, SILENT_BEFORE]
-        self.assertEqual(asyncio.run(asyncio.wait_for(lease(), LIMIT_S)), ["first"])
+        # asyncio's timeouts cannot end a retry loop that never waits, so a signal is the deadline.
+        self.addCleanup(signal.signal, signal.SIGALRM, signal.signal(
+            signal.SIGALRM, lambda *_: self.fail(f"the lease has not ended in {LIMIT_S} s")))
+        self.addCleanup(signal.setitimer, signal.ITIMER_REAL, 0)
+        signal.setitimer(signal.ITIMER_REAL, LIMIT_S, LIMIT_S)
+        self.assertEqual(asyncio.run(lease()), ["first"])
         self.assertEqual(self.cluster.messages(b"jobs"), [b"second"])
 
     def test_a_handler_that_blocks_delays_no_job(self):
