@@ -105,6 +105,7 @@ count_tests() {
 
 finish() {
     wait
+    [ "$started" -gt 0 ] || { echo "0 passed, 0 failed"; exit; }       # all were skipped
     echo "== seconds and CPU seconds of each check; all together took $SECONDS s"
     cat "$work"/*.result | cut -d ' ' -f 3- | sort -rn | sed 's/ /\t/; s/ /\t/'
     [ ! -f "$work/failures" ] || cat "$work/failures"
