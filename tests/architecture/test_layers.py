@@ -11,6 +11,7 @@ import graphlib
 import os
 import pathlib
 import re
+import shutil
 import subprocess
 import sys
 import unittest
@@ -480,8 +481,8 @@ class TestFolder(unittest.TestCase):
     """What git knows; nothing to check where there is no repository (an unpacked archive)."""
 
     def git(self, *arguments: str) -> str:
-        if not os.path.exists(os.path.join(ROOT, ".git")):
-            self.skipTest("no repository here")
+        if not os.path.exists(os.path.join(ROOT, ".git")) or shutil.which("git") is None:
+            self.skipTest("no repository is here, or no git")
         done = subprocess.run(["git", "-C", ROOT, *arguments], capture_output=True, text=True,
                               check=False)
         return done.stdout

@@ -22,8 +22,11 @@ SO_ATTACH_FILTER, SO_DETACH_FILTER, SO_NWRITE = 26, 27, 0x1024
 def drop_incoming(sock):
     """Make a socket ignore all packets, like a machine that is switched off."""
     program = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))      # return 0
-    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER,
-                    struct.pack("HP", 1, ctypes.addressof(program)))
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER,
+                        struct.pack("HP", 1, ctypes.addressof(program)))
+    except PermissionError:
+        raise unittest.SkipTest("this kernel needs root for a filter on a TCP socket") from None
 
 
 def accept_incoming(sock):
