@@ -1,5 +1,5 @@
 """The unconfirmed acknowledgements of consume() on real nodes: killed consumers and leaders, every
-way out of a loop, stale receipts, tokens, full memory and the nodes of each release. A long form.
+way out of a loop, stale receipts, tokens, full memory and the nodes of releases.
 
     python3 -m unittest tests.client.long_acking
 """

@@ -34,7 +34,7 @@ class ReleasedExamplesTest(unittest.TestCase):
         hurry.start()
         self.addCleanup(hurry.join)
         self.addCleanup(self.over.set)
-        self.exactly_once, self.tour, self.consumer = blocks.blocks(
+        self.exactly_once, self.tour, *self.consumers = blocks.blocks(
             _FILE.name, _FILE.read_text("utf-8"))
 
     def hurry(self) -> None:
@@ -64,8 +64,8 @@ class ReleasedExamplesTest(unittest.TestCase):
         self.assertEqual(self.cluster.messages(b"jobs"), [])
         self.assertEqual(self.cluster.messages(b"b"), [b"x"])
 
-    def test_the_consumer(self) -> None:
-        self.assertEqual(self.run_example(self.consumer), "done: mail ada\n")
+    def test_the_consumers(self) -> None:
+        self.assertEqual(list(map(self.run_example, self.consumers)), ["done: mail ada\n"] * 2)
         self.assertEqual(self.client.queue("jobs").describe().held_bytes, 0)
 
 

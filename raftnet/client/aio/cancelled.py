@@ -49,7 +49,7 @@ class CancelledCalls:
 
     def abandon(self, slot: CallSlot, future: "asyncio.Future[CallSlot]") -> None:
         """Take over the slot of a command whose caller was cancelled."""
-        if self._link.loop.is_closed():      # nothing can be sent any more
+        if self._link.loop.is_closed():     # nothing can be sent any more
             return
         if future.done() and not future.cancelled():
             if future.exception() is not None:
@@ -131,7 +131,7 @@ class CancelledCalls:
 
     def _on_timer(self) -> None:
         self._timer, now = None, clock()
-        soon = now + self.park_s / 4   # include calls parked at about the same time
+        soon = now + self.park_s / 4    # include calls parked at about the same time
         waiting = []
         for slot, until in list(self.parked.values()):
             if until > soon:

@@ -85,7 +85,7 @@ class MessageOperations:
         return found
 
     def _remove(self, name: bytes, queue: Queue, entry: Message | tuple[int, int, Message]) -> None:
-        admission = self._executor.groups_and_jobs
+        groups_and_jobs = self._executor.groups_and_jobs
         if isinstance(entry, tuple):
             due_ms, _, message = entry
             self._take_delayed(queue, due_ms, message)
@@ -96,9 +96,9 @@ class MessageOperations:
                 queue.remove(message)
                 self._note(queue.put, message.place, message, message.priority)
             else:
-                admission.remove_behind(queue, message)
+                groups_and_jobs.remove_behind(queue, message)
         if message.tags:
-            admission.leave(name, queue, message, jobs.FAILED, _CANCELLED, is_inside)
+            groups_and_jobs.leave(name, queue, message, jobs.FAILED, _CANCELLED, is_inside)
 
     def _promote(self, name: bytes, queue: Queue, ids: list[int]) -> dict[int, IdOutcome]:
         found = dict.fromkeys(plainbyid.present(queue, _not_indexed(queue, ids)), IdOutcome.READY)
