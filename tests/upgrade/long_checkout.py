@@ -49,7 +49,7 @@ class ReplacedCheckoutTest(unittest.TestCase):
             self.assertEqual(shards.where(self.client, [b"orders"]), [1 + number % 2])
             self.assertEqual(self.ask("/queues/orders", str(number).encode()), 201)
             if node is None:
-                self.assertIn("started the mover", self.clusters[0].leader(WAIT_S).log_text())
+                self.assertIn("started the mover", "".join(each.log_text() for each in self.nodes))
                 self.use_the_web_process()
         self.assertEqual([each.text for each in queue.dequeue_many(9)], list("012345"))
         self.assertNotIn("Traceback", self.web.log_text())

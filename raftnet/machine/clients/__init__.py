@@ -1,1 +1,1 @@
-"""What is kept for each client: its sessions, and the stored replies that answer its retries."""
+"""The sessions of clients, and the stored replies that answer their retries."""

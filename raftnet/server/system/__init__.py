@@ -1,1 +1,1 @@
-"""What a node needs from the operating system: memory, disks, descriptors, time zones, threads."""
+"""A node's access to the operating system: memory, disks, descriptors, time zones, threads."""

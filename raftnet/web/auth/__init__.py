@@ -1,1 +1,1 @@
-"""Who may send a request: tokens and their callers, and the checks against cross-site requests."""
+"""Access control: tokens and their callers, and the checks against cross-site requests."""
