@@ -16,6 +16,7 @@ import unittest
 
 from raftnet.client import Client
 from raftnet.config import MachineConfig, PagingConfig, WireConfig
+from raftnet.machine.contents.history import pack
 from raftnet.machine.contents.message import Message
 from raftnet.machine.machine import Machine
 from raftnet.machine.paging.pager import Pager
@@ -189,9 +190,9 @@ class StateMachineTest(unittest.TestCase):
         """They are put there directly, because sixteen deliveries of each would take minutes."""
         executor = self.machine.executor
         for first in range(1, MESSAGES, BATCH):
-            history = tuple(Event(0, 0, 1, number, Reason.NACKED, b"host:1234",
-                                  b"TimeoutError: no reply from mail%d.example.org" % first)
-                            for number in range(1, executor.config.history_max + 1))
+            history = pack(Event(0, 0, 1, number, Reason.NACKED, b"host:1234",
+                                 b"TimeoutError: no reply from mail%d.example.org" % first)
+                           for number in range(1, executor.config.history_max + 1))
             executor.queues.make(b"q").put_all([
                 Message(MESSAGES + each, each, bytes(bytearray(BODY)), 0, 0, 0, b"mail", history)
                 for each in range(first, first + BATCH)])

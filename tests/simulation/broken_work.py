@@ -44,7 +44,7 @@ _NEVER_MS = 1 << 64
 def _changed(message: Message, **values) -> Message:
     """Another one of it."""
     return Message(*[values.get(name, getattr(message, name)) for name in (
-        "place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "history",
+        "place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "events",
         "sent_ms")])
 
 
@@ -129,7 +129,7 @@ def _plainly(real):
 
 def _without_history(real):
     def bury(life, name, dead, message, event):
-        real(life, name, dead, _changed(message, history=()), event)
+        real(life, name, dead, _changed(message, events=()), event)
     return bury
 
 

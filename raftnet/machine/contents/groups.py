@@ -5,8 +5,6 @@ behind, in the order in which they joined. A group with messages behind has at l
 groupsandjobs.py decides when a message moves; this module only stores the result.
 """
 
-from functools import lru_cache
-
 from raftnet.machine.containers.shardeddict import ShardedDict
 from raftnet.machine.containers.sortedset import SortedSet
 from raftnet.machine.contents.message import Message
@@ -41,12 +39,6 @@ class Groups:
         """Return whether the message waits for its turn."""
         first = self.behind.first_after((message.group, message.place))
         return first is not None and first[2] is message
-
-
-@lru_cache(maxsize=1_000)
-def shared(group: bytes) -> bytes:
-    """Return one object for equal recent names, which saves memory and cache misses."""
-    return group
 
 
 def was_delivered(delayed: Message) -> bool:

@@ -6,6 +6,7 @@ message has no deliveries, expiry, origin, history or tags, and its place is its
 knows when it was sent. A ready Message looks like a plain one only after a RELEASE.
 """
 
+from raftnet.machine.contents.history import History, unpack
 from raftnet.machine.paging.page import Body
 from raftnet.wire.queueresults import Event
 
@@ -16,11 +17,11 @@ _KEEP_BYTES = 8
 class Message:
     """A message with all that is known of it."""
 
-    __slots__ = ("place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "history",
+    __slots__ = ("place", "id", "body", "priority", "deliveries", "expires_ms", "origin", "events",
                  "sent_ms", "ready_ms", "tags")
 
     def __init__(self, place: int, message_id: int, body: Body, priority: int, deliveries: int,
-                 expires_ms: int, origin: bytes, history: tuple[Event, ...], sent_ms: int = 0,
+                 expires_ms: int, origin: bytes, events: History, sent_ms: int = 0,
                  ready_ms: int = 0, tags: bytes = b""):
         self.place = place              # order of delivery within the priority; each is given once
         self.id = message_id
@@ -29,12 +30,17 @@ class Message:
         self.deliveries = deliveries    # how often it was leased in this queue
         self.expires_ms = expires_ms    # replicated time; 0: never
         self.origin = origin            # where it became a dead letter first; empty: it is none
-        self.history = history          # oldest first
+        self.events = events            # its history, packed
         self.sent_ms = sent_ms          # replicated time of its enqueue; 0: not known
         # When its last delay ended or it was redriven; 0: use sent_ms. For statistics only: it is
         # no part of the replicated state or of a snapshot.
         self.ready_ms = ready_ms
         self.tags = tags                # group and keep time (queueresults.encode_tags), or empty
+
+    @property
+    def history(self) -> tuple[Event, ...]:
+        """Its events, the oldest first."""
+        return unpack(self.events)
 
     @property
     def group(self) -> bytes:
@@ -49,17 +55,17 @@ class Message:
     def at(self, place: int, ready_ms: int) -> "Message":
         """Return the same message with a new place."""
         return Message(place, self.id, self.body, self.priority, self.deliveries, self.expires_ms,
-                       self.origin, self.history, self.sent_ms, ready_ms, self.tags)
+                       self.origin, self.events, self.sent_ms, ready_ms, self.tags)
 
     def with_body(self, body: Body) -> "Message":
         """Return the same message with its body stored elsewhere."""
         return Message(self.place, self.id, body, self.priority, self.deliveries, self.expires_ms,
-                       self.origin, self.history, self.sent_ms, self.ready_ms, self.tags)
+                       self.origin, self.events, self.sent_ms, self.ready_ms, self.tags)
 
     def expiring(self, expires_ms: int) -> "Message":
         """Return the same message with a new expiry time."""
         return Message(self.place, self.id, self.body, self.priority, self.deliveries, expires_ms,
-                       self.origin, self.history, self.sent_ms, self.ready_ms, self.tags)
+                       self.origin, self.events, self.sent_ms, self.ready_ms, self.tags)
 
 
 def group_of(tags: bytes) -> bytes:
@@ -70,26 +76,3 @@ def group_of(tags: bytes) -> bytes:
 def later(now_ms: int, span_ms: int) -> int:
     """That time from now, as far as times can be told."""
     return min(now_ms + span_ms, U64_MAX)
-
-
-def longer_history(history: tuple[Event, ...], event: Event, events_max: int,
-                   text_bytes_max: int) -> tuple[Event, ...]:
-    """With one event more. What made the message fail first and what did so last are kept, and of
-    those between as many of the newest as there may be."""
-    longer = (*history, event)
-    if len(longer) <= 2 or len(longer) <= events_max and (
-            sum(map(_text_bytes, longer)) <= text_bytes_max):
-        return longer
-    first = longer[0]
-    room = text_bytes_max - _text_bytes(first) - _text_bytes(event)
-    newest = [event]
-    for earlier in reversed(longer[1:-1]):
-        room -= _text_bytes(earlier)
-        if room < 0 or len(newest) + 1 == events_max:
-            break
-        newest.append(earlier)
-    return first, *reversed(newest)
-
-
-def _text_bytes(event: Event) -> int:
-    return len(event.consumer) + len(event.text)

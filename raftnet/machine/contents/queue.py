@@ -31,7 +31,8 @@ from raftnet.machine.containers.sortedset import SortedSet
 from raftnet.machine.contents import senttimes
 from raftnet.machine.contents.dedup import Dedup
 from raftnet.machine.contents.expiring import ExpiringSet, Rows
-from raftnet.machine.contents.groups import Groups, shared, was_delivered
+from raftnet.machine.contents.groups import Groups, was_delivered
+from raftnet.machine.contents.history import shared
 from raftnet.machine.contents.leases import Lease, Leases
 from raftnet.machine.contents.message import Message
 from raftnet.machine.contents.prioritylevel import Level

@@ -11,12 +11,12 @@ entries do the rest. A message with tags enters and leaves through groupsandjobs
 from operator import attrgetter
 
 from raftnet.machine.containers.deadlines import DueQueues
-from raftnet.machine.contents import plainbyid
+from raftnet.machine.contents import history, plainbyid
 from raftnet.machine.contents.eventcounts import (DELIVERY_LIMIT, DONE, EXPIRED, RELEASED,
                                                   add_events, count_events)
 from raftnet.machine.contents.groups import was_delivered
 from raftnet.machine.contents.leases import Lease
-from raftnet.machine.contents.message import Message, later, longer_history
+from raftnet.machine.contents.message import Message, later
 from raftnet.machine.contents.queue import MESSAGE_OVERHEAD_BYTES, Queue
 from raftnet.machine.contents.senttimes import SPARE, Finder, forget
 from raftnet.machine.contents.settings import Settings, default_dead_letter, defaults_of
@@ -113,12 +113,12 @@ class Deliveries:
                     or message.keep_ms and not origin and name != message.origin
                     and jobs.job_key(name, message.id) in self._executor.kv.by_key)
 
-    def _with_event(self, message: Message, event: Event) -> tuple[Event, ...]:
+    def _with_event(self, message: Message, event: Event) -> history.History:
         """Its history with one event more, as far as that is kept."""
         config = self._config
         if self._executor.state_version < _TEXTS_BOUNDED_SINCE:
-            return (*message.history, event)[-config.history_max:]
-        return longer_history(message.history, event, config.history_max,
+            return history.pack((*message.history, event)[-config.history_max:])
+        return history.longer(message.events, event, config.history_max,
                               config.history_text_bytes_max)
 
     def dead_letters_of(self, name: bytes, queue: Queue) -> bytes:
@@ -160,7 +160,7 @@ class Deliveries:
                                   else self._time_of(queue.sent, place))
             else:
                 message = Message(place, what.id, what.body, priority, what.deliveries + 1,
-                                  what.expires_ms, what.origin, what.history, what.sent_ms,
+                                  what.expires_ms, what.origin, what.events, what.sent_ms,
                                   what.ready_ms, what.tags)
             leased.append(Lease(delivery, message, name, deadline_ms, now_ms, consumer))
             body = bytes(message.body)
@@ -357,7 +357,7 @@ class Deliveries:
         settings, dead = rules
         count_events(executor, queue, reason)
         if reason == RELEASED:
-            deliveries, history = message.deliveries - 1, message.history
+            deliveries, events = message.deliveries - 1, message.events
         else:
             deliveries = message.deliveries
             event = Event(lease.taken_ms, ended_ms, executor.index, deliveries, reason,
@@ -370,9 +370,9 @@ class Deliveries:
                     message = message.with_body(executor.pager.page_again(dead, message.body))
                 self.bury(name, dead, message, event)
                 return True
-            history = self._with_event(message, event)
+            events = self._with_event(message, event)
         message = Message(message.place, message.id, message.body, message.priority, deliveries,
-                          message.expires_ms, message.origin, history, message.sent_ms,
+                          message.expires_ms, message.origin, events, message.sent_ms,
                           message.ready_ms, message.tags)
         if delay_ms is None:
             delay_ms = min(settings.backoff_max_ms, settings.backoff_ms
@@ -467,7 +467,7 @@ class Deliveries:
         if message.tags:
             executor.groups_and_jobs.fail(name, queue, message, groupsandjobs.EXPIRED,
                                           is_inside=is_inside)
-        if not dead or message.history and message.history[-1].reason == _TTL_EXPIRED:
+        if not dead or message.events and message.history[-1].reason == _TTL_EXPIRED:
             count_events(executor, queue, EXPIRED)
         else:
             count_events(executor, queue, _TTL_EXPIRED)

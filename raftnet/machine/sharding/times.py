@@ -7,6 +7,7 @@ from array import array
 
 from raftnet.machine.containers.deadlines import Deadlines
 from raftnet.machine.contents.dedup import Dedup
+from raftnet.machine.contents.history import pack
 from raftnet.machine.contents.leases import Lease
 from raftnet.machine.contents.message import U64_MAX, Message
 from raftnet.machine.contents.queue import Queue
@@ -71,8 +72,8 @@ class _Shift:
         """Change it in place, which is safe because nobody else has seen it yet."""
         message.expires_ms = self.deadline(message.expires_ms)
         message.sent_ms, message.ready_ms = self.past(message.sent_ms), self.past(message.ready_ms)
-        if message.history:
-            message.history = tuple(
+        if message.events:
+            message.events = pack(
                 event._replace(taken_ms=self.past(event.taken_ms),
                                ended_ms=self.past(event.ended_ms), index=self._index)
                 for event in message.history)

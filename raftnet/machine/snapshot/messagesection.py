@@ -15,6 +15,7 @@ from itertools import islice
 from raftnet.errors import MalformedError
 from raftnet.machine.containers.sortedset import SortedSet
 from raftnet.machine.contents.groups import Groups, was_delivered
+from raftnet.machine.contents.history import History, pack, shared
 from raftnet.machine.contents.leases import Lease
 from raftnet.machine.contents.message import Message, later
 from raftnet.machine.contents.queue import Level, Queue
@@ -41,7 +42,7 @@ SENT_SINCE = 3          # the version of the replicated state
 _RELEASE_SINCE, _REJECT_SINCE = Operation.RELEASE.row.since, Operation.REJECT.row.since
 _LEASED, _DELAYED, _READY, _BEHIND = 1, 2, 3, 4     # where a message is, in this order
 _REASONS = frozenset(map(int, Reason))
-_TEXTS_MAX = 1_000      # different texts of histories, and tags, that are remembered while loading
+_TEXTS_MAX = 1_000      # different tags that are remembered while loading
 _RUN_PLACES = 4_096     # of plain messages that are passed at a time
 
 
@@ -91,12 +92,15 @@ class MessageLoader:
         self._reasons = (_REASONS if machine.state_version >= _REJECT_SINCE
                          else _REASONS - {Reason.REJECTED})
         self._sent_ms = 0               # of the last message: mostly the same object serves
+        self._times = (0, 0, 0)         # likewise its expiry, due time and time of the lease,
+        self._history: tuple[Event, ...] = ()       # and the last history
+        self._events: History = ()
         self._name = b""                # of the queue of the last item
         self._ready_head = b"\0"        # how its ready items begin; no name is empty
         self._queue: Queue | None = None
         self._order = (0, 0, 0)         # of the last item in its queue
         self._consumer = b""            # of the last lease: mostly the same object serves
-        self._texts: dict[bytes, bytes] = {}    # so that equal texts and tags share one object
+        self._texts: dict[bytes, bytes] = {}    # so that equal tags share one object
         self._places = SortedSet()            # of the queue's messages that were loaded here
         self._highest: dict[int, int] = {}      # the highest leased place by priority
         self._last_kept = 0             # the highest of `_places`; no id of theirs is higher
@@ -118,13 +122,15 @@ class MessageLoader:
          taken_ms) = take(_MESSAGE, piece, offset)
         consumer, offset = take_text(piece, offset + _MESSAGE.size)
         origin, offset = take_text(piece, offset)
-        history: tuple[Event, ...] = ()
+        events: History = ()
         if piece[offset:offset + 1] == b"\0":       # nearly always
             offset += 1
         else:
             history, offset = take_history(piece, offset)
-            self._check_history(history)
-            history = self._shared(history)
+            if history != self._history:
+                self._check_history(history)
+                self._history, self._events = history, pack(history)
+            events, origin = self._events, shared(origin)
         body, offset = self._bodies.take(piece, offset + _U32.size, take(_U32, piece, offset)[0],
                                          b"" if where == _BEHIND else name)
         if self._tells_sent:
@@ -146,8 +152,11 @@ class MessageLoader:
             raise MalformedError("invalid snapshot: a message has an invalid position or priority")
         # A message with a new place was delayed or redriven, at the latest when this was saved.
         ready_ms = self._machine.time_ms if place != message_id and not origin else 0
-        message = Message(place, message_id, body, priority, deliveries, expires_ms, origin,
-                          history, self._sent_ms, ready_ms, tags)
+        if (expires_ms, until_ms, taken_ms) != self._times:
+            self._times = expires_ms, until_ms, taken_ms
+        expires_ms, until_ms, taken_ms = self._times
+        message = Message(place, place if place == message_id else message_id, body, priority,
+                          deliveries, expires_ms, origin, events, self._sent_ms, ready_ms, tags)
         order = ((_LEASED, delivery, 0) if where == _LEASED else
                  (_DELAYED, until_ms, place) if where == _DELAYED else
                  (_READY, priority, place) if where == _READY else (_BEHIND, message.group, place))
@@ -222,16 +231,6 @@ class MessageLoader:
                     and event.reason in self._reasons):
                 raise MalformedError("invalid snapshot: invalid event in a message's history")
 
-    def _shared(self, history: tuple[Event, ...]) -> tuple[Event, ...]:
-        """The same, with one object for equal texts, as there mostly was where they came to be: a
-        history takes many times the memory without."""
-        texts = self._texts
-        if len(texts) > _TEXTS_MAX:
-            texts.clear()
-        return tuple([event._replace(consumer=texts.setdefault(event.consumer, event.consumer),
-                                     text=texts.setdefault(event.text, event.text))
-                      for event in history])
-
     def _take_tags(self, piece: bytes, offset: int) -> tuple[bytes, int]:
         """Return a group and a keep time as `Message.tags`, and the offset after them."""
         group, end = take_text(piece, offset)
@@ -303,7 +302,7 @@ class MessageLoader:
             check_may_hold_back(self._machine)
         # After a RELEASE, a message that was delivered may have a count of 0.
         maybe_delivered = message.deliveries or self._machine.state_version >= _RELEASE_SINCE
-        if not (maybe_delivered or message.expires_ms or message.origin or message.history
+        if not (maybe_delivered or message.expires_ms or message.origin or message.events
                 or place != message.id):
             raise MalformedError("invalid snapshot: a plain message is in the section for messages "
                                  "with attributes")

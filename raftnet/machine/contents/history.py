@@ -1,0 +1,55 @@
+"""The packed form in which a message keeps its history.
+
+A tuple of Events takes about 200 bytes for each failure, and one packed event 45. The first item
+holds the numbers of all events, and is followed by the consumer and the text of each. Recent equal
+texts are one object, and so are the equal histories of messages that failed together.
+"""
+
+from collections.abc import Iterable
+from functools import lru_cache
+from struct import Struct
+
+from raftnet.wire.queueresults import Event
+
+History = tuple[bytes, ...]     # empty if there is no event
+_NUMBERS = Struct(">QQQIB")     # the fields of an Event before its texts
+
+
+@lru_cache(maxsize=1_000)
+def shared(text: bytes) -> bytes:
+    """Return one object for equal recent texts, which saves memory and cache misses."""
+    return text
+
+
+def pack(events: Iterable[Event]) -> History:
+    """Return the packed form of these events."""
+    history: History = ()
+    for event in events:
+        history = _appended(history, event)
+    return history
+
+
+def unpack(history: History) -> tuple[Event, ...]:
+    """Return the events, the oldest first."""
+    if not history:
+        return ()
+    return tuple([Event._make((*numbers, consumer, text)) for numbers, consumer, text
+                  in zip(_NUMBERS.iter_unpack(history[0]), history[1::2], history[2::2],
+                         strict=True)])
+
+
+@lru_cache(maxsize=100)
+def longer(history: History, event: Event, events_max: int, text_bytes_max: int) -> History:
+    """Return the history with one more event. The first and the last event always stay, and of
+    those between them as many of the newest as the limits allow."""
+    history = _appended(history, event)
+    while len(history) > 5 and (len(history) // 2 > events_max
+                                or sum(map(len, history[1:])) > text_bytes_max):
+        numbers = history[0][:_NUMBERS.size] + history[0][2 * _NUMBERS.size:]
+        history = (numbers, *history[1:3], *history[5:])
+    return history
+
+
+def _appended(history: History, event: Event) -> History:
+    numbers = (history[0] if history else b"") + _NUMBERS.pack(*event[:5])
+    return (numbers, *history[1:], shared(event.consumer), shared(event.text))
