@@ -50,7 +50,7 @@ class MachineConfig:
     session_expiry_ms: int = 600_000        # replicated time without use
     sessions_max: int = 100_000             # beside as many as may wait (waiters_max)
     closed_sessions_max: int = 1_000_000    # over it, a closed session counts as an open one
-    kept_reply_bytes_max: int = 256 * MIB   # over it, new sessions are refused; none is evicted
+    kept_reply_bytes_max: int = 256 * MIB   # near it, results get smaller; none is evicted
     expiries_per_entry_max: int = 1_000     # effect of one entry on sessions and waiters, each
     execute_operations_max: int = 1_000
     dequeue_count_max: int = 10_000
@@ -188,6 +188,7 @@ class MemoryConfig:
     reserve_percent: int = 5                # small writes may use this much more,
     reserve_end_percent_max: int = 98       # but never more than this
     keys_only_percent: int = 1              # the last part of that reserve is not for enqueues
+    exchange_percent: int = 10              # above the limit, for writes that also remove data
     margin_percent: int = 10                # each ends only so far below where it begins
     buffers_divisor: int = 16               # requests that wait, and entries kept in memory, each
     buffers_bytes_min: int = 4 * MIB        # have this part of the limit, and at least so much

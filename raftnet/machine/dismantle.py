@@ -30,7 +30,7 @@ def dismantle(machine: Machine, count: int) -> Iterator[None]:
 def give_back(dropped: list[Dedup]) -> None:
     """Empty what nobody uses any more, so that no single step takes long."""
     for dedup in dropped:
-        for what in (dedup.by_id, dedup._deadlines):
+        for what in _parts_of(dedup):
             for _ in _given_back(what, _STEP_MAX):
                 pass
 
@@ -78,10 +78,13 @@ def _queue(queue: Queue, step: int) -> Iterator[int]:
     if queue.groups is not None:
         yield from _given_back(queue.groups.behind, step)
         yield from _given_back(queue.groups.inside, step)
-    if queue.dedup is not None:
-        yield from _given_back(queue.dedup.by_id, step)
-        yield from _given_back(queue.dedup._deadlines, step)
+    for what in _parts_of(queue.dedup) if queue.dedup is not None else ():
+        yield from _given_back(what, step)
     yield 1
+
+
+def _parts_of(dedup: Dedup) -> list[SortedSet | ShardedDict]:
+    return [dedup.by_id, *[period.deadlines for period in dedup.periods]]
 
 
 def _level(level: Level, step: int) -> Iterator[int]:

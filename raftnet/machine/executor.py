@@ -8,7 +8,8 @@ it where it fails (transactions.py). Waiters are served only after it succeeded.
 One request's results have `room` bytes: each message counts its bytes and MESSAGE_OVERHEAD_BYTES,
 any other result its bytes. What an undone list used stays used, because the room bounds the work of
 a request too. Not counted are five bytes a result and eight an ENQUEUE: a request cannot ask for
-more of those than it has bytes itself.
+more of those than it has bytes itself. Near the limit of stored replies a part of the room is
+`withheld`. Only leases and enqueues may use that part, because their sessions store little.
 
 The straight lines (enqueue_runs, dequeue_single) are for ordinary queues
 (queue.py), and all that they know of the rest is that flag.
@@ -37,7 +38,7 @@ from raftnet.machine.contents.senttimes import SPARE, forget
 from raftnet.machine.contents.waits import Wait, Waits
 from raftnet.machine.operations import transactions
 from raftnet.machine.operations.deliveries import Deliveries
-from raftnet.machine.operations.deliverylimits import DeliveryLimits, permitted
+from raftnet.machine.operations.deliverylimits import DeliveryLimits
 from raftnet.machine.operations.enqueues import Enqueues
 from raftnet.machine.operations.groupsandjobs import GroupsAndJobs
 from raftnet.machine.operations.handlers import (EMPTY, LIMIT, MALFORMED, OK, REPLY_FULL, UNKNOWN,
@@ -48,6 +49,7 @@ from raftnet.machine.operations.messageoperations import MessageOperations
 from raftnet.machine.operations.purgeredrive import PurgeRedrive
 from raftnet.machine.operations.queueoperations import QueueOperations
 from raftnet.machine.operations.schedules import Schedules
+from raftnet.machine.operations.throttle import Throttle
 from raftnet.machine.operations.tokens import TokenOperations, Tokens
 from raftnet.machine.operations.topics import Topics
 from raftnet.machine.paging.page import Body, read_first
@@ -92,6 +94,8 @@ class Executor:
         self.state_version = 1          # of the replicated state, as of that entry
         self.sent_ms = 0                # as `now_ms`; 0 where messages do not keep when they came
         self.room = 0                   # bytes that this request's results may still have
+        self.withheld = 0               # and further bytes, for results that are not stored
+        self.withheld_each = 0          # from each request of the entry that is applied
         self.listings = 0               # that this request may still ask for
         self.moves = 0                  # what it may still move or pass over without returning it
         self.copies = 0                 # that it may still make for the subscribers of topics
@@ -101,6 +105,7 @@ class Executor:
         self._touched: dict[bytes, None] = {}       # queues, in the order of the first time
         # The last DEQUEUE of one message, and its queue: consumers send the same bytes for ever.
         self._single: tuple[bytes | None, bytes] = (None, b"")
+        self.throttle = Throttle(self)
         self.deliveries = Deliveries(self)
         self.groups_and_jobs = GroupsAndJobs(self)
         self.limits = DeliveryLimits(self)
@@ -123,14 +128,30 @@ class Executor:
         that it is freed without the collector."""
         self._handlers = {}
         self.deliveries = self.enqueues = self._queue_operations = None
-        self.groups_and_jobs = self.limits = self.topics = self.schedules = None
+        self.groups_and_jobs = self.limits = self.topics = self.schedules = self.throttle = None
+        self.queues.due = ()
 
     def begin_request(self) -> None:
         """The commands to come share one reply."""
-        self.room = self.result_bytes_max
+        self.withheld = self.withheld_each
+        self.room = self.result_bytes_max - self.withheld
         self.listings = self.config.listings_per_request_max
         self.moves = self.config.purge_count_max
         self.copies = self.config.copies_per_request_max
+
+    def with_all_room(self, function: Callable[..., Result], *arguments: object) -> Result:
+        """Call a function that may also use the room that is withheld."""
+        room = self.room
+        self.room, self.withheld = room + self.withheld, 0
+        result = function(*arguments)
+        self.room, self.withheld = min(room, self.room), max(0, self.room - room)
+        return result
+
+    def explained(self, result: Result) -> Result:
+        """Name the limit of stored replies, if that is why a result did not fit."""
+        if self.withheld_each and result[0] == REPLY_FULL:
+            return LIMIT, b"kept_reply_bytes_max"
+        return result
 
     def enqueue_runs(self, runs: list[tuple[bytes, list[bytes]]]) -> int | None:
         """Perform the ENQUEUEs of commands.decode_enqueues; the id of the first message.
@@ -192,7 +213,7 @@ class Executor:
             result = function(name, argument)
         if self._touched:
             self.settle_touched()
-        return result
+        return self.explained(result) if self.withheld_each else result
 
     def begin_wait(self, command: bytes, session: bytes, sequence: int,
                    now_ms: int) -> Result | None:
@@ -220,11 +241,12 @@ class Executor:
             return self.text(LIMIT, b"wait_ms_max")
         queue = self.queues.by_name.get(name)
         is_ready = queue is not None and queue.ready()
-        if is_ready and (queue.ordinary or permitted(queue, now_ms)):
-            result, self.room = self.fetch(name, queue, count, self.room, lease_ms, consumer,
-                                           tells_sent)
+        if is_ready and (queue.ordinary and not self.throttle.is_on
+                         or self.limits.permitted(name, queue, bool(lease_ms))):
+            result, _ = self.fetch(name, queue, count, self.result_bytes_max if lease_ms
+                                   else self.room, lease_ms, consumer, tells_sent)
             self.settle_touched()
-            return result
+            return self.explained(result) if self.withheld_each else result
         if len(self.waits.pending) >= self.config.waiters_max:
             return self.text(LIMIT, b"waiters_max")
         wait = self.waits.begin(session, sequence, later(now_ms, wait_ms), name, count, lease_ms,
@@ -240,8 +262,16 @@ class Executor:
         queue.remove_waiter(wait)
         queue.used_ms = self.now_ms
         self.waits.end(wait)
+        if self.throttle.is_on:         # the next waiter may be a dequeue, which needs no credit
+            self.limits.note(wait.queue, queue)
         self.queues.settle(wait.queue)
         self.ended.append((wait, status, b""))
+
+    def take_waiter(self, queue: Queue, wait: Wait) -> int:
+        """Remove a waiter that is about to get messages, and return the room of its reply."""
+        queue.remove_waiter(wait)
+        self.waits.end(wait)
+        return self.result_bytes_max - (0 if wait.lease_ms else self.withheld_each)
 
     # --- what the modules of operations use
 
@@ -347,11 +377,10 @@ class Executor:
             return LIMIT, b"limit: at least 1"
         return OK, (self._list, after, limit)
 
-    @handles(Operation.EXECUTE, Operation.TRANSACT,
-             Operation.CLOSE, Operation.CANCEL, Operation.TIME, Operation.TICK)
+    @handles(Operation.EXECUTE, Operation.TRANSACT, Operation.CLOSE)
     def _refuse_misplaced(self, command: bytes) -> Prepared:
         """Refuse a command that is not allowed here. `perform` takes lists before it looks for a
-        handler, and Machine takes the others where they are allowed."""
+        handler, and Machine takes a CLOSE where it is allowed."""
         return UNKNOWN, b""
 
     def _counted(self, function, name: bytes, count: int) -> Prepared:
@@ -388,12 +417,12 @@ class Executor:
         if not queue.ordinary:
             result = self._dequeue(name, 1)
             self.settle_touched()
-            return result
+            return self.explained(result)
         if not queue.messages:
             return EMPTY, b""
         size = len(queue.messages[0])
         if size + MESSAGE_OVERHEAD_BYTES > self.room:
-            return REPLY_FULL, b""
+            return self.explained((REPLY_FULL, b""))
         self.room -= size + MESSAGE_OVERHEAD_BYTES
         queue.size_bytes -= size
         queue.done += 1
@@ -447,7 +476,8 @@ class Executor:
         """Take messages for ever or, with `lease_ms`, so long; the result, and the room left. At
         least one is ready."""
         queue.used_ms = self.now_ms
-        if queue.has_tags or queue.settings is not None and queue.settings.has_limit:
+        if (queue.has_tags or queue.settings is not None and queue.settings.has_limit
+                or self.throttle.is_on):
             return self.limits.take(name, queue, count, room, lease_ms, consumer, tells_sent)[:2]
         if lease_ms:
             return self.deliveries.lease(name, queue, count, room, lease_ms, consumer, tells_sent)
@@ -505,16 +535,15 @@ class Executor:
 
     def _serve(self, name: bytes, queue: Queue) -> None:
         """Give the messages to those who wait, in order of asking, each up to its count."""
-        if queue.groups or queue.settings is not None and queue.settings.has_limit:
+        if (queue.groups or queue.settings is not None and queue.settings.has_limit
+                or self.throttle.is_on):
             self.limits.serve(name, queue)
         else:
             while queue.waiters is not None and queue.ready():
                 wait = queue.first_waiter()
-                queue.remove_waiter(wait)
-                self.waits.end(wait)
-                result, _ = self.fetch(name, queue, wait.count, self.result_bytes_max,
+                result, _ = self.fetch(name, queue, wait.count, self.take_waiter(queue, wait),
                                        wait.lease_ms, wait.consumer, wait.tells_sent)
-                self.ended.append((wait, *result))
+                self.ended.append((wait, *self.explained(result)))
         self._touched.pop(name, None)       # by what was fetched; the caller settles it
 
 

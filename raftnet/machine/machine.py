@@ -31,14 +31,16 @@ from raftnet.machine.clients.sessions import Session
 from raftnet.machine.contents.kv import Change
 from raftnet.machine.cost import Runs
 from raftnet.machine.machinestate import SPARING_SINCE, MachineState
-from raftnet.machine.operations.handlers import CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN
+from raftnet.machine.operations.handlers import (CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN,
+                                                 handlers_of)
+from raftnet.machine.operations.internal import InternalCommands
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.sharding.operations import ShardOperations
 from raftnet.machine.versions import hide_newer
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.membership import decode_membership
-from raftnet.wire import commands, operations, queueresults, requests, schedules
-from raftnet.wire.operations import OPERATION_SINCE, Operation
+from raftnet.wire import commands, operations, queueresults, requests
+from raftnet.wire.operations import BOUNDED_SINCE, OPERATION_SINCE, Operation
 from raftnet.wire.requests import (
     INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, SESSION_BYTES)
 from raftnet.wire.slots import slot_of_session
@@ -46,7 +48,6 @@ from raftnet.wire.slots import slot_of_session
 _STAMP_BYTES = 8
 _CLOSE_COMMAND = bytes((Operation.CLOSE,))
 _MAY_WAIT = operations.select(lambda row: row.waits)
-_CANCEL, _TIME, _TICK = map(int, (Operation.CANCEL, Operation.TIME, Operation.TICK))
 _BATCH = int(EntryKind.BATCH)
 _ENQUEUE, _DEQUEUE, _CLOSE = map(int, (Operation.ENQUEUE, Operation.DEQUEUE, Operation.CLOSE))
 _CHANGE_SHARD = operations.select(lambda row: row.cost.per is operations.Per.STATE)
@@ -93,6 +94,7 @@ class Machine(MachineState):
                  pager: Pager | None = None):
         super().__init__(machine_config, wire_config, pager)
         self.executor.add_handlers(ShardOperations(self))
+        self._internal_handlers = handlers_of(InternalCommands(self.executor))
         # Another thread uses it: nobody else may look at more than `applied_index`, `digest`,
         # `time_ms`, and how much there is (node/serving/figures.py). Who lends it takes it back.
         self.is_lent = False
@@ -205,6 +207,7 @@ class Machine(MachineState):
         if operation not in _READS or OPERATION_SINCE[operation] > self.state_version:
             return UNKNOWN, b""
         self.executor.now_ms, self.executor.state_version = self.time_ms, self.state_version
+        self.executor.withheld_each = 0         # its reply is not stored
         self.executor.begin_request()
         return self.executor.perform(pieces[0])
 
@@ -223,6 +226,8 @@ class Machine(MachineState):
             self.time_ms = executor.now_ms = stamp_ms
             executor.state_version = version = self.state_version
             executor.sent_ms = stamp_ms if version >= _SENT_SINCE else 0
+            executor.withheld_each = self.withheld_bytes() if (
+                self.sessions.kept_bytes > self.kept_bytes_plenty or executor.throttle.is_on) else 0
             # What has ended may be due for nothing. Unless it sets `may_be_due`, the short way
             # below makes nothing that is ever due but a session's use, which comes later.
             looks = stamp_ms >= self._due_ms
@@ -401,7 +406,7 @@ class Machine(MachineState):
         if session is None:
             if moved and slot_of_session(session_id) is not None:
                 return moved
-            refusal = self._why_not_open(session_id, first, count)
+            refusal = self._why_not_open(session_id, first, count, body)
             if refusal is not None:
                 return refusal
             session = self.sessions.open(session_id, self.time_ms)
@@ -443,13 +448,16 @@ class Machine(MachineState):
             session.last += count
         return moved
 
-    def _why_not_open(self, session_id: bytes, first: int, count: int) -> bytes | None:
+    def _why_not_open(self, session_id: bytes, first: int, count: int,
+                      body: bytes) -> bytes | None:
         """The refusal of a request whose session is not open; None: it opens."""
         last = self.sessions.closed.last(session_id)
         if first != (last or 0) + 1:
             return (_refused(first, count, ErrorCode.SESSION_EXPIRED, "unknown session")
                     if last is None else _not_next(first, count, last))
-        if self.state_version >= SPARING_SINCE:
+        if self.state_version >= BOUNDED_SINCE:
+            text = self.sessions.why_full_for(body[_COMMAND_FROM:_COMMAND_FROM + 1], self.time_ms)
+        elif self.state_version >= SPARING_SINCE:
             text = self.sessions.why_full(self.time_ms)
         else:
             text = "no room for a session" if self.sessions.full() else ""
@@ -552,22 +560,11 @@ class Machine(MachineState):
         return requests.encode_reply_results(first, results)
 
     def _internal_status(self, command: bytes) -> int:
-        operation = command[0] if command else 0
+        handler = self._internal_handlers.get(command[0] if command else 0)
         try:
-            if operation == _CANCEL:
-                wait = self.executor.waits.pending.get(commands.decode_cancel(command))
-                if wait is None:
-                    return EMPTY
-                self.executor.end_wait(wait, CANCELLED)
-                return OK
-            if operation == _TIME:
-                commands.decode_nothing(command)
-                return OK
-            if operation == _TICK:
-                return self.executor.schedules.tick(schedules.decode_tick(command))
+            return UNKNOWN if handler is None else handler(command)
         except MalformedError:
             return MALFORMED
-        return UNKNOWN
 
 
 def _not_next(first: int, count: int, last: int) -> bytes:

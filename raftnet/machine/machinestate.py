@@ -7,10 +7,13 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.clients.sessions import Sessions
 from raftnet.machine.executor import Executor
 from raftnet.machine.paging.pager import Pager
+from raftnet.wire.operations import BOUNDED_SINCE
 
 # The version of the replicated state since which sessions keep less: no messages that are leased,
 # and of closed ones next to nothing.
 SPARING_SINCE = 3
+_ROOM_DIVISOR = 4           # a stored reply may take this part of what is left for all of them,
+_ROOM_BYTES_MIN = 1_024     # and at least this much
 
 
 class MachineState:
@@ -26,3 +29,17 @@ class MachineState:
         self.sessions = Sessions(machine_config)
         self.executor = Executor(machine_config, wire_config, pager)
         self.shards = self.executor.shards
+        # Up to this size of the stored replies, `withheld_bytes` is 0 unless the throttle is on.
+        self.kept_bytes_plenty = (machine_config.kept_reply_bytes_max
+                                  - _ROOM_DIVISOR * wire_config.result_bytes_max)
+
+    def withheld_bytes(self) -> int:
+        """Return by how much results must be smaller than usual, because so many replies are
+        stored. Large ones thus stop before small ones do."""
+        if self.state_version < BOUNDED_SINCE:
+            return 0
+        throttle, most = self.executor.throttle, self.executor.config.kept_reply_bytes_max
+        if throttle.is_on:
+            most = min(most, throttle.left.reply_bytes)
+        room = max((most - self.sessions.kept_bytes) // _ROOM_DIVISOR, _ROOM_BYTES_MIN)
+        return max(0, self.wire_config.result_bytes_max - room)

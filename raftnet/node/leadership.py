@@ -2,6 +2,7 @@
 
 - Requests become batches, stamped with replicated time.
 - The leader notices deadlines of the replicated state; they take effect by an entry.
+- It retries requests that wait for memory, and sets the throttle (capacity/admission.py).
 - It proposes the ticks of schedules (ticker.py).
 - It cancels waits that nobody came back for.
 - It begins a newer version of the replicated state once every member knows that version.
@@ -13,6 +14,7 @@ Replication, commitment and check-quorum are in raft/leader.py.
 from collections.abc import Callable
 
 from raftnet.errors import ChangeRefusedError
+from raftnet.node.capacity.admission import Admission
 from raftnet.node.capacity.memory import Memory
 from raftnet.node.logs.raftevents import log_role
 from raftnet.node.membership.memberrequests import MembershipRequests
@@ -31,12 +33,14 @@ class Leadership:
     """One node's. `NodeState.serving_term` is the term in which the gateway is open."""
 
     def __init__(self, state: NodeState, gateway: Gateway, watches: Watches,
-                 requests: MembershipRequests, memory: Memory, clock: Callable[[], float]):
+                 requests: MembershipRequests, memory: Memory, admission: Admission,
+                 clock: Callable[[], float]):
         self._state = state
         self._gateway = gateway
         self._watches = watches
         self._requests = requests
         self._memory = memory
+        self._admission = admission
         self._clock = clock
         self._ticker: Ticker | None = None
         self._seen: tuple = ()      # role, term and leader as last told
@@ -89,6 +93,7 @@ class Leadership:
         self._ticker, state.schedule_tables = None, []
         state.peers_changed = True
         self._gateway.close(state.leader_address)
+        self._admission.close(state.leader_address)
         self._watches.leadership_lost(state.leader_address)
         self._requests.leadership_lost()
 
@@ -99,7 +104,8 @@ class Leadership:
         if self._state.machine.is_lent:
             return None         # nobody may ask it for anything now
         found = [at for at in (self._machine_deadline_ms(), self._orphans_deadline_ms,
-                               self._gateway.costly_ms(self._state.now_ms)) if at is not None]
+                               self._gateway.costly_ms(self._state.now_ms), self._admission.due_ms)
+                 if at is not None]
         if self._ticker is not None:
             found.append(self._ticker.due_ms)
         return min(found) if found else None
@@ -127,6 +133,8 @@ class Leadership:
             self.hand_over("the disk is full")
         if state.machine.is_lent:
             return
+        if state.serving_term and self._admission.is_busy and state.why_not_serving() is None:
+            self._admission.tick()
         if state.serving_term and (self._ticker or state.machine.executor.schedules.by_key):
             self._tick_schedules()
         deadline = self._machine_deadline_ms()
@@ -144,7 +152,8 @@ class Leadership:
         """Run the ticker while there are schedules, which implies state version 4."""
         state = self._state
         if state.machine.executor.schedules.by_key and state.why_not_serving() is None:
-            self._ticker = self._ticker or Ticker(state, self._gateway, self._memory, self._clock)
+            self._ticker = self._ticker or Ticker(state, self._gateway, self._memory,
+                                                  self._admission, self._clock)
             self._ticker.tick()
         else:
             self._ticker, state.schedule_tables = None, []

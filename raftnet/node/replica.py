@@ -18,6 +18,7 @@ from raftnet.machine.sharding.table import RESTORED_TEXT, may_resume
 from raftnet.node import messagecheck
 from raftnet.node.applier import Applier
 from raftnet.node.auth.connectionrights import ConnectionRights
+from raftnet.node.capacity.admission import Admission
 from raftnet.node.capacity.memory import Measure, Memory
 from raftnet.node.leadership import Leadership
 from raftnet.node.logs.actionlog import ActionLog
@@ -72,7 +73,8 @@ class Replica:
         self.access = ConnectionRights(state, self.gateway, self.watches)
         self.snapshots = Snapshots(state, self.gateway)
         self.reads = Reads(state, self.gateway, self.watches, self.snapshots, self.access, clock)
-        self.memory = Memory(state, self.gateway, self.watches, self.snapshots, measure)
+        self.memory = Memory(state, self.watches, self.snapshots, measure)
+        self.admission = Admission(state, self.gateway, self.memory)
         self.figures = Figures(state, self.gateway, self.watches, self.reads, self.memory,
                                ask_server)
         self.questions = Questions(state, self.gateway, self.figures, clock)
@@ -80,7 +82,7 @@ class Replica:
         self.applier = Applier(state, self.gateway, self.watches, self.snapshots,
                                self.member_requests, self.access, clock)
         self.leadership = Leadership(state, self.gateway, self.watches, self.member_requests,
-                                     self.memory, clock)
+                                     self.memory, self.admission, clock)
         self.lifecycle = Lifecycle(state, self.applier, self.snapshots, self.reads, self.leadership)
         self.handshake = Handshake(state, self.lifecycle)
         # Heartbeat interval and election timeout, as last told.

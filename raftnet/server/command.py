@@ -363,8 +363,9 @@ def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None,
         # Nothing more is synced or promised: the process ends as it is.
         _end(actions, 1, str(error))
     except MemoryError:
-        _end(actions, 1, "out of memory; all acknowledged data is safe. Restart the node with more "
-             "memory: check --memory, ulimit and the container's limit")
+        _end(actions, 1, "out of memory; all acknowledged data is safe. To start the node again, "
+             "keep its data directory and raise ulimit -v or the container's limit, not --memory. "
+             "Then purge the largest queues that `raftnet why` names (operations.md, Memory)")
     except RaftnetError as error:
         if server is not None:
             with contextlib.suppress(StorageError):     # the first reason is told

@@ -14,7 +14,9 @@ from raftnet.wire.auth import Role
 # The highest version of the replicated state that this program knows (peers.md, Mixed versions).
 # An operation is added with a version of its own, and is refused everywhere until the
 # membership says that every member knows that version.
-STATE_VERSION = 4
+STATE_VERSION = 5
+# Since this version, stored replies make results smaller, and a shorter window affects stored ids.
+BOUNDED_SINCE = 5
 
 
 class Per(Enum):
@@ -48,16 +50,25 @@ class Cost(NamedTuple):
 
 
 class Memory(Enum):
-    """The effect that node/capacity/memorygrowth.py counts when the nodes have no memory left."""
+    """The effect on memory that node/capacity/memorygrowth.py estimates."""
 
-    NONE = auto()       # neither adds nor frees anything that counts
-    ADDS = auto()       # stores about as many bytes as the command has
+    NONE = auto()       # stores at most a small reply
+    ADDS = auto()       # stores messages, once for each subscriber
+    TICKS = auto()      # like ADDS, with the message of a schedule
+    TAKES = auto()      # returns messages, and may store their leases or a wait
+    READS = auto()      # its reply, which a session stores, may be as large as any
+    GETS = auto()       # returns the value of its key
+    RETURNS = auto()    # adds an event to the history of each message of its receipts
+    REDRIVES = auto()   # moves messages, up to the limit after the name of the other queue
+    PROMOTES = auto()   # moves the message of each id
     ACKS = auto()       # frees the messages of its receipts
     STORES = auto()     # like ACKS, and stores the result of a job
-    PUTS = auto()       # like ADDS, and frees the old value of its key
+    PUTS = auto()       # stores a value, and frees the old value of its key
+    DELETES = auto()    # frees the value of its key
     PLANS = auto()      # stores a schedule, and frees the one that it replaces
     LINKS = auto()      # stores a subscription if it is new
-    DELETES = auto()    # frees the value of its key
+    CONFIGURES = auto()     # stores settings, and their queue if it is new
+    RECORDS = auto()    # stores or returns a few times its size, such as a token; never refused
 
 
 class Field(Enum):
@@ -116,6 +127,7 @@ class Row(NamedTuple):
     may_miss: bool = False      # `request_log` shows the status EMPTY as "nothing"
     hidden: bool = False        # has no line in `request_log`
     timed: bool = False         # the result begins with the replicated time, which a READ updates
+    relieves: bool = False      # can end an overload, so it may open a session beyond the limits
     served_by: ServedBy = ServedBy.OWNER
 
 
@@ -131,94 +143,98 @@ class Operation(IntEnum):
         return member
 
     ENQUEUE = Row(1, 1, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
-    DEQUEUE = Row(2, 1, "dequeue", Cost(Per.READY, 25, 100), Memory.NONE, _NAMED,
+    DEQUEUE = Row(2, 1, "dequeue", Cost(Per.READY, 25, 100), Memory.TAKES, _NAMED,
                   waits=True, takes=True, may_miss=True)
     EXECUTE = Row(3, 1, "execute", Cost(Per.COMMAND), Memory.NONE, _on(), is_list=True)
-    PEEK = Row(4, 1, "peek", Cost(Per.READY, 25, 50), Memory.NONE, _NAMED, reads=True)
+    PEEK = Row(4, 1, "peek", Cost(Per.READY, 25, 50), Memory.TAKES, _NAMED, reads=True)
     SIZE = Row(5, 1, "size", Cost(Per.BYTE), Memory.NONE, _NAMED, reads=True)
     # With a prefix, QUEUES is allowed only in a READ, whose result the node can filter.
-    QUEUES = Row(6, 1, "queues", Cost(Per.LISTED), Memory.NONE, Rule(Role.READ), reads=True,
+    QUEUES = Row(6, 1, "queues", Cost(Per.LISTED), Memory.READS, Rule(Role.READ), reads=True,
                  served_by=ServedBy.ALL)
     CLOSE = Row(7, 1, "close", Cost(Per.COMMAND), Memory.NONE, _on(), hidden=True,
                 served_by=ServedBy.ANY)
     ENQUEUE_WITH = Row(8, 2, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
-    LEASE = Row(9, 2, "lease", Cost(Per.READY, 120, 150), Memory.NONE, _NAMED,
+    LEASE = Row(9, 2, "lease", Cost(Per.READY, 120, 150), Memory.TAKES, _NAMED,
                 newer_form=25, waits=True, takes=True, leases=True, may_miss=True)
     ACK = Row(10, 2, "ack", Cost(Per.RECEIPT, 100), Memory.ACKS, _on(Field.RECEIPTS))
-    NACK = Row(11, 2, "nack", Cost(Per.RECEIPT, 250), Memory.NONE,
+    NACK = Row(11, 2, "nack", Cost(Per.RECEIPT, 250), Memory.RETURNS,
                _on(Field.U64, Field.TEXT, Field.RECEIPTS))
     EXTEND = Row(12, 2, "extend", Cost(Per.RECEIPT, 100), Memory.NONE,
                  _on(Field.U64, Field.RECEIPTS))
-    CONFIGURE = Row(13, 2, "configure", Cost(Per.FREED), Memory.NONE,
+    CONFIGURE = Row(13, 2, "configure", Cost(Per.FREED), Memory.CONFIGURES,
                     _on(Field.NAME, Field.SETTINGS))
-    DELETE_QUEUE = Row(14, 2, "delete", Cost(Per.COMMAND), Memory.NONE, _NAMED)
-    PURGE = Row(15, 2, "purge", Cost(Per.HELD, 50, 60), Memory.NONE, _NAMED)
-    REDRIVE = Row(16, 2, "redrive", Cost(Per.MOVED), Memory.NONE,
+    DELETE_QUEUE = Row(14, 2, "delete", Cost(Per.COMMAND), Memory.NONE, _NAMED, relieves=True)
+    PURGE = Row(15, 2, "purge", Cost(Per.HELD, 50, 60), Memory.NONE, _NAMED, relieves=True)
+    REDRIVE = Row(16, 2, "redrive", Cost(Per.MOVED), Memory.REDRIVES,
                   _on(Field.NAME, Field.NAME_OR_EMPTY))
-    DESCRIBE = Row(17, 2, "describe", Cost(Per.BYTE), Memory.NONE, _NAMED,
+    DESCRIBE = Row(17, 2, "describe", Cost(Per.BYTE), Memory.RECORDS, _NAMED,
                    newer_form=29, reads=True)
-    LEASES = Row(18, 2, "leases", Cost(Per.HELD, 50, 50), Memory.NONE, _NAMED, reads=True)
-    INSPECT = Row(19, 2, "inspect", Cost(Per.READY, 100, 400), Memory.NONE, _NAMED,
+    LEASES = Row(18, 2, "leases", Cost(Per.HELD, 50, 50), Memory.READS, _NAMED, reads=True)
+    INSPECT = Row(19, 2, "inspect", Cost(Per.READY, 100, 400), Memory.READS, _NAMED,
                   newer_form=26, reads=True)
-    KV_GET = Row(20, 2, "kv get", Cost(Per.BYTE), Memory.NONE, _NAMED, reads=True, may_miss=True)
+    KV_GET = Row(20, 2, "kv get", Cost(Per.BYTE), Memory.GETS, _NAMED, reads=True, may_miss=True)
     KV_PUT = Row(21, 2, "kv put", Cost(Per.BYTE), Memory.PUTS, _NAMED)
     KV_DELETE = Row(22, 2, "kv delete", Cost(Per.BYTE), Memory.DELETES, _NAMED, may_miss=True)
-    KV_LIST = Row(23, 2, "kv list", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX), reads=True)
+    KV_LIST = Row(23, 2, "kv list", Cost(Per.LISTED), Memory.READS, _on(Field.PREFIX), reads=True)
     TRANSACT = Row(24, 2, "execute", Cost(Per.COMMAND), Memory.NONE, _on(), is_list=True)
-    LEASE_WITH = Row(25, 3, "lease", Cost(Per.READY, 130, 160), Memory.NONE, _NAMED,
+    LEASE_WITH = Row(25, 3, "lease", Cost(Per.READY, 130, 160), Memory.TAKES, _NAMED,
                      waits=True, takes=True, leases=True, may_miss=True)
-    INSPECT_WITH = Row(26, 3, "inspect", Cost(Per.READY, 110, 410), Memory.NONE, _NAMED, reads=True)
-    PURGE_WITH = Row(27, 3, "purge", Cost(Per.HELD, 100, 110), Memory.NONE, _NAMED)
-    REDRIVE_WITH = Row(28, 3, "redrive", Cost(Per.SCANNED), Memory.NONE,
+    INSPECT_WITH = Row(26, 3, "inspect", Cost(Per.READY, 110, 410), Memory.READS, _NAMED,
+                       reads=True)
+    PURGE_WITH = Row(27, 3, "purge", Cost(Per.HELD, 100, 110), Memory.NONE, _NAMED, relieves=True)
+    REDRIVE_WITH = Row(28, 3, "redrive", Cost(Per.SCANNED), Memory.REDRIVES,
                        _on(Field.NAME, Field.NAME_OR_EMPTY))
-    DESCRIBE_WITH = Row(29, 3, "describe_with", Cost(Per.BYTE), Memory.NONE, _NAMED, reads=True)
-    TOKEN_PUT = Row(30, 4, "token create", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT),
+    DESCRIBE_WITH = Row(29, 3, "describe_with", Cost(Per.BYTE), Memory.RECORDS, _NAMED, reads=True)
+    TOKEN_PUT = Row(30, 4, "token create", Cost(Per.COMMAND), Memory.RECORDS, Rule(Role.ROOT),
                     served_by=ServedBy.FIRST)
     TOKEN_DELETE = Row(31, 4, "token revoke", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ADMIN),
-                       may_miss=True, served_by=ServedBy.FIRST)
+                       may_miss=True, served_by=ServedBy.FIRST, relieves=True)
     CANCEL = Row(32, 1, "cancel", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), hidden=True,
                  served_by=ServedBy.ANY)
     TIME = Row(33, 1, "time", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), hidden=True,
                served_by=ServedBy.ANY)
-    TOKENS = Row(34, 4, "token list", Cost(Per.LISTED), Memory.NONE, Rule(Role.ADMIN), reads=True,
+    TOKENS = Row(34, 4, "token list", Cost(Per.LISTED), Memory.READS, Rule(Role.ADMIN), reads=True,
                  served_by=ServedBy.ANY)
     FORBIDDEN = Row(35, 4, "forbidden", Cost(Per.COMMAND), Memory.NONE, _on(),
                     served_by=ServedBy.ANY)
-    RELEASE = Row(36, 4, "release", Cost(Per.RECEIPT, 250), Memory.NONE,
+    RELEASE = Row(36, 4, "release", Cost(Per.RECEIPT, 250), Memory.RETURNS,
                   _on(Field.U64, Field.RECEIPTS))
-    REJECT = Row(37, 4, "reject", Cost(Per.RECEIPT, 300), Memory.NONE,
+    REJECT = Row(37, 4, "reject", Cost(Per.RECEIPT, 300), Memory.RETURNS,
                  _on(Field.TEXT, Field.RECEIPTS))
     SEND = Row(38, 4, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
     ACK_WITH = Row(39, 4, "ack", Cost(Per.COMMAND), Memory.STORES,
                    _on(Field.RESULT, Field.RECEIPTS))
     SUBSCRIBE = Row(40, 4, "subscribe", Cost(Per.SUBSCRIBED), Memory.LINKS,
-                    _on(Field.NAME, Field.NAME), may_miss=True)
-    SCHEDULE = Row(41, 4, "schedule", Cost(Per.COMMAND), Memory.PLANS, _NAMED, may_miss=True)
-    SUBSCRIPTIONS = Row(42, 4, "subscriptions", Cost(Per.FILTERED), Memory.NONE,
+                    _on(Field.NAME, Field.NAME), may_miss=True, relieves=True)
+    SCHEDULE = Row(41, 4, "schedule", Cost(Per.COMMAND), Memory.PLANS, _NAMED, may_miss=True,
+                   relieves=True)
+    SUBSCRIPTIONS = Row(42, 4, "subscriptions", Cost(Per.FILTERED), Memory.READS,
                         _on(Field.PREFIX), reads=True)
-    SCHEDULES = Row(43, 4, "schedules", Cost(Per.LISTED), Memory.NONE, _on(Field.PREFIX),
+    SCHEDULES = Row(43, 4, "schedules", Cost(Per.LISTED), Memory.READS, _on(Field.PREFIX),
                     reads=True)
-    TICK = Row(44, 4, "tick", Cost(Per.TICKED), Memory.NONE, Rule(Role.ROOT),
+    TICK = Row(44, 4, "tick", Cost(Per.TICKED), Memory.TICKS, Rule(Role.ROOT),
                served_by=ServedBy.ANY)
-    CANCEL_MESSAGES = Row(45, 4, "cancel", Cost(Per.ID), Memory.NONE, _NAMED)
-    PROMOTE = Row(46, 4, "promote", Cost(Per.ID), Memory.NONE, _NAMED)
-    LIST_MESSAGES = Row(47, 4, "inspect", Cost(Per.PAGE), Memory.NONE, _NAMED, reads=True,
+    CANCEL_MESSAGES = Row(45, 4, "cancel", Cost(Per.ID), Memory.NONE, _NAMED, relieves=True)
+    PROMOTE = Row(46, 4, "promote", Cost(Per.ID), Memory.PROMOTES, _NAMED)
+    LIST_MESSAGES = Row(47, 4, "inspect", Cost(Per.PAGE), Memory.READS, _NAMED, reads=True,
                         timed=True)
-    WAITERS = Row(48, 4, "waiters", Cost(Per.WAITER), Memory.NONE, _NAMED, reads=True)
-    SHARDS = Row(49, 4, "shards", Cost(Per.COMMAND), Memory.NONE, _on(), reads=True, timed=True,
+    WAITERS = Row(48, 4, "waiters", Cost(Per.WAITER), Memory.READS, _NAMED, reads=True)
+    SHARDS = Row(49, 4, "shards", Cost(Per.COMMAND), Memory.RECORDS, _on(), reads=True, timed=True,
                  served_by=ServedBy.ANY)
-    MAP = Row(50, 4, "shards sync", Cost(Per.STATE), Memory.NONE, Rule(Role.ADMIN),
+    MAP = Row(50, 4, "shards sync", Cost(Per.STATE), Memory.RECORDS, Rule(Role.ADMIN),
               served_by=ServedBy.ANY)
-    PACK = Row(51, 4, "shards move", Cost(Per.STATE), Memory.NONE, Rule(Role.ADMIN),
+    PACK = Row(51, 4, "shards move", Cost(Per.STATE), Memory.READS, Rule(Role.ADMIN),
                served_by=ServedBy.ANY)
-    PARCEL = Row(52, 4, "parcel", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), reads=True,
+    PARCEL = Row(52, 4, "parcel", Cost(Per.COMMAND), Memory.READS, Rule(Role.ROOT), reads=True,
                  served_by=ServedBy.ANY)
-    CHUNK = Row(53, 4, "chunk", Cost(Per.STATE), Memory.NONE, Rule(Role.ROOT),
+    CHUNK = Row(53, 4, "chunk", Cost(Per.STATE), Memory.RECORDS, Rule(Role.ROOT),
                 served_by=ServedBy.ANY)
     DROP = Row(54, 4, "drop", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), may_miss=True,
                served_by=ServedBy.ANY)
-    TOKEN_COPY = Row(55, 4, "token sync", Cost(Per.STATE), Memory.NONE, Rule(Role.ADMIN),
-                     served_by=ServedBy.ANY)
+    TOKEN_COPY = Row(55, 4, "token sync", Cost(Per.STATE), Memory.RECORDS, Rule(Role.ADMIN),
+                     served_by=ServedBy.ANY, relieves=True)
+    THROTTLE = Row(56, 5, "throttle", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), hidden=True,
+                   served_by=ServedBy.ANY)
 
 
 ROWS = tuple(operation.row for operation in Operation)
@@ -230,4 +246,5 @@ def select(condition: Callable[[Row], bool]) -> frozenset[int]:
 
 
 LISTS = select(lambda row: row.is_list)
+RELIEVING = select(lambda row: row.relieves)
 OPERATION_SINCE = {row.number: row.since for row in ROWS}

@@ -41,6 +41,7 @@ class Bound(IntEnum):
     NONE = 0
     LEASED_MAX = 1
     RATE = 2
+    MEMORY = 3
 
 
 class Leased(NamedTuple):

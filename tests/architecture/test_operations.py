@@ -90,7 +90,8 @@ def tables_in(source: str) -> list[str]:
 class CompletenessTest(unittest.TestCase):
 
     def test_each_operation_has_a_handler(self):
-        handlers = Machine(MachineConfig(), WireConfig()).executor._handlers
+        machine = Machine(MachineConfig(), WireConfig())
+        handlers = machine.executor._handlers | machine._internal_handlers
         self.assertEqual(omitted(handlers), [], "mark a method in raftnet/machine with @handles")
 
     def test_no_operation_has_two_handlers(self):
@@ -117,7 +118,8 @@ class CompletenessTest(unittest.TestCase):
                 if state.prepare(operation, bytes((operation,)))[0] == Status.UNKNOWN:
                     known.remove(operation)
         # These are in reference.py.
-        known |= LISTS | {Operation.CLOSE, Operation.CANCEL, Operation.TIME, Operation.TICK}
+        known |= LISTS | {Operation.CLOSE, Operation.CANCEL, Operation.TIME, Operation.TICK,
+                          Operation.THROTTLE}
         known |= SHARDING       # the reference is one store, which knows no shards
         self.assertEqual(omitted(known), [], "add it to tools/simulation/referencestate.py")
 

@@ -96,7 +96,7 @@ def contents_of(machine: Machine) -> tuple:
             [((lease.delivery, lease.deadline_ms, lease.taken_ms, lease.consumer),
               fields_of(lease.message)) for lease in queue.leases(executor.leases)],
             None if queue.settings is None else tuple(queue.settings),
-            sorted((key, *value) for key, value in dedup.items()),
+            sorted((key, value[0], queue.dedup.expiry_of(key)) for key, value in dedup.items()),
             [key[0] for key in queue.waiters or ()], queue.size_bytes, queue.away_bytes,
             [fields_of(message) for message in behind_of(queue)],
             dict(queue.groups.inside) if queue.groups else {}, queue.free_ns, queue.subscribers))
@@ -104,7 +104,8 @@ def contents_of(machine: Machine) -> tuple:
     return (queues, sorted((key, item.value, item.version, item.expires_ms)
                            for key, item in kv.by_key.items()), kv.version,
             executor.next_message_id, executor.leases.next_delivery, executor.configured,
-            executor.dedup_count, sorted(executor.tokens.by_name.items()), executor.tokens.serial,
+            (executor.dedup_count, executor.throttle.left, dict(executor.throttle.credits)),
+            sorted(executor.tokens.by_name.items()), executor.tokens.serial,
             list(executor.topics.by_topic), list(executor.topics.by_queue),
             sorted(executor.schedules.by_key.items()), list(executor.schedules.keys),
             list(executor.schedules.by_next))
@@ -171,6 +172,8 @@ class MachineCase(unittest.TestCase):
     def check_waiters_are_held_back(self, name: bytes, queue: Queue):
         """A limit keeps the waiters from the ready messages, or the queue is due to serve them."""
         settings = queue.settings
+        if self.machine.executor.throttle.stops_waiters(name, queue):
+            return
         if settings is None or not 0 < settings.leased_max <= len(queue.leased or ()):
             due_ms = max(0, math.ceil(Fraction(queue.free_ns, 10**6)) - 100)
             self.assertLessEqual(self.machine.executor.limits.due.noted[name][0], due_ms)
@@ -225,7 +228,7 @@ class MachineCase(unittest.TestCase):
                 self.assertEqual(names.size, sum(map(len, names._chunks)))
                 self.assertEqual(len(names), len(items))
         if queue.dedup is not None:
-            self.assertEqual(len(queue.dedup), len(queue.dedup._deadlines))
+            self.assertEqual(len(queue.dedup), sum(len(one.deadlines) for one in queue.dedup.periods))
         leases = self.machine.executor.leases
         self.assertEqual(len(leases.by_delivery), len(leases._deadlines))
 

@@ -87,7 +87,7 @@ class DroppedTest(MachineCase):
         self.assertEqual([len(dedup) for dedup in self.taken], [3_000])
         give_back(self.taken)
         (dedup,) = self.taken
-        self.assertEqual((len(dedup), len(dedup._deadlines)), (0, 0))
+        self.assertEqual((len(dedup), len(dedup.periods[0].deadlines)), (0, 0))
 
     def test_after_a_list_and_not_of_one_that_is_undone(self) -> None:
         self.do(commands.encode_execute([self.delete, queuecommands.encode_ack([(1, 1)])]))

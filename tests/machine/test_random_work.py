@@ -7,6 +7,7 @@ import copy
 import random
 import unittest
 from collections import Counter
+from unittest import mock
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.machine import Applied, Machine
@@ -17,6 +18,7 @@ from raftnet.wire.commands import Status
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Reason
+from raftnet.wire.throttle import Allowance, encode_throttle
 from raftnet.wire.transactions import decode_aborted_result
 from tests.machine.driver import A, B, C, contents_of
 from tests.machine.histories import NEVER_MS, HistoryCase, Seen, Work
@@ -48,7 +50,7 @@ def contents_of_model(model: Reference) -> tuple:
               fields_of(lease.message)) for lease in leases],
             None if queue.settings is None else tuple(
                 state.setting(name, setting) for setting in Setting),
-            sorted((key, *value) for key, value in queue.dedup.items()),
+            sorted((key, *value[:2]) for key, value in queue.dedup.items()),
             [wait.session for wait in state.waiting(name)], sum(len(m.body) for m in ready),
             sum(len(m.body) for m in state.held(name)) - sum(len(m.body) for m in ready),
             [fields_of(m) for m in sorted(queue.behind, key=lambda m: m.group)],
@@ -57,7 +59,8 @@ def contents_of_model(model: Reference) -> tuple:
                            for key, item in state.keys.items()), state.version,
             state.next_number, state.next_delivery,
             sum(queue.settings is not None for queue in state.queues.values()),
-            sum(len(queue.dedup) for queue in state.queues.values()),
+            (sum(len(queue.dedup) for queue in state.queues.values()), state.allowance,
+             state.credits),
             sorted(state.tokens.items()), state.token_serial, sorted(state.subscriptions),
             sorted((name, topic) for topic, name in state.subscriptions),
             sorted(state.schedules.items()), sorted(state.schedules),
@@ -71,11 +74,11 @@ def deadline_of(model: Reference) -> int | None:
     times += [lease.deadline_ms for lease in state.leases.values()]
     times += [item.expires_ms for item in state.keys.values() if item.expires_ms]
     times += [time_ms for time_ms, _ in state.wake_times()]
-    for queue in state.queues.values():
+    for name, queue in state.queues.items():
         times += [due_ms for due_ms, _ in queue.delayed]
         times += [message.expires_ms for message in queue.ready + queue.behind
-                  if message.expires_ms]
-        times += [expires_ms for _, expires_ms in queue.dedup.values()]
+                  if message.expires_ms and (state.credit(name) or not state.buries_expired(name))]
+        times += [one.expires_ms for one in queue.dedup.values()]
     return min(times, default=None)
 
 
@@ -267,6 +270,34 @@ class RandomJobsTest(JobHistoryCase, RandomWorkTest):
         self.loaded = copy_of(self.machine)
         self.apply(at=2_000)
         self.assertEqual([session for session, _ in self.told], [C, B])
+
+
+class RandomThrottleTest(RandomJobsTest):
+    """The same while memory is short: with a throttle that comes and goes, little room for stored
+    replies, and deduplication windows that change all the time."""
+
+    seeds = runs(1, 4, longest=40)
+    limits = RandomJobsTest.limits | {"dedup_ids_max": 30}
+    test_a_removed_rate_does_not_change_the_order_in_which_queues_are_served = None
+    test_aborted_lists_leave_no_trace = None    # needs room for the results of twelve commands
+
+    def begin(self, seed: int, result_bytes_max: int = 4_000) -> Work:
+        self.enterContext(mock.patch("raftnet.machine.machinestate._ROOM_BYTES_MIN", 45))
+        self.enterContext(mock.patch("tools.simulation.reference._ROOM_BYTES_MIN", 45))
+        return super().begin(seed, result_bytes_max)
+
+    def more_requests(self, work: Work) -> list[bytes]:
+        chance, choose, bodies = work.random, work.random.choice, super().more_requests(work)
+        if chance.random() < 0.1:
+            bodies.append(requests.encode_request(requests.INTERNAL_SESSION, 0, 0, [
+                encode_throttle(Allowance(choose((0, 9, 20)), choose((0, 1, 1, 2, 3)),
+                                          choose((1, 2, 9)), choose((0, 1 << 30))))]))
+        if chance.random() < 0.3:
+            queue, dedup_id = choose((b"a", b"b")), b"%d" % choose(range(12))
+            bodies.append(requests.encode_request(requests.NO_SESSION, 1, 0, [
+                queuecommands.encode_configure(queue, {7: choose((0, 30, 300, 900, 900))}),
+                queuecommands.encode_enqueue_with(queue, [b"m"], dedup_ids=[dedup_id])]))
+        return bodies
 
 
 if __name__ == "__main__":

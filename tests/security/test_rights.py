@@ -26,7 +26,7 @@ ALLOWED_KINDS = {
     "shop-writer": _FOR_ALL | {Kind.REQUEST},
     "admin": _UNPREFIXED | {Kind.REQUEST, Kind.CHANGE, Kind.TAKE_SNAPSHOT, Kind.READ_SNAPSHOT}}
 FOR_ROOT = {Operation.TOKEN_PUT, Operation.CANCEL, Operation.TIME, Operation.TICK,
-            Operation.PARCEL, Operation.CHUNK, Operation.DROP}
+            Operation.THROTTLE, Operation.PARCEL, Operation.CHUNK, Operation.DROP}
 FOR_ADMINS = {Operation.TOKEN_DELETE, Operation.TOKENS, Operation.TOKEN_COPY, Operation.MAP,
               Operation.PACK}
 NAMELESS = {Operation.ACK, Operation.NACK, Operation.RELEASE, Operation.REJECT, Operation.EXTEND,

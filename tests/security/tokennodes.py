@@ -20,6 +20,7 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Setting, newest_form
 from raftnet.wire.queueresults import decode_lease_result
+from raftnet.wire.throttle import Allowance, encode_throttle
 from tests.support.replicas import Nodes, ReplicaCase
 from tests.wire.shardsamples import SHARD_COMMANDS
 
@@ -35,7 +36,7 @@ def samples(name, receipt, second=None):
         commands.encode_enqueue(name, [b"one", b"two"]), commands.encode_dequeue(name),
         commands.encode_execute([put]), commands.encode_peek(name, 5), commands.encode_size(name),
         commands.encode_queues(), commands.encode_close(), commands.encode_time(),
-        commands.encode_cancel(b"s" * 16, 1),
+        commands.encode_cancel(b"s" * 16, 1), encode_throttle(Allowance()),
         queuecommands.encode_enqueue_with(name, [b"three"], 1, dedup_ids=[b"id"]),
         queuecommands.encode_lease(name, HOUR_MS), queuecommands.encode_ack([receipt]),
         queuecommands.encode_nack([receipt], 0, b"reason"),

@@ -83,7 +83,8 @@ class ClusterTest(unittest.TestCase):
     @only_thorough
     def test_workers_and_watchers_do_everything(self):
         operations = {int(operation) for operation in Operation
-                      if operation not in (Operation.CANCEL, Operation.TIME, Operation.TICK)}
+                      if operation not in (Operation.CANCEL, Operation.TIME, Operation.TICK,
+                                           Operation.THROTTLE)}
         operations -= set(SHARD_COMMANDS)       # test_store.py
         statuses = {Status.OK, Status.EMPTY, Status.FULL, Status.CONFLICT, Status.IN_USE,
                     Status.ABORTED, Status.LIMIT}

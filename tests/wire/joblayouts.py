@@ -1,6 +1,6 @@
 """The program's readers and writers for the layouts of groups, results, topics and schedules."""
 
-from raftnet.wire import jobs, pages, schedules, topics
+from raftnet.wire import jobs, pages, schedules, throttle, topics
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import of_command, of_tuple
 from tests.wire.newerlayouts import RECEIPT, RECEIPT_VALUES
@@ -47,4 +47,7 @@ JOB_LAYOUTS = {
     ("TICK",): of_command(
         schedules.decode_tick, lambda *tick: schedules.encode_tick(schedules.Tick(*tick)),
         "queue name version next_s following_s offset_s", offset_s=(2**32 - 3_600, -3_600)),
+    ("THROTTLE",): of_command(
+        throttle.decode_throttle, lambda *all: throttle.encode_throttle(throttle.Allowance(*all)),
+        "spare few queues reply_bytes"),
 }

@@ -6,11 +6,13 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.clients import keptleases
 from raftnet.machine.clients.closedsessions import ROW
 from raftnet.machine.contents.senttimes import runs
+from raftnet.machine.contents.dedup import Dedup
 from raftnet.machine.contents.waits import Wait
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.sections import SECTIONS, SectionNumber
 from raftnet.wire.operations import STATE_VERSION
+from raftnet.wire.throttle import Allowance
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import Layout, of_tuple
 
@@ -37,6 +39,11 @@ def _with_item(section: int, data: bytes) -> Machine:
         wait = Wait(data[:16], int.from_bytes(data[16:24], "big"), 5, 1, b"q", 1)
         machine.executor.waits.restore(wait)
         machine.executor.queues.make(b"q").add_waiter(wait)
+    if section == SectionNumber.THROTTLE:           # a credit follows the allowance
+        machine.executor.throttle.set(Allowance(few=1))
+    if section == SectionNumber.DEDUP_PERIODS:      # of an id that there is
+        dedup = machine.executor.queues.make(data[1:1 + data[0]]).dedup = Dedup()
+        dedup.add(b"id", 1, 1)
     bodies = BodyReader(STATE_VERSION, machine.executor.pager)
     (loader,) = [found.make_loader(machine, bodies) for found in SECTIONS
                  if found.number == section]
@@ -49,7 +56,8 @@ def of_item(section: int, names: str, values_of, unseen=(), **given) -> Layout:
     """Of an item in a section of the state."""
     def again(data: bytes) -> bytes:
         (found,) = [found for found in SECTIONS if found.number == section]
-        return b"".join(found.encode(_with_item(section, data), BodyWriter(STATE_VERSION)))
+        items = list(found.encode(_with_item(section, data), BodyWriter(STATE_VERSION)))
+        return b"".join(items[1:] if section == SectionNumber.THROTTLE else items)
     return Layout(lambda data: dict(zip(names.split(), values_of(_with_item(section, data)),
                                         strict=True)), again, given, unseen)
 
@@ -118,6 +126,12 @@ def _dedup_values(machine: Machine) -> tuple:
     return name, expires_ms, message_id, dedup_id
 
 
+def _period_values(machine: Machine) -> tuple:
+    ((name, queue),) = machine.executor.queues.by_name.items()
+    (period,) = queue.dedup.shortened()
+    return name, period.end_id, period.expires_ms
+
+
 def _key_values(machine: Machine) -> tuple:
     ((key, item),) = machine.executor.kv.by_key.items()
     return key, item.version, item.expires_ms, item.value
@@ -157,6 +171,10 @@ ITEM_LAYOUTS = {
                                 "tells_sent", _wait_lease_values),
     ("Deduplication id",): of_item(SectionNumber.DEDUP, "queue expires_ms id dedup_id",
                                    _dedup_values),
+    ("Deduplication period",): of_item(SectionNumber.DEDUP_PERIODS, "queue end_id expires_ms",
+                                       _period_values),
+    ("Credits of a queue",): of_item(SectionNumber.THROTTLE, "queue credits",
+                                     lambda machine: machine.executor.throttle.credits.popitem()),
     ("Key in the state",): of_item(SectionNumber.KEYS, "key version expires_ms value", _key_values,
                                    ("length",), length=2, value=b"vv"),
     ("Times of messages",): of_item(

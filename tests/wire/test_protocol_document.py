@@ -20,7 +20,7 @@ from raftnet.errors import ERROR_MEANING, ErrorCode
 from raftnet.machine.clients.sessions import KEPT_REPLY_OVERHEAD_BYTES
 from raftnet.machine.contents.queue import MESSAGE_OVERHEAD_BYTES
 from raftnet.machine.machine import Machine
-from raftnet.machine.snapshot.bodies import SHARED_BYTES_MIN
+from raftnet.machine.paging.page import SHARED_BYTES_MIN
 from raftnet.machine.snapshot.pieces import LAYOUT_VERSION, PIECE_ITEMS_MAX
 from raftnet.machine.snapshot.sectionitems import PIECE_BYTES
 from raftnet.machine.snapshot.sections import SectionNumber
@@ -39,6 +39,7 @@ from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import STATE_VERSION, Operation
 from raftnet.wire.text import limits
+from raftnet.wire.throttle import Allowance, encode_throttle
 from tests.wire.document import DOCUMENT, FILES, ROOT, SIZES, Example, encode, fill, size_of
 from tests.wire.layouts import LAYOUTS
 from tests.wire.reencoding import (FILE_LAYOUTS, FILES_AGAIN, commands_again, frame_again,
@@ -331,6 +332,7 @@ class TablesTest(unittest.TestCase):
             Operation.LIST_MESSAGES: listings.encode_list_messages(listings.Query(b"q")),
             Operation.WAITERS: listings.encode_waiters(b"q", 1),
             Operation.TICK: schedules.encode_tick(schedules.Tick(b"q", b"s", 1, 0, 1, 0)),
+            Operation.THROTTLE: encode_throttle(Allowance()),
             Operation.TRANSACT: transactions.encode_transact([], []), **SHARD_COMMANDS}
         for older in (Operation.LEASE, Operation.INSPECT, Operation.DESCRIBE):
             newest = queuecommands.newest_form(samples[older])
@@ -421,7 +423,7 @@ class ExamplesTest(unittest.TestCase):
 
     def test_every_kind_and_operation_has_an_example(self):
         shown = {example.label or Kind(example.data[9]).name for example in DOCUMENT.examples}
-        operations = set(Operation.__members__) - {"CANCEL", "TIME", "TICK", "FORBIDDEN"}
+        operations = set(Operation.__members__) - {"CANCEL", "TIME", "TICK", "THROTTLE", "FORBIDDEN"}
         self.assertLessEqual(set(Kind.__members__) | operations, shown)
 
     def test_the_tables_take_each_apart(self):

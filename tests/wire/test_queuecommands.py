@@ -13,6 +13,7 @@ from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvIt
 from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.queueresults import (Description, Event, Inspected, Leased, LeaseUnderWay,
                                        Outcome)
+from raftnet.wire.throttle import Allowance, decode_throttle, encode_throttle
 from raftnet.wire.transactions import KeyCondition, LeasedCondition, QueueCondition
 from tests.wire.shardsamples import LABEL, SHARD_COMMANDS, TWO_SHARDS
 
@@ -28,6 +29,7 @@ ALL_SETTINGS = SETTINGS | {10: 1, 11: 0, 12: 4, 13: U64}
 SEND = jobs.Send(b"q", [b"a", b""], 7, 1, 2, [b"", b"id"], LONGEST, U64)
 SCHEDULE = schedules.Schedule(b"q", LONGEST, b"* * * * *", b"UTC", b"g", 7, U64, b"message")
 PLANNED = SCHEDULE._replace(version=1, last_s=2, next_s=U64, offset_s=-1)
+ALLOWANCE = Allowance(U64, 1, 2, 3)
 TICK = schedules.Tick(b"q", b"s", 1, 2, U64, -3_600)
 TAGS = queueresults.encode_tags(LONGEST, U64)
 POSITION = listings.Position(listings.State.BEHIND, U64, U64, LONGEST)
@@ -56,6 +58,7 @@ COMMANDS = [
     (schedules.encode_schedules(b"p", (b"q", b"s"), 9), schedules.decode_schedules,
      (b"p", (b"q", b"s"), 9)),
     (schedules.encode_tick(TICK), schedules.decode_tick, TICK),
+    (encode_throttle(ALLOWANCE), decode_throttle, ALLOWANCE),
     (tokens.encode_token_put("shop", 2, LONGEST, U64, 7), tokens.decode_token_put,
      ("shop", 2, LONGEST, U64, 7)),
     (tokens.encode_token_delete("shop"), tokens.decode_token_delete, "shop"),

@@ -238,7 +238,8 @@ class JobInvariants:
         executor = self.machine.executor
         for name in {wait.queue for wait in executor.waits.pending.values()}:
             settings = self._settings(name)
-            if not executor.queues.by_name[name].ready() or (
+            queue = executor.queues.by_name[name]
+            if not queue.ready() or executor.throttle.stops_waiters(name, queue) or (
                     0 < settings.leased_max <= _leased(held, name)):
                 continue
             pause_ms = settings.rate_per_day and -(-_DAY_MS // settings.rate_per_day)

@@ -12,7 +12,7 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.membership import decode_membership
-from raftnet.wire import commands, queueresults, requests, schedules, transactions
+from raftnet.wire import commands, queueresults, requests, schedules, throttle, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.queueresults import Outcome
@@ -25,6 +25,7 @@ from tools.simulation.referencestate import State
 _RECEIPT_OPERATIONS = (Operation.ACK, Operation.NACK, Operation.RELEASE, Operation.REJECT,
                        Operation.EXTEND, Operation.ACK_WITH)
 _LIST_OPERATIONS = (Operation.EXECUTE, Operation.TRANSACT)
+_ROOM_BYTES_MIN = 1_024     # of a reply
 _LIST_BYTES = 4             # what a list costs beside the results in it
 # What undoes a list, which has the same status then; and what makes it ABORTED (STALE: any
 # receipt is).
@@ -81,6 +82,7 @@ class Reference:
         if self._operation(command) not in _READS:
             return int(Status.UNKNOWN), b""
         self.state.state_version = self.version
+        self.state.stored_room = self.state.result_bytes_max
         self.state.begin_request()
         return self._perform(command)
 
@@ -103,6 +105,7 @@ class Reference:
         stamp_ms = commands.batch_stamp(payload)
         assert stamp_ms >= self.state.now_ms, "replicated time never goes back"
         self.state.now_ms = stamp_ms
+        self.state.stored_room = self._stored_room()
         self.state.end_waits()
         self.state.expire()
         self.state.expire_keys()
@@ -125,6 +128,16 @@ class Reference:
 
     # --- sessions
 
+    def _stored_room(self) -> int:
+        """Return the room of a reply: a quarter of what is left for stored ones."""
+        state, most = self.state, self.state.config.kept_reply_bytes_max
+        if self.version < 5:
+            return state.result_bytes_max
+        if state.allowance.few:
+            most = min(most, state.allowance.reply_bytes)
+        room = max((most - self.sessions.kept_bytes()) // 4, _ROOM_BYTES_MIN)
+        return min(state.result_bytes_max, room)
+
     def _apply_request(self, name: bytes, first: int, acknowledged: int,
                        pieces: list[bytes]) -> None:
         """Exactly the next request of its session is performed; the others are told why not."""
@@ -146,7 +159,7 @@ class Reference:
             elif kept.told is not None:
                 self._answer(name, first, self._as_now(kept))
             return
-        if name not in sessions.open and sessions.is_full(self.version):
+        if name not in sessions.open and sessions.is_full(self.version, self._operation(pieces[0])):
             self._refuse(name, first, ErrorCode.SESSION_LIMIT)
             return
         session = sessions.begin(name)
@@ -235,7 +248,7 @@ class Reference:
             except MalformedError:
                 result = int(Status.MALFORMED), b""
             self.state.serve()
-            return None if result is None else [result]
+            return None if result is None else [self.state.explained(result)]
         return self._perform_all(pieces)
 
     def _perform_all(self, pieces: list[bytes]) -> list[Result]:
@@ -248,6 +261,7 @@ class Reference:
                 results.append(self._perform_list(piece))
             else:
                 results.append(self._perform(piece))
+            results[-1] = self.state.explained(results[-1])
             self.state.serve()
         return results
 
@@ -264,7 +278,7 @@ class Reference:
             return int(Status.MALFORMED), b""
 
     def _perform_internal(self, command: bytes) -> int:
-        """Execute a command of the leader: CANCEL, TICK or TIME. Returns its status."""
+        """Execute a command of the leader: CANCEL, TICK, THROTTLE or TIME. Returns its status."""
         if command[0] == Operation.CANCEL:
             session, first = commands.decode_cancel(command)
             for wait in self.state.waits:
@@ -277,6 +291,8 @@ class Reference:
             status = self.state.tick(schedules.decode_tick(command))
             self.state.serve()
             return status
+        if command[0] == Operation.THROTTLE:
+            self.state.allowance, self.state.credits = throttle.decode_throttle(command), {}
         return Status.OK
 
     # --- lists

@@ -9,7 +9,7 @@ from raftnet.wire.operations import Operation
 from raftnet.wire.pages import ROWS_MAX, Cursor, encode_page, encode_pair
 from raftnet.wire.queuecommands import Overflow, Setting
 from raftnet.wire.queueresults import Reason
-from tools.simulation.referencequeues import ReferenceQueues
+from tools.simulation.referencequeues import Known, ReferenceQueues
 from tools.simulation.referencerequest import (
     EMPTY,
     OK,
@@ -58,14 +58,17 @@ class ReferenceEnqueues(ReferenceQueues):
         return OK, lambda: self._send(send)
 
     def _send(self, send: Send) -> Result:
+        return self.with_all_room(lambda: self._send_new(send))
+
+    def _send_new(self, send: Send) -> Result:
         """Store the messages that are no duplicates, and remember their deduplication ids."""
         name = send.queue
         if not self.spend(_RESULT_BYTES + _RESULT_EACH_BYTES * len(send.messages)):
             return REPLY_FULL
         window_ms = self.setting(name, Setting.DEDUP_WINDOW_MS)
         dedup_ids = window_ms and send.dedup_ids or [b""] * len(send.messages)
-        known = {dedup_id: message_id for dedup_id, (message_id, expires_ms)
-                 in self.make(name).dedup.items() if expires_ms > self.now_ms}
+        known = {dedup_id: one.message_id for dedup_id, one in self.make(name).dedup.items()
+                 if one.expires_ms > self.now_ms}
         duplicates = [bool(dedup_id) and (dedup_id in known or dedup_id in dedup_ids[:at])
                       for at, dedup_id in enumerate(dedup_ids)]
         remembered = sum(len(other.dedup) for other in self.queues.values())
@@ -82,7 +85,7 @@ class ReferenceEnqueues(ReferenceQueues):
             ids.append(known[dedup_id] if again else new_ids.pop(0))
             if dedup_id and not again:
                 known[dedup_id] = ids[-1]
-                self.queues[name].dedup[dedup_id] = ids[-1], self.now_ms + window_ms
+                self.queues[name].dedup[dedup_id] = Known(ids[-1], *[self.now_ms + window_ms] * 2)
         return OK, queueresults.encode_enqueue_with_result(ids, list(map(int, duplicates)))
 
     def _store(self, send: Send) -> list[int] | Result:

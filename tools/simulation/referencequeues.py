@@ -7,12 +7,13 @@ or behind others of its group in a queue, or leased; else it is gone, and `gone`
 
 from copy import copy
 from dataclasses import dataclass, field, replace
-from typing import Self
+from typing import NamedTuple, Self
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire import jobs
 from raftnet.wire.queuecommands import SETTING_DEFAULTS, Expired, Setting
 from raftnet.wire.queueresults import Event, Outcome, Reason, encode_tags
+from raftnet.wire.throttle import Allowance
 from tools.simulation.referencekeys import ReferenceKeys
 
 DEAD_ENDING = b".dead"
@@ -78,6 +79,15 @@ class Wait:
     tells_sent: bool = False    # a lease, with the newer form of result
 
 
+class Known(NamedTuple):
+    """A deduplication id."""
+
+    message_id: int
+    expires_ms: int
+    first_ms: int       # its expiry before any window was shortened
+    period: int = 0     # equal for the ids that a shorter window first affected together; 0: none
+
+
 @dataclass
 class Queue:
     """What is in a queue, but for what is leased."""
@@ -85,7 +95,7 @@ class Queue:
     ready: list[Message] = field(default_factory=list)
     delayed: list[tuple[int, Message]] = field(default_factory=list)    # (due ms, message)
     settings: dict[int, int | bytes] | None = None                      # None: never configured
-    dedup: dict[bytes, tuple[int, int]] = field(default_factory=dict)   # -> message id, expires ms
+    dedup: dict[bytes, Known] = field(default_factory=dict)
     behind: list[Message] = field(default_factory=list)     # of all groups, in order of joining
     free_ns: int = 0                                        # the state of its rate
 
@@ -113,6 +123,8 @@ class ReferenceQueues(ReferenceKeys):
         self.touched: list[bytes] = []
         self.gone: dict[int, str] = {}          # message id -> why
         self.came: dict[int, bytes] = {}        # message id -> the queue into which it came
+        self.allowance = Allowance()            # the rest of the last THROTTLE
+        self.credits: dict[bytes, int] = {}     # of the queues that were used since then
 
     # --- transactions
 
@@ -128,7 +140,7 @@ class ReferenceQueues(ReferenceKeys):
 
     def undo(self, before: Self) -> None:
         """Return to a copy. What the request has used up stays used."""
-        staying = ("room", "moves", "copies", "listings", "touched")
+        staying = ("room", "withheld", "moves", "copies", "listings", "touched")
         vars(self).update(vars(before) | {name: getattr(self, name) for name in staying})
 
     # --- looking
@@ -176,6 +188,36 @@ class ReferenceQueues(ReferenceKeys):
     def groups(self, name: bytes) -> list[bytes]:
         """Return the group of each message that is inside one."""
         return [message.group for message in self.held(name) if message.inside]
+
+    # --- the throttle
+
+    def credit(self, name: bytes) -> int:
+        """Return how many messages the throttle lets a queue lease, or make dead letters."""
+        spare, few, queues, _ = self.allowance
+        if not few:
+            return 2**64
+        return self.credits.get(name, max(few, spare // 4) if queues else 0)
+
+    def add_credit(self, name: bytes, change: int) -> None:
+        """Spend or return credits. A queue draws its share when it is first used."""
+        spare, few, queues, reply_bytes = self.allowance
+        if few:
+            credit = self.credit(name)
+            if name not in self.credits and queues:
+                self.allowance = Allowance(max(0, spare - credit), few, queues - 1, reply_bytes)
+            self.credits[name] = credit + change
+
+    def buries_expired(self, name: bytes) -> bool:
+        """Return whether messages of the queue become dead letters at the end of their time."""
+        return bool(self.setting(name, Setting.DEAD_LETTER)
+                    and self.setting(name, Setting.EXPIRED) != Expired.DROP)
+
+    def is_throttled(self, name: bytes, is_lease: bool) -> bool:
+        """Return whether the throttle keeps the queue from delivering a message."""
+        queue = self.queue(name)
+        return bool(self.allowance.few) and (
+            is_lease and not self.credit(name) or self.buries_expired(name)
+            and any(0 < one.expires_ms <= self.now_ms for one in queue.ready + queue.behind))
 
     # --- coming
 
@@ -310,9 +352,7 @@ class ReferenceQueues(ReferenceKeys):
         """Its time has ended: it is dropped, or a dead letter where a queue for these was named,
         unless the end of its time is the last that happened to it."""
         self.fail(name, message, b"expired")
-        named = self.setting(name, Setting.DEAD_LETTER)
-        if self.setting(name, Setting.EXPIRED) == Expired.DROP:
-            named = b""
+        named = self.buries_expired(name) and self.setting(name, Setting.DEAD_LETTER)
         if named and (not message.history or message.history[-1].reason != Reason.TTL_EXPIRED):
             self.bury(name, named, message, self.event(message, Reason.TTL_EXPIRED))
         else:
@@ -325,6 +365,7 @@ class ReferenceQueues(ReferenceKeys):
         lease = Lease(replace(message, deliveries=message.deliveries + 1), name, self.next_delivery,
                       self.now_ms + lease_ms, self.now_ms, consumer)
         self.next_delivery += 1
+        self.add_credit(name, -1)
         self.leases[lease.delivery] = lease
         return lease
 
@@ -342,8 +383,9 @@ class ReferenceQueues(ReferenceKeys):
         name = lease.queue
         # As in the machine, an ack that cannot help a waiter does not serve those that are due.
         if (self.in_list or lease.message.tags or not self.leased(name)
-                or self.setting(name, Setting.LEASED_MAX)):
+                or self.setting(name, Setting.LEASED_MAX) or self.allowance.few):
             self.touched.append(name)
+        self.add_credit(name, 1)
         self.complete(name, lease.message, "acknowledged", state, result)
         return Outcome.DONE
 
@@ -408,19 +450,39 @@ class ReferenceQueues(ReferenceKeys):
         for _ in range(self.config.expiries_per_entry_max):     # each may give another a new place
             due = self.first_due((message.expires_ms, message.place, (name, messages, message))
                                  for name, queue in self.queues.items()
+                                 if self.credit(name) or not self.buries_expired(name)
                                  for messages in (queue.ready, queue.behind)
                                  for message in messages if message.expires_ms)
             if not due:
                 break
             name, messages, message = due[0]
             messages.remove(message)
+            if self.buries_expired(name):
+                self.add_credit(name, -1)
             self.touched.append(name)
             self.time_out(name, message)
-        for name, dedup_id in self.first_due(
-                (expires_ms, message_id, (name, dedup_id))
-                for name, queue in self.queues.items()
-                for dedup_id, (message_id, expires_ms) in queue.dedup.items()):
-            del self.make(name).dedup[dedup_id]
+        self._forget_ids()
+
+    def _forget_ids(self) -> None:
+        """Forget deduplication ids. Those of one period go in the order of their first times."""
+        for _ in range(self.config.expiries_per_entry_max):
+            firsts = {(name, one.period): (one.expires_ms, one.message_id, (name, dedup_id))
+                      for name, queue in self.queues.items() for dedup_id, one in sorted(
+                          queue.dedup.items(), key=lambda pair: (-pair[1].first_ms, -pair[1][0]))}
+            if not (due := self.first_due(firsts.values())):
+                break
+            del self.make(due[0][0]).dedup[due[0][1]]
+
+    def shorten_window(self, name: bytes, window_ms: int) -> None:
+        """Let the queue's ids expire within a new window. The ids since the last change keep their
+        times if those of seven earlier changes are still there."""
+        dedup = self.queue(name).dedup
+        periods = {one.period for one in dedup.values()} - {0}
+        for dedup_id, one in dedup.items():
+            if one.period or len(periods) < 7:
+                dedup[dedup_id] = one._replace(
+                    expires_ms=min(one.expires_ms, self.now_ms + window_ms),
+                    period=one.period or self.next_number)
 
     def end_delay(self, name: bytes, message: Message) -> None:
         """It is ready now, behind all others of its priority; or its time has ended."""

@@ -29,13 +29,29 @@ class ReferenceRequest:
         self.index = 0                  # of the entry that is being applied
         self.in_list = False            # True while changes may still be undone
         self.is_alone = True            # the request has only one command
+        self.stored_room = self.result_bytes_max    # of a request in the entry that is applied
+        self.withheld = 0               # more room, for leases and enqueues
         self.room = self.moves = self.copies = self.listings = 0
 
     def begin_request(self) -> None:
         """Reset the budgets: bytes of results, messages moved, copies for topics, listings."""
-        self.room, self.moves = self.result_bytes_max, self.config.purge_count_max
+        self.room, self.moves = self.stored_room, self.config.purge_count_max
+        self.withheld = self.result_bytes_max - self.stored_room
         self.copies = self.config.copies_per_request_max
         self.listings = self.config.listings_per_request_max
+
+    def with_all_room(self, action: Callable[[], Result]) -> Result:
+        """Execute a lease or an enqueue, which uses the withheld room before the rest."""
+        room, self.room = self.room, self.room + self.withheld
+        result = action()
+        self.room, self.withheld = min(room, self.room), max(0, self.room - room)
+        return result
+
+    def explained(self, result: Result) -> Result:
+        """Name the limit of stored replies, if it has made the room of a result smaller."""
+        if result == REPLY_FULL and self.stored_room < self.result_bytes_max:
+            return over_limit(b"kept_reply_bytes_max")
+        return result
 
     def spend(self, size: int) -> bool:
         """Use up so many bytes of the reply, and return whether it had room for them."""

@@ -14,6 +14,9 @@ from raftnet.wire.transactions import decode_transact
 
 REPLY_BYTES = 100           # what a kept reply counts beside its bytes
 REFERENCE = bytes(12)       # and what stands in it for the messages of a LEASE
+_REVOKING = (Operation.TOKEN_DELETE, Operation.TOKEN_COPY)
+_REMOVING = (Operation.PURGE, Operation.PURGE_WITH, Operation.DELETE_QUEUE,
+             Operation.CANCEL_MESSAGES, Operation.SUBSCRIBE, Operation.SCHEDULE)
 
 Result = tuple[int, bytes]
 
@@ -102,10 +105,15 @@ class ReferenceSessions:
         """What all kept replies count."""
         return sum(kept.size() for session in self.open.values() for kept in session.kept.values())
 
-    def is_full(self, version: int) -> bool:
-        """Whether no other session may open."""
+    def is_full(self, version: int, operation: int) -> bool:
+        """Whether no other session may open, with a request that begins so."""
         config = self._config
         most = config.sessions_max + (config.waiters_max if version >= 3 else 0)
+        if version >= 5:
+            if operation in _REVOKING or operation in _REMOVING and (
+                    len(self.open) < most + config.sessions_max):
+                return False
+            return len(self.open) >= most or self.kept_bytes() >= 2 * config.kept_reply_bytes_max
         return len(self.open) >= most or self.kept_bytes() >= config.kept_reply_bytes_max
 
     def begin(self, name: bytes) -> Session:

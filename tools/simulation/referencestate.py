@@ -148,6 +148,10 @@ class State(ReferenceSchedules, ReferenceTakes, ReferenceMessages, ReferenceToke
             rate = self.setting(name, Setting.RATE_PER_DAY)
             if changes.get(Setting.RATE_PER_DAY, rate) != rate:
                 queue.free_ns = 0
+            window_ms = self.setting(name, Setting.DEDUP_WINDOW_MS)
+            if changes.get(Setting.DEDUP_WINDOW_MS, window_ms) < window_ms and (
+                    self.state_version >= 5):
+                self.shorten_window(name, changes[Setting.DEDUP_WINDOW_MS])
             queue.settings = (queue.settings or {}) | changes
             return OK, b""
         return OK, perform

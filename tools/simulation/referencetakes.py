@@ -52,7 +52,8 @@ class ReferenceTakes(ReferenceQueues):
             result, given = self._fetch(wait, min(wait.count, self.moves))
             self.moves -= given
             return result
-        return OK, lease if wait.lease_ms else lambda: self._fetch(wait, wait.count)[0]
+        return OK, ((lambda: self.with_all_room(lease)) if wait.lease_ms
+                    else lambda: self._fetch(wait, wait.count)[0])
 
     def take_or_wait(self, command: bytes, session: bytes, first: int) -> Result | None:
         """Execute such a command that is alone in its request. Returns None if it now waits."""
@@ -62,7 +63,9 @@ class ReferenceTakes(ReferenceQueues):
             return self.text(status, action) if isinstance(action, bytes) else action()
         if text := self._why_invalid(command, wait, wait_ms):
             return self.text(*over_limit(text))
-        if self.may_give(wait.queue):
+        if self.may_give(wait):
+            if wait.lease_ms:
+                return self.with_all_room(lambda: self._fetch(wait, wait.count)[0])
             return self._fetch(wait, wait.count)[0]
         if len(self.waits) >= self.config.waiters_max:
             return self.text(*over_limit(b"waiters_max"))
@@ -92,17 +95,20 @@ class ReferenceTakes(ReferenceQueues):
 
     # --- limits
 
-    def bound(self, name: bytes) -> Bound:
+    def bound(self, name: bytes, is_lease: bool = True) -> Bound:
         """Return the limit that holds the queue's ready messages back now."""
         if not self.queue(name).ready:
             return Bound.NONE
         if 0 < self.setting(name, Setting.LEASED_MAX) <= len(self.leased(name)):
             return Bound.LEASED_MAX
-        return Bound.RATE if self.now_ms < self._allowed_from_ms(name) else Bound.NONE
+        if self.now_ms < self._allowed_from_ms(name):
+            return Bound.RATE
+        return Bound.MEMORY if self.is_throttled(name, is_lease) else Bound.NONE
 
-    def may_give(self, name: bytes) -> bool:
-        """Return whether the queue may give a message now."""
-        return bool(self.queue(name).ready) and self.bound(name) == Bound.NONE
+    def may_give(self, wait: Wait) -> bool:
+        """Return whether a dequeue or lease may get a message now."""
+        return (bool(self.queue(wait.queue).ready)
+                and self.bound(wait.queue, wait.lease_ms > 0) == Bound.NONE)
 
     def _allowed_from_ms(self, name: bytes) -> int:
         """Return the first time at which the queue's rate allows a delivery."""
@@ -112,14 +118,15 @@ class ReferenceTakes(ReferenceQueues):
         """Return (time, name) of the queues whose waiters need nothing but time, in order."""
         return sorted((self._allowed_from_ms(name), name)
                       for name in {wait.queue for wait in self.waits}
-                      if self.queue(name).ready and self.bound(name) != Bound.LEASED_MAX)
+                      if self.queue(name).ready and self.bound(name) != Bound.LEASED_MAX
+                      and not self.is_throttled(name, self.waiting(name)[0].lease_ms > 0))
 
     # --- deliveries
 
     def _fetch(self, wait: Wait, count: int) -> tuple[Result, int]:
         """Take up to `count` messages, one at a time. Returns the result and their number."""
         name = wait.queue
-        if not self.may_give(name):
+        if not self.may_give(wait):
             return EMPTY, 0
         if wait.lease_ms:
             count = min(count, self.config.leases_max - len(self.leases))
@@ -131,7 +138,7 @@ class ReferenceTakes(ReferenceQueues):
                     else RETURNED_BYTES)
         taken: list[Message] = []
         leases: list[Lease] = []
-        while len(taken) < count and self.may_give(name):
+        while len(taken) < count and self.may_give(wait):
             message = self.in_order(name)[0]
             if not self.spend(message.size + overhead):
                 break
@@ -176,10 +183,10 @@ class ReferenceTakes(ReferenceQueues):
             if not self.waiting(name):
                 continue
             if (self.groups(name) or self.setting(name, Setting.LEASED_MAX)
-                    or self.setting(name, Setting.RATE_PER_DAY)):
+                    or self.setting(name, Setting.RATE_PER_DAY) or self.allowance.few):
                 self._serve_some(name)
             else:
-                while self.waiting(name) and self.may_give(name):
+                while self.waiting(name) and self.may_give(self.waiting(name)[0]):
                     self._serve_first(name)
         self.touched = []
         self.settle()
@@ -193,15 +200,16 @@ class ReferenceTakes(ReferenceQueues):
 
     def _serve_some(self, name: bytes) -> None:
         """Serve waiters until all queues together have given enough in this entry."""
-        while (self.waiting(name) and self.may_give(name)
+        while (self.waiting(name) and self.may_give(self.waiting(name)[0])
                and self._served[self.index] < self.config.served_per_entry_max):
             self._served[self.index] += self._serve_first(name) or 1    # a refusal is work too
 
     def _serve_first(self, name: bytes) -> int:
         wait = self.waiting(name)[0]
-        room, self.room = self.room, self.result_bytes_max      # it has a reply of its own
+        room = self.room                # it has a reply of its own
+        self.room = self.result_bytes_max if wait.lease_ms else self.stored_room
         result, given = self._fetch(wait, wait.count)
-        self.end_wait(wait, result)
+        self.end_wait(wait, self.explained(result))
         self.room = room
         return given
 

@@ -58,6 +58,9 @@ LIMIT_MEANING = {
                    "retry later, or without --wait",
     "leases_max": f"the limit of {_MACHINE.leases_max} messages in flight is reached: acknowledge "
                   "some, or wait for leases to expire",
+    "kept_reply_bytes_max": "the nodes store too many large replies for clients that may retry: "
+                            "use a lease instead, or retry when those clients have continued, "
+                            "closed or been idle for 10 minutes",
     "dedup_ids_max": f"the limit of {_MACHINE.dedup_ids_max} deduplication ids is reached: wait "
                      "for some to expire, or configure a shorter dedup-window",
     "settings_max": f"the limit of {_MACHINE.settings_max} configured queues is reached: delete "

@@ -9,6 +9,9 @@ Since version 3 of the replicated state a closed session goes to the ClosedSessi
 expires. If these are full, it stays among the others and counts as one: it must be known, or a late
 copy of its first request would be executed again. And there may be as many sessions more as
 requests may wait, so that those who wait leave room for others.
+
+Since version 5 the limit of stored replies makes results smaller (machinestate.py), and refuses new
+sessions only at twice its size. Commands that end an overload may open a session beyond the limits.
 """
 
 from bisect import bisect_left, bisect_right
@@ -17,9 +20,12 @@ from collections.abc import Iterator
 
 from raftnet.config import MachineConfig
 from raftnet.machine.clients.closedsessions import ClosedSessions
+from raftnet.wire.auth import Role
+from raftnet.wire.operations import RELIEVING, select
 
 # What a kept reply costs beside its bytes: its objects and its places in two lists, roughly.
 KEPT_REPLY_OVERHEAD_BYTES = 100
+_REVOKING = select(lambda row: row.relieves and row.rule.role is Role.ADMIN)
 
 
 class Session:
@@ -65,12 +71,21 @@ class Sessions:
         return (len(self.by_id) >= self._config.sessions_max
                 or self.kept_bytes >= self._config.kept_reply_bytes_max)
 
-    def why_full(self, now_ms: int) -> str:
+    def why_full_for(self, operation: bytes, now_ms: int) -> str:
+        """Return `why_full` since version 5, for a request that begins with this operation."""
+        config, number = self._config, int.from_bytes(operation)
+        if number in _REVOKING or number in RELIEVING and (
+                len(self.by_id) < 2 * config.sessions_max + config.waiters_max):
+            return ""
+        return self.why_full(now_ms, 2 * config.kept_reply_bytes_max)
+
+    def why_full(self, now_ms: int, kept_bytes_max: int = 0) -> str:
         """The same since version 3: which limit it is, and what to do; "": one may open. All nodes
         must give the same text, so it changes with a version only."""
         config = self._config
         most = config.sessions_max + config.waiters_max
-        if len(self.by_id) < most and self.kept_bytes < config.kept_reply_bytes_max:
+        if len(self.by_id) < most and self.kept_bytes < (
+                kept_bytes_max or config.kept_reply_bytes_max):
             return ""
         expiry_ms = self.next_expiry_ms() or now_ms + config.session_expiry_ms
         seconds = max(1, -((now_ms - expiry_ms) // 1000))

@@ -39,15 +39,18 @@ class DueQueues:
     command, and nothing has to be undone here.
     """
 
-    __slots__ = ("noted", "_deadlines", "_by_name", "_first_of")
+    __slots__ = ("noted", "_deadlines", "_by_name", "_first_of", "_is_stopped")
 
-    def __init__(self, by_name: dict, first_of: Callable[..., tuple[int, int] | None]):
-        """`first_of(queue)`: the (time, number) of what is due first in it, if anything is."""
+    def __init__(self, by_name: dict, first_of: Callable[..., tuple[int, int] | None],
+                 is_stopped: Callable[..., bool] | None = None):
+        """`first_of(queue)`: the (time, number) of what is due first in it, if anything is. Nothing
+        is due while `is_stopped(name, queue)`; call `note_first` when that ends."""
         # Invariant: not later than what `_find` gives; and the same as `_deadlines`
         self.noted: dict[bytes, tuple[int, int]] = {}
         self._deadlines = Deadlines()
         self._by_name = by_name
         self._first_of = first_of
+        self._is_stopped = is_stopped
 
     def note(self, name: bytes, time_ms: int, number: int) -> None:
         """That queue has something due at that time."""
@@ -88,7 +91,8 @@ class DueQueues:
 
     def _find(self, name: bytes) -> tuple[int, int] | None:
         queue = self._by_name.get(name)
-        return None if queue is None else self._first_of(queue) or None
+        first = None if queue is None else self._first_of(queue) or None
+        return None if first and self._is_stopped and self._is_stopped(name, queue) else first
 
     def _replace(self, name: bytes, found: tuple[int, int] | None) -> None:
         self._deadlines.discard((*self.noted[name], name))

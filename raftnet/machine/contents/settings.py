@@ -7,11 +7,12 @@ for one more ending, has no dead-letter queue and no delivery limit unless it is
 from functools import lru_cache
 from typing import NamedTuple
 
-from raftnet.wire.queuecommands import SETTING_DEFAULTS, Setting
+from raftnet.wire.queuecommands import SETTING_DEFAULTS, Expired, Setting
 
 DEAD_LETTER_ENDING = b".dead"
 _NAME_BYTES_MAX = 255
 _LIMIT = int(Setting.DELIVERY_LIMIT)
+_DROP = int(Expired.DROP)
 
 
 class Settings(NamedTuple):
@@ -45,6 +46,11 @@ class Settings(NamedTuple):
     def has_limit(self) -> bool:
         """Whether the queue may have to hold ready messages back."""
         return bool(self.leased_max or self.rate_per_day)
+
+    @property
+    def buries_expired(self) -> bool:
+        """Whether a message becomes a dead letter when its time to live ends."""
+        return bool(self.dead_letter) and self.expired != _DROP
 
     @property
     def is_special(self) -> bool:

@@ -23,12 +23,10 @@ from raftnet.machine.contents.settings import Settings, default_dead_letter, def
 from raftnet.machine.operations import groupsandjobs
 from raftnet.machine.operations.handlers import LIMIT, OK, REPLY_FULL, Result
 from raftnet.wire import jobs
-from raftnet.wire.queuecommands import Expired
 from raftnet.wire.queueresults import (Event, Reason, encode_lease_result,
                                        encode_lease_with_result, encode_tags)
 from raftnet.wire.slots import first_delivery
 
-_DROP = int(Expired.DROP)
 _LEASE_EXPIRED, _TTL_EXPIRED = int(Reason.LEASE_EXPIRED), int(Reason.TTL_EXPIRED)
 _REJECTED = int(Reason.REJECTED)
 # What a leased message costs beside its bytes: MESSAGE_OVERHEAD_BYTES, delivery, deliveries.
@@ -49,7 +47,7 @@ class Deliveries:
         self._config = executor.config
         by_name = executor.queues.by_name
         self.delays = DueQueues(by_name, Queue.first_delay)
-        self.expiries = DueQueues(by_name, Queue.first_expiry)
+        self.expiries = DueQueues(by_name, Queue.first_expiry, executor.throttle.stops_expiry)
         self.dedups = DueQueues(by_name, lambda queue: queue.dedup and queue.dedup.first())
         executor.queues.due = (self.delays, self.expiries, self.dedups)
 
@@ -251,9 +249,12 @@ class Deliveries:
         queue = executor.queues.by_name[lease.queue]
         queue.done += 1
         if (executor.journal is not None or queue.leased.size == 1 or lease.message.tags
+                or executor.throttle.is_on
                 or queue.waiters and queue.settings is not None and queue.settings.leased_max):
             if executor.journal is not None:
                 executor.journal.append((add_events, queue, DONE, -1))
+            if executor.throttle.is_on:
+                executor.throttle.add(lease.queue, 1)
             self.finish(lease)
             if lease.message.tags:
                 executor.groups_and_jobs.leave(lease.queue, queue, lease.message, state, result)
@@ -267,7 +268,7 @@ class Deliveries:
         """Acknowledge a receipt outside of a transaction, unless it is stale or that may serve a
         waiter or affect a group or a job. Returns whether it did."""
         executor, lease = self._executor, self.held(message_id, delivery)
-        if lease is None or lease.message.tags:
+        if lease is None or lease.message.tags or executor.throttle.is_on:
             return False
         queue = executor.queues.by_name[lease.queue]
         if queue.waiters and (queue.settings is not None or queue.ready()):
@@ -444,6 +445,8 @@ class Deliveries:
 
     def _expire(self, name: bytes, queue: Queue) -> None:
         message = queue.expiries.earliest()[2]
+        if self._executor.throttle.is_on and queue.settings and queue.settings.buries_expired:
+            self._executor.throttle.add(name, -1)
         is_behind = queue.is_behind(message)
         if is_behind:
             queue.remove_behind(message)
@@ -462,7 +465,7 @@ class Deliveries:
         last that happened to it too, it is gone: queues could send it round in a circle for ever.
         """
         settings = queue.settings
-        dead = b"" if settings is None or settings.expired == _DROP else settings.dead_letter
+        dead = settings.dead_letter if settings is not None and settings.buries_expired else b""
         executor = self._executor
         if message.tags:
             executor.groups_and_jobs.fail(name, queue, message, groupsandjobs.EXPIRED,

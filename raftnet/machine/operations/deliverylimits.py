@@ -1,4 +1,5 @@
-"""Deliveries from queues with limits, groups or jobs (protocol.md, Delivery limits).
+"""Deliveries from queues with limits, groups or jobs, and from all queues while the throttle is on
+(protocol.md, Delivery limits).
 
 `permitted` says how many messages a queue may give now, for leases and plain dequeues alike. So
 such a queue can have both ready messages and waiters. `DeliveryLimits.due` says when to serve
@@ -26,8 +27,8 @@ _DAY_NS = 86_400_000 * _MS_NS
 _EARLY_NS = 100 * _MS_NS
 
 
-def permitted(queue: Queue, now_ms: int) -> int:
-    """Return how many messages the queue's limits allow it to give now."""
+def _by_settings(queue: Queue, now_ms: int) -> int:
+    """Return how many messages the queue's settings allow it to give now."""
     settings, most = queue.settings, U64_MAX
     if settings is None:
         return most
@@ -38,13 +39,6 @@ def permitted(queue: Queue, now_ms: int) -> int:
         spare_ns = now_ns + _EARLY_NS - max(queue.free_ns, now_ns)
         most = min(most, spare_ns // _interval_ns(settings.rate_per_day) + 1)
     return max(0, most)
-
-
-def bound_of(queue: Queue, now_ms: int) -> Bound:
-    """Return the limit that keeps the queue from giving a ready message now."""
-    if not queue.ready() or permitted(queue, now_ms):
-        return Bound.NONE
-    return Bound.LEASED_MAX if _is_leased_out(queue) else Bound.RATE
 
 
 def first_wake(queue: Queue) -> tuple[int, int] | None:
@@ -69,17 +63,30 @@ class DeliveryLimits:
 
     def __init__(self, executor: "Executor") -> None:
         self._executor = executor
-        self.due = DueQueues(executor.queues.by_name, first_wake)
+        self.due = DueQueues(executor.queues.by_name, first_wake, executor.throttle.stops_waiters)
         executor.queues.due += (self.due,)
         self._left = 0      # how many more messages may go to waiters
         self._index = 0     # in the entry with this index
+
+    def permitted(self, name: bytes, queue: Queue, is_lease: bool) -> int:
+        """Return how many messages the queue may give now."""
+        most, throttle = _by_settings(queue, self._executor.now_ms), self._executor.throttle
+        return throttle.permitted(name, queue, most, is_lease) if throttle.is_on else most
+
+    def bound_of(self, name: bytes, queue: Queue) -> Bound:
+        """Return the limit that keeps the queue from leasing a ready message now."""
+        if not queue.ready() or self.permitted(name, queue, True):
+            return Bound.NONE
+        if _by_settings(queue, self._executor.now_ms):
+            return Bound.MEMORY
+        return Bound.LEASED_MAX if _is_leased_out(queue) else Bound.RATE
 
     def take(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
              consumer: bytes, tells_sent: bool) -> tuple[Result, int, int]:
         """Dequeue or, with `lease_ms`, lease messages of a queue that has a ready one. Returns the
         result, the room that is left, and the number of messages."""
         executor = self._executor
-        count = min(count, permitted(queue, executor.now_ms))
+        count = min(count, self.permitted(name, queue, bool(lease_ms)))
         if not count:
             return (EMPTY, b""), room, 0
         if lease_ms:
@@ -87,6 +94,8 @@ class DeliveryLimits:
             result, room = executor.deliveries.lease(name, queue, count, room, lease_ms, consumer,
                                                      tells_sent)
             given = executor.leases.next_delivery - first
+            if given and executor.throttle.is_on:
+                executor.throttle.add(name, -given)
         else:
             result, room, given = self._dequeue(name, queue, count, room)
         if given and queue.settings is not None and queue.settings.rate_per_day:
@@ -129,14 +138,13 @@ class DeliveryLimits:
         """Serve the queue's waiters in order. One ack can free a whole group for them, so the work
         of an entry is bounded, and later entries serve the rest."""
         executor = self._executor
-        while (queue.waiters is not None and queue.ready() and permitted(queue, executor.now_ms)
-               and self._may_serve()):
+        while queue.waiters is not None and queue.ready():
             wait = queue.first_waiter()
-            queue.remove_waiter(wait)
-            executor.waits.end(wait)
-            result, _, count = self.take(name, queue, wait.count, executor.result_bytes_max,
+            if not self.permitted(name, queue, bool(wait.lease_ms)) or not self._may_serve():
+                break
+            result, _, count = self.take(name, queue, wait.count, executor.take_waiter(queue, wait),
                                          wait.lease_ms, wait.consumer, wait.tells_sent)
-            executor.ended.append((wait, *result))
+            executor.ended.append((wait, *executor.explained(result)))
             self._left -= count or 1        # a refusal is work too
         self.note(name, queue)
 

@@ -81,6 +81,8 @@ class Enqueues:
     def _enqueue_with(self, name: bytes, what: tuple) -> Result:
         options, keep_ms, dedup_ids, messages = what
         executor = self._executor
+        if executor.withheld:
+            return executor.with_all_room(self._enqueue_with, name, what)
         size = _RESULT_BYTES + _RESULT_ROW_BYTES * len(messages)
         if size > executor.room:
             return REPLY_FULL, b""
@@ -166,7 +168,7 @@ class Enqueues:
 
     # --- room
 
-    def make_room(self, name: bytes, queue: Queue, messages: list[Body],
+    def make_room(self, name: bytes, queue: Queue, messages: list[bytes],
                   is_alone: bool = False) -> Result | None:
         """Let the messages fit into the queue's maxima, or return the refusal. `is_alone` says that
         the open journal belongs to this enqueue, and not to a transaction."""

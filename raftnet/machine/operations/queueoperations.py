@@ -11,14 +11,14 @@ from itertools import islice
 from raftnet.machine.contents.dedup import Dedup
 from raftnet.machine.contents.eventcounts import RELEASED
 from raftnet.machine.contents.leases import Lease
+from raftnet.machine.contents.message import later
 from raftnet.machine.contents.queue import Queue
-from raftnet.machine.contents.settings import Settings, defaults_of
-from raftnet.machine.operations import deliverylimits
+from raftnet.machine.contents.settings import DEFAULTS, Settings, defaults_of
 from raftnet.machine.operations.deliveries import Deliveries
 from raftnet.machine.operations.handlers import (EMPTY, IN_USE, LIMIT, OK, REPLY_FULL, STALE,
                                                  Prepared, Result, handles)
 from raftnet.wire import jobs, queuecommands, queueresults
-from raftnet.wire.operations import Operation
+from raftnet.wire.operations import BOUNDED_SINCE, Operation
 from raftnet.wire.queuecommands import SETTING_SINCE, Setting
 from raftnet.wire.queueresults import Description, DescriptionWith, Outcome, Reason
 
@@ -171,9 +171,12 @@ class QueueOperations:
             return EMPTY, b""
         if not executor.moves:
             return REPLY_FULL, b""
+        if executor.withheld:
+            return executor.with_all_room(self._lease, name, what)
         count, lease_ms, consumer, tells_sent = what
         first = executor.leases.next_delivery
-        take = self._deliveries.lease if queue.ordinary else executor.fetch
+        take = (self._deliveries.lease if queue.ordinary and not executor.throttle.is_on
+                else executor.fetch)
         result, executor.room = take(
             name, queue, min(count, executor.moves), executor.room, lease_ms, consumer, tells_sent)
         executor.moves -= executor.leases.next_delivery - first
@@ -254,6 +257,15 @@ class QueueOperations:
         if before is None and executor.configured >= self._config.settings_max:
             return executor.text(LIMIT, b"settings_max")
         self._set(queue, (before or defaults_of(name)).changed(changes))
+        window_ms = queue.settings.dedup_window_ms
+        if (queue.dedup and window_ms < (before or DEFAULTS).dedup_window_ms
+                and executor.state_version >= BOUNDED_SINCE):
+            if executor.journal is not None:
+                executor.journal.append((setattr, queue.dedup, "periods", queue.dedup.periods))
+            queue.dedup.shorten(executor.next_message_id, later(executor.now_ms, window_ms))
+            self._deliveries.dedups.note_first(name)
+        if executor.throttle.is_on:
+            self._deliveries.expiries.note_first(name)
         return OK, b""
 
     def _set(self, queue: Queue, settings: Settings | None) -> None:
@@ -323,7 +335,7 @@ class QueueOperations:
         if tells_groups:
             description = DescriptionWith.of(
                 description, queue.behind(), len(queue.groups or ()), len(queue.subscribers),
-                deliverylimits.bound_of(queue, executor.now_ms))
+                executor.limits.bound_of(name, queue))
         else:
             description = description._replace(settings={
                 setting: value for setting, value in values.items()

@@ -2,9 +2,11 @@
 Topics).
 
 The subscribers are stored in the topic's Queue. Only enqueues are forwarded, and only once, so
-there are no chains or cycles. All copies of a message share one body, also if it is paged.
+there are no chains or cycles. The copies of a large message share one body, also if it is paged.
+Those of a small one are separate, as in a snapshot, or a node would need more memory at a restart.
 """
 
+import marshal
 from typing import TYPE_CHECKING
 
 from raftnet.machine.containers.sortedset import SortedSet
@@ -22,7 +24,7 @@ from raftnet.machine.operations.handlers import (
     handles,
 )
 from raftnet.machine.operations.pairlisting import prepare_page
-from raftnet.machine.paging.page import Body
+from raftnet.machine.paging.page import SHARED_BYTES_MIN, Body
 from raftnet.wire import topics
 from raftnet.wire.operations import Operation
 from raftnet.wire.pages import Cursor, encode_pair
@@ -100,20 +102,21 @@ class Topics:
         if copies > executor.copies:
             return executor.text(LIMIT, b"copies_per_request_max")
         executor.copies -= copies
-        bodies = executor.enqueues.bodies_of(name, messages, options)
+        large = [message for message in messages if len(message) >= SHARED_BYTES_MIN]
+        shared = executor.enqueues.bodies_of(name, large, options)
         queues = [(each, executor.queues.make(each)) for each in topic.subscribers]
         for subscriber in topic.subscribers:
             executor.touched(subscriber)
         # Only a maximum can refuse a copy, so most topics need no journal.
         if executor.journal is not None or not any(
                 queue.settings.has_maximum for _, queue in queues if queue.settings is not None):
-            return self._copy(queues, bodies, options)
+            return self._copy(queues, messages, shared, options)
         counters = transactions.begin(executor)
-        outcome = self._copy(queues, bodies, options, is_alone=True)
+        outcome = self._copy(queues, messages, shared, options, is_alone=True)
         transactions.end(executor, counters, undo=not isinstance(outcome, int))
         return outcome
 
-    def _copy(self, queues: list[tuple[bytes, Queue]], messages: list[Body],
+    def _copy(self, queues: list[tuple[bytes, Queue]], messages: list[bytes], shared: list[Body],
               options: Options, is_alone: bool = False) -> Result | int:
         executor, first_id = self._executor, 0
         enqueues = executor.enqueues
@@ -125,5 +128,19 @@ class Topics:
                     return (executor.text(FULL, b"%b of subscriber %b" % (maximum, name))
                             if status == FULL else refusal)
             first_id = first_id or executor.next_message_id
-            enqueues.add(name, queue, messages, options)
+            enqueues.add(name, queue, self._bodies_for(name, messages, shared, options), options)
         return first_id
+
+    def _bodies_for(self, name: bytes, messages: list[bytes], shared: list[Body],
+                    options: Options) -> list[Body]:
+        """Return the bodies for one subscriber: the shared large ones, and new small ones."""
+        if len(shared) == len(messages):
+            return shared
+        small = [each for each in messages if len(each) < SHARED_BYTES_MIN] if shared else messages
+        # This copies many small objects several times as fast as a loop.
+        own = self._executor.enqueues.bodies_of(name, marshal.loads(marshal.dumps(small, 2)),
+                                                options)
+        if not shared:
+            return own
+        sources = iter(own), iter(shared)
+        return [next(sources[len(each) >= SHARED_BYTES_MIN]) for each in messages]

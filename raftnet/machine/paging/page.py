@@ -10,6 +10,7 @@ from operator import attrgetter, sub
 from typing import Any
 from weakref import ReferenceType
 
+SHARED_BYTES_MIN = 256      # the copies of a smaller body are separate, also in a snapshot
 _PAGE, _NUMBER = attrgetter("page"), attrgetter("number")
 
 

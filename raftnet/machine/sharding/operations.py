@@ -41,6 +41,7 @@ from raftnet.wire.shards import (
 from raftnet.wire.slots import COUNTER_MASK, SLOTS, first_delivery
 
 _NO_LIMIT = 1 << 64
+_PARCELS_SINCE = Operation.PACK.row.since   # the target may be upgraded during a move
 _COUNTER_MAX = COUNTER_MASK - (1 << 40)     # leaves room to continue counting
 _OTHER_SHARD = b"this cluster is a different shard, or belongs to a different store"
 
@@ -192,8 +193,8 @@ def _install(machine: MachineState, parcel: Parcel) -> None:
         loader.finish()
         survey = Survey(scratch, label.slots)
         contents = survey.contents(label.slots)
-        if (scratch.state_version != machine.state_version or not _can_move(scratch)
-                or survey.obstacles(label.slots, _NO_LIMIT)):
+        if (not _PARCELS_SINCE <= scratch.state_version <= machine.state_version
+                or not _can_move(scratch) or survey.obstacles(label.slots, _NO_LIMIT)):
             raise MalformedError("no PACK has made this parcel")
         times.shift(scratch, contents, machine.time_ms, index)
         transfer.copy(scratch, machine, contents)

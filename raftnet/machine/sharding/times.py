@@ -65,8 +65,8 @@ class _Shift:
                 queue.expiries.add((message.expires_ms, place, message))
         if queue.dedup:
             dedup, queue.dedup = queue.dedup, Dedup()
-            for dedup_id, (message_id, expires_ms) in dedup.by_id.items():
-                queue.dedup.add(dedup_id, message_id, self.deadline(expires_ms))
+            for dedup_id, (message_id, _) in dedup.by_id.items():
+                queue.dedup.add(dedup_id, message_id, self.deadline(dedup.expiry_of(dedup_id)))
 
     def _of_message(self, message: Message) -> None:
         """Change it in place, which is safe because nobody else has seen it yet."""

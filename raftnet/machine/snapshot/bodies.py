@@ -11,11 +11,10 @@ from collections.abc import Sequence
 from itertools import accumulate, pairwise
 
 from raftnet.errors import MalformedError
-from raftnet.machine.paging.page import Body, Page
+from raftnet.machine.paging.page import SHARED_BYTES_MIN, Body, Page
 from raftnet.machine.paging.pager import Pager
 
 SHARED_SINCE = 4            # the version of the replicated state
-SHARED_BYTES_MIN = 256
 REFERENCE = 1 << 31         # a length field from here on is this plus the number of a body
 
 

@@ -12,8 +12,8 @@ from operator import lt
 
 from raftnet.config import KIB
 from raftnet.errors import MalformedError
-from raftnet.machine.paging.page import PagedBody
-from raftnet.machine.snapshot.bodies import SHARED_BYTES_MIN, BodyReader, BodyWriter
+from raftnet.machine.paging.page import SHARED_BYTES_MIN, PagedBody
+from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 
 PIECE_BYTES = 64 * KIB          # about; one large message or reply may make a piece larger
 PIECE_HEAD_BYTES = 5            # section and number of items (pieces.py)

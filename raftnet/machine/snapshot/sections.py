@@ -18,8 +18,9 @@ from typing import NamedTuple, Protocol
 from raftnet.errors import MalformedError
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machinestate import MachineState
-from raftnet.machine.snapshot import (jobsections, keysections, messagesection, queuesections,
-                                      sentsection, sessionsections, shardsection, tokensection)
+from raftnet.machine.snapshot import (capacitysections, jobsections, keysections, messagesection,
+                                      queuesections, sentsection, sessionsections, shardsection,
+                                      tokensection)
 from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.queuesections import plain_of
 from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item, take_column,
@@ -46,6 +47,8 @@ class SectionNumber(IntEnum):
     SUBSCRIPTIONS = 15
     SCHEDULES = 16
     SHARDS = 17
+    THROTTLE = 18
+    DEDUP_PERIODS = 19
     END = 255           # how many items there were (pieces.py)
 
 
@@ -141,6 +144,10 @@ SECTIONS = (
             jobsections.SubscriptionLoader),
     Section(SectionNumber.SCHEDULES, 4, jobsections.schedule_items, jobsections.ScheduleLoader),
     Section(SectionNumber.SHARDS, 4, shardsection.shard_items, shardsection.ShardLoader),
+    Section(SectionNumber.THROTTLE, 5, capacitysections.throttle_items,
+            capacitysections.ThrottleLoader),
+    Section(SectionNumber.DEDUP_PERIODS, 5, capacitysections.period_items,
+            capacitysections.PeriodLoader),
 )
 
 

@@ -2,7 +2,7 @@
 
 Each node measures its own. The leader also asks the voters, which hold the same queues and keys.
 If one of them is nearly full, a request that would make these grow is refused before it is
-proposed; all others continue, so that consumers can make room. Requests are accepted again only
+proposed (admission.py); all others continue, so that consumers can make room. Requests are accepted again only
 when clearly less is in use, or the limit would come and go with every message. Meanwhile small
 writes can use a reserve (memoryreserve.py).
 
@@ -19,12 +19,11 @@ from collections.abc import Callable
 from enum import IntEnum
 from typing import NamedTuple
 
-from raftnet.config import MemoryConfig
+from raftnet.config import MIB, MemoryConfig
 from raftnet.errors import ErrorCode, MalformedError
-from raftnet.node.capacity.memorygrowth import grows
 from raftnet.node.capacity.memoryreserve import Reserve
 from raftnet.node.logs.actionlog import INFO, WARNING
-from raftnet.node.serving.gateway import Gateway
+from raftnet.node.serving.gateway import UNLIMITED_BYTES
 from raftnet.node.serving.watches import Watches
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState
@@ -51,6 +50,8 @@ _MB = 1_000_000
 _CHANGES_DIVISOR, _ENTRIES_DIVISOR = 200, 800
 _DRAINED_ENTRIES_BYTES = 64 * 1024     # of log entries that stay cached after a drain
 _DISK_GROWTH = 4        # a byte of state uses disk space this many times faster than memory
+# A node without data uses this much, and an eighth of its limit for caches.
+_EMPTY_BYTES, _EMPTY_DIVISOR = 32 * MIB, 8
 _ADVICE = "consume or delete messages or keys, or restart the nodes with a higher --memory"
 
 # Gives the bytes that this process has in use. Where these are at least so many as it is given, it
@@ -122,22 +123,26 @@ class _Gauge:
 class Memory:
     """One node's limits. Without `measure`, memory use is unknown and causes no refusals."""
 
-    def __init__(self, state: NodeState, gateway: Gateway, watches: Watches, snapshots: Snapshots,
+    def __init__(self, state: NodeState, watches: Watches, snapshots: Snapshots,
                  measure: Measure | None):
         self._state = state
-        self._gateway = gateway
         self._watches = watches
         self._snapshots = snapshots
         self._config = state.config.memory
         self._measure = measure if self._config.limit_bytes else None
         self._used = 0                              # bytes, as seen last
         self._told: dict[str, MemoryUse] = {}       # by other voters; by the address asked
-        self._disks: dict[str, DiskUse] = {}        # likewise
+        self._used_then: dict[str, int] = {}        # by this node, when each of them told
+        self._disks: dict[str, DiskUse] = {}        # by the address asked
         self._older: set[str] = set()               # those that do not know the question
         self._asked_term = 0                        # in which the voters were last asked
         self._memory, self._disk = _Gauge(self._config), _Gauge(self._config)
-        self._refusal = ""                          # for clients; "": nothing is refused
-        self._reserve = Reserve()
+        self.refusal = ""                           # for clients; "": nothing is refused
+        self.reserve = Reserve()
+        self.on_change: Callable[[], None] = lambda: None       # after each new judgement
+        self.percent = 0                            # of its limit, that the fullest voter uses
+        self.full_percent = self._config.full_percent
+        self._uses: list[_Use] = []                 # of the voters; empty if they are not known
         self._most_bytes = 0                        # of the state, since memory was last returned
         self._has_shrunk = False                    # since the last compaction of the log
         self._snapshot_index = 0                    # as of the last look without a compaction
@@ -167,7 +172,7 @@ class Memory:
         if self._memory.level == _Level.FULL:
             self._trim_caches()
         self._see(self._has_freed_much())
-        self._reserve.measured()
+        self.reserve.measured()
         self._judge()
         if self._measure is not None:
             look_ms = min(look_ms, self._time_to_fill_ms(self._memory.left_bytes))
@@ -201,19 +206,20 @@ class Memory:
         return True
 
     @property
-    def _smallest_limit(self) -> int:
+    def smallest_limit(self) -> int:
+        """The lowest memory limit of any voter, in bytes."""
         return min([self._config.limit_bytes, *(use.limit for use in self._told.values())])
 
     def _trim_caches(self) -> None:
         """Shrink the caches that grow with every request, or they would use up the reserve."""
-        self._watches.trim(self._smallest_limit // _CHANGES_DIVISOR)
+        self._watches.trim(self.smallest_limit // _CHANGES_DIVISOR)
         if self._state.raft is not None:
-            self._state.raft.log.trim_memory(self._smallest_limit // _ENTRIES_DIVISOR)
+            self._state.raft.log.trim_memory(self.smallest_limit // _ENTRIES_DIVISOR)
 
     def _see(self, returns_memory: bool = False) -> None:
         if self._measure is None or self._used and self._snapshots.is_busy:
             return
-        near_bytes = self._smallest_limit * self._config.warn_percent // 100
+        near_bytes = self.smallest_limit * self._config.warn_percent // 100
         self._used = self._measure(0 if returns_memory else near_bytes)
 
     def _ask(self) -> None:
@@ -225,7 +231,7 @@ class Memory:
         others = {state.address_of(node_id): node_id for node_id in raft.membership.voters
                   if node_id != state.node_id}
         for address in [each for each in self._told if each not in others]:
-            del self._told[address]
+            del self._told[address], self._used_then[address]
         self._disks = {address: use for address, use in self._disks.items() if address in others}
         for address, node_id in others.items():
             is_heard = raft.progress[node_id].heard_within(raft.timeout_of(node_id), raft.now_ms)
@@ -278,7 +284,7 @@ class Memory:
         if not self._state.serving_term:
             return
         if use.limit:
-            self._told[address] = use
+            self._told[address], self._used_then[address] = use, self._used
         if disk is None:
             self._disks.pop(address, None)
         else:
@@ -293,6 +299,40 @@ class Memory:
         """Another program may run there now."""
         self._older.discard(address)
 
+    # --- for the admission of requests
+
+    def measure(self) -> None:
+        """See what this node uses now."""
+        self._see()
+        self._judge()
+
+    @property
+    def is_full(self) -> bool:
+        """Whether a voter's memory is full."""
+        return self._memory.level == _Level.FULL
+
+    def left_bytes(self, percent: int) -> int:
+        """Return by how much the state can grow until a voter uses that part of its limit."""
+        return min([use.limit * percent // 100 - use.used for use in self._uses],
+                   default=UNLIMITED_BYTES)
+
+    def why_not_fitting(self, needed_bytes: int, percent: int) -> tuple[ErrorCode, str]:
+        """Return the refusal of a request that needs more than is left below that part of a limit.
+        It is final if the request would not fit into empty nodes either."""
+        if not self._uses:
+            return ErrorCode.FULL, self.refusal
+        worst = min(self._uses, key=lambda use: use.limit * percent // 100 - use.used)
+        limit = self.smallest_limit
+        empty_bytes = min(_EMPTY_BYTES + limit // _EMPTY_DIVISOR, limit * 3 // 4)
+        text = f"the request needs about {-(-needed_bytes // _MB)} MB of memory"
+        if needed_bytes > max(limit * percent // 100 - empty_bytes, self.left_bytes(percent)):
+            return ErrorCode.TOO_LARGE, (
+                f"{text}, which a node with a limit of {limit // _MB} MB never has free: send "
+                "fewer messages at once or to fewer subscribers, or restart the nodes with a "
+                "higher --memory")
+        return ErrorCode.FULL, self.refusal or (
+            f"{text}, which is more than is free ({worst.text}): send less at once, {_ADVICE}")
+
     # --- what follows
 
     def _judge(self) -> None:
@@ -300,13 +340,12 @@ class Memory:
         self._judge_memory()
         self._judge_disks()
         full = [gauge for gauge in (self._memory, self._disk) if gauge.level == _Level.FULL]
-        if bool(full) != bool(self._refusal):
-            self._gateway.refuse_growth(self._why_refused if full else None)
-        self._refusal = "; ".join([gauge.refusal for gauge in full])
+        self.refusal = "; ".join([gauge.refusal for gauge in full])
         if full:
             tightest = min(full, key=lambda gauge: gauge.reserve_bytes)
-            self._reserve.free_bytes = tightest.reserve_bytes
-            self._reserve.keys_only_bytes = tightest.keys_only_bytes
+            self.reserve.free_bytes = tightest.reserve_bytes
+            self.reserve.keys_only_bytes = tightest.keys_only_bytes
+        self.on_change()
 
     def _judge_memory(self) -> None:
         state, config, gauge = self._state, self._config, self._memory
@@ -317,6 +356,10 @@ class Memory:
                  for address, use in self._told.items()]
         before = gauge.level
         worst = gauge.judge(uses, bool(state.serving_term))
+        self.percent = worst.percent
+        self._uses = uses[:1] + [     # a voter will grow as much as this node has since it told
+            use._replace(used=max(use.used, told.used + self._used - self._used_then[use.address]))
+            for use, told in zip(uses[1:], self._told.values(), strict=True)]
         again_percent = config.full_percent - config.margin_percent
         gauge.refusal = (f"memory is full ({worst.text}), and usage must fall below "
                          f"{again_percent} %: {_ADVICE}")
@@ -324,8 +367,8 @@ class Memory:
             _Level.ROOM: "",
             _Level.SHORT: f"memory is nearly full ({worst.text}), so enqueues and puts will soon "
                           f"be refused: {_ADVICE}",
-            _Level.FULL: f"memory is full ({worst.text}), so enqueues and puts are refused: "
-                         f"{_ADVICE}"}[gauge.level]
+            _Level.FULL: f"memory is full ({worst.text}), so enqueues and puts are refused, and "
+                         f"queues whose jobs fail are slowed down: {_ADVICE}"}[gauge.level]
         if gauge.level != before:
             state.actions.say("memory", "%s", state.memory_note or "memory usage is back to normal "
                               f"({worst.text})", level=WARNING if gauge.level > before else INFO)
@@ -365,9 +408,3 @@ class Memory:
             disks[name] = (max(free, use.free),
                            min(needed + max(use.needed, least), NOT_KNOWN - 1), nodes + 1)
         return disks
-
-    def _why_refused(self, body: bytes) -> str:
-        """For the gateway: "" where that request may come in."""
-        machine = self._state.machine
-        is_refused = grows(body, machine) and not self._reserve.admit(body, machine)
-        return self._refusal if is_refused else ""

@@ -1,15 +1,23 @@
-"""Whether a REQUEST would make what queues and keys hold grow.
+"""Estimates of how much a request makes the memory of a node grow.
 
-It is asked only while the nodes have no memory left, and a guess suffices: no node has to agree
-with another. What takes away as much as it brings does not grow: an ACK and an ENQUEUE in one list,
-or a new value for a key. So workers that move messages on, and locks that are renewed, go on.
+No node has to agree with another, so a guess suffices, but it must not be too low. The column
+`memory` of wire/operations.py says how each operation is estimated. The bytes of a command count
+twice, because the log holds them too. A malformed command counts little, because it is refused.
+
+A request that removes as much data as it brings is an *exchange*: an ACK and an ENQUEUE in one
+transaction, a new value for a key, a redrive. Exchanges continue while memory is full, so that
+workers can move messages on and locks are renewed.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable
 from contextlib import suppress
+from itertools import repeat
+from struct import Struct, error
 
 from raftnet.errors import MalformedError
-from raftnet.machine.machine import Machine
+from raftnet.machine.contents.queue import Queue
+from raftnet.machine.executor import Executor
+from raftnet.machine.paging.page import SHARED_BYTES_MIN
 from raftnet.wire import (
     commands,
     jobs,
@@ -19,94 +27,296 @@ from raftnet.wire import (
     topics,
     transactions,
 )
-from raftnet.wire.fields import take_name
-from raftnet.wire.operations import LISTS, ROWS, Memory
-from raftnet.wire.requests import REQUEST_HEAD_BYTES
+from raftnet.wire.fields import take_name, take_text
+from raftnet.wire.operations import LISTS, ROWS, Memory, Operation
+from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
+
+# The memory of an item, in addition to its own bytes.
+PLAIN_BYTES = 110       # a message that waits
+SESSION_BYTES = 700
+WAIT_BYTES = 2_600      # with the queue that it may create
+_SPECIAL_BYTES = 400    # more for a message with a time to live, a delay or tags; for a dead letter
+_GROUP_BYTES = 150
+_KEY_BYTES = 400        # also of a job, a deduplication id or a subscription
+_LEASE_BYTES = 550
+_EVENT_BYTES = 200
+_QUEUE_BYTES = 2_200
+_INDEX_BYTES = 1_800    # the containers for a queue's first special message, or for a priority
+_RECORD_BYTES = 1_000   # a schedule, a token
+_RECORD_FACTOR = 8      # of its encoded size; the same for the messages of a parcel
 
 _ITEM_BYTES = 16        # of a command, for a message or a key, beside their own bytes
-_SPARE_BYTES = 256      # so much more may come than goes: a name, a longer number
+_SPARE_BYTES = 256      # an exchange may bring so much more: a name, a longer number
+_RECEIPT_BYTES = 16
+_LENGTH_BYTES = 4
+_u32 = Struct(">I").unpack_from
+_options = Struct(">BQQI").unpack_from      # priority, delay, time to live, count
+_EMPTY = Queue()
 
 
-def grows(body: bytes, machine: Machine) -> bool:
-    """Return whether the request adds more than it frees. A malformed command counts as nothing,
-    because it is refused; the request's other commands are still executed."""
-    brought = taken = 0
-    with suppress(MalformedError):
-        for piece in commands.split_commands(body, REQUEST_HEAD_BYTES):
-            try:
-                more, less = _sum((piece,), machine)
-            except MalformedError:
-                continue
-            brought, taken = brought + more, taken + less
-    return brought > taken + (_SPARE_BYTES if taken else 0)
+class Growth:
+    """The estimate for some commands. `links` allows for commands that are admitted but not applied
+    yet: any queue may get a time to live, and so many more subscribers."""
+
+    __slots__ = ("_executor", "_made", "backlog", "brought", "bytes", "changes_links", "freed",
+                 "largest", "links", "others", "taken")
+
+    def __init__(self, executor: Executor, links: int = 0) -> None:
+        self._executor = executor
+        self._made: set[object] = set()     # the queues and containers that are counted already
+        self.links = links
+        self.changes_links = False
+        self.bytes = self.freed = 0         # of memory, for the data
+        self.others = 0                     # of memory, for leases, histories, replies and sessions
+        self.brought = self.taken = 0       # bytes of users' data
+        self.largest = 0                    # the size of the largest command that brings any
+        self.backlog = -1                   # memory of the largest queue that gets messages
+
+    @property
+    def is_exchange(self) -> bool:
+        """Whether the commands remove about as much data as they bring."""
+        return self.brought <= self.taken + (_SPARE_BYTES if self.taken else 0)
+
+    def add_request(self, body: bytes) -> None:
+        """Count the commands of a REQUEST, and its session."""
+        _, first, acknowledged, count = REQUEST.unpack_from(body)
+        self.others += SESSION_BYTES if first == 1 else _EVENT_BYTES * (acknowledged + 1 < first)
+        if count == 1 or not self._add_alike(body):
+            with suppress(MalformedError):
+                for command in commands.split_commands(body, REQUEST_HEAD_BYTES):
+                    self.add(command)
+
+    def add(self, command: bytes) -> None:
+        """Count a command without its length. A list inside a list is never executed."""
+        before = self.brought, self.taken
+        try:
+            is_list = command[0] in LISTS
+            for piece in transactions.decode_list(command)[1] if is_list else (command,):
+                _BY_OPERATION[piece[0]](self, piece)
+        except (MalformedError, LookupError, error):
+            self.brought, self.taken = before
+
+    def _add_alike(self, body: bytes) -> bool:
+        """Count a stream's request at once: enqueues that differ only in their messages."""
+        start, size = REQUEST_HEAD_BYTES + _LENGTH_BYTES, len(body) - REQUEST_HEAD_BYTES
+        if size <= _LENGTH_BYTES or _BY_OPERATION.get(body[start]) is not Growth._enqueue:
+            return False
+        each = _LENGTH_BYTES + _u32(body, REQUEST_HEAD_BYTES)[0]
+        command = body[start:REQUEST_HEAD_BYTES + each]
+        try:
+            head = command[:_decode_head(command)[-1]]
+        except (MalformedError, LookupError, error):
+            return False
+        times = size // each
+        if size % each or any(body[at::each].count(body[at]) != times
+                              for at in range(REQUEST_HEAD_BYTES, start + len(head))):
+            starts = [start, *[end + _LENGTH_BYTES
+                               for end in commands.ends_of(body, REQUEST_HEAD_BYTES)[:-1]]]
+            if not all(map(body.startswith, repeat(head), starts)):
+                return False
+            times = len(starts)
+        self._enqueue(command, times, size - _LENGTH_BYTES * times)
+        return True
+
+    def _bring(self, command: bytes, size: int, memory: int) -> None:
+        self.brought += size
+        self.bytes += memory
+        if size:
+            self.largest = max(self.largest, len(command))
+
+    def _once(self, what: object, memory: int) -> int:
+        if what in self._made:
+            return 0
+        self._made.add(what)
+        return memory
+
+    def _queue(self, name: bytes) -> Queue:
+        """Return a queue that a command writes to, and count it if it is new."""
+        queue = self._executor.queues.by_name.get(name)
+        if queue is None:
+            self.bytes += self._once(name, _QUEUE_BYTES + len(name))
+        return queue or _EMPTY
+
+    # --- by the column `memory`
+
+    def _nothing(self, command: bytes) -> None:
+        """Count a command that stores at most its reply."""
+        self.others += len(command)
+
+    def _enqueue(self, command: bytes, times: int = 1, size: int = 0) -> None:
+        name, count, priority, each, has_ids, _ = _decode_head(command)
+        size = size or len(command)
+        count = min(count * times, size // _LENGTH_BYTES)
+        self._deliver(name, count, size, priority, each)
+        if has_ids:
+            self.bytes += count * _KEY_BYTES + self._once((name, "ids"), _INDEX_BYTES)
+        self.largest = max(self.largest, len(command), size // times)
+
+    def _deliver(self, name: bytes, count: int, size: int, priority: int, each: int) -> None:
+        """Count messages of `size` bytes in all, which need `each` bytes more than plain ones."""
+        config = self._executor.config
+        names = self._queue(name).subscribers
+        links = min(self.links, config.subscribers_max)
+        own = size + count * PLAIN_BYTES        # a subscriber has its own copy of a small body
+        if names or links:
+            own = min(size, count * SHARED_BYTES_MIN) + count * PLAIN_BYTES
+            self.bytes += size
+        self.brought += size * (len(names) or 1)
+        self.bytes += size + links * (own + count * (each or _SPECIAL_BYTES) + _QUEUE_BYTES
+                                      + _INDEX_BYTES)
+        for target in names or (name,):
+            queue = self._queue(target)
+            settings, more = queue.settings, each
+            if not more and (links or settings is not None and settings.ttl_ms):
+                more = _SPECIAL_BYTES
+            self.bytes += own + count * more
+            if more and queue.by_id is None:
+                self.bytes += self._once((target, "index"), _INDEX_BYTES)
+            if priority and priority not in (queue.levels or ()):
+                self.bytes += self._once((target, priority), _INDEX_BYTES)
+            if settings is not None and settings.overflow:
+                evicted = count + size // config.overflow_extra_bytes + config.overflow_extra_max
+                self.bytes += min(evicted, queue.ready() + count) * (_SPECIAL_BYTES + _EVENT_BYTES)
+                self._queue(self._executor.deliveries.dead_letters_of(target, queue))
+            if queue.waiters:
+                served = len(queue.waiters) * queue.first_waiter().count
+                self.bytes += size * bool(names)        # each subscriber's reply has its own copy
+                self.others += size + min(count, served) * _LEASE_BYTES
+            self.backlog = max(self.backlog, queue.size_bytes + queue.away_bytes
+                               + PLAIN_BYTES * queue.held())
+
+    def _tick(self, command: bytes) -> None:
+        tick = schedules.decode_tick(command)
+        schedule = self._executor.schedules.by_key[tick.queue, tick.name]
+        if tick.next_s:
+            self._deliver(tick.queue, 1, 2 * len(schedule.message) + _ITEM_BYTES, schedule.priority,
+                          _SPECIAL_BYTES + _GROUP_BYTES + len(schedule.group))
+
+    def _take(self, command: bytes) -> None:
+        """Count a reply with messages, their leases, and the wait."""
+        name, offset = take_name(command)
+        queue, row = self._executor.queues.by_name.get(name, _EMPTY), Operation(command[0]).row
+        held = queue.held()
+        count = min(_u32(command, offset)[0], held, self._executor.config.dequeue_count_max)
+        if count:
+            each = (queue.size_bytes + queue.away_bytes) // held + 3 * _ITEM_BYTES
+            self.others += min(count * each, self._executor.result_bytes_max)
+        if row.leases:
+            self.others += count * _LEASE_BYTES + (_INDEX_BYTES if queue.leased is None else 0)
+        if row.waits and not queue.ready():
+            self.others += WAIT_BYTES
+
+    def _read(self, command: bytes) -> None:
+        """Count a reply that may be as large as any."""
+        self.others += self._once("reply", self._executor.result_bytes_max)
+
+    def _get(self, command: bytes) -> None:
+        self.others += self._held(kvcommands.decode_kv_get(command))
+
+    def _give_back(self, command: bytes) -> None:
+        """Count an event for each receipt, and a new dead-letter queue."""
+        self.others += (len(command) // _RECEIPT_BYTES * _EVENT_BYTES
+                        + self._once("dead letters", _QUEUE_BYTES + 2 * _INDEX_BYTES))
+
+    def _redrive(self, command: bytes) -> None:
+        name, offset = take_name(command)
+        queue = self._executor.queues.by_name.get(name, _EMPTY)
+        count = min(_u32(command, take_text(command, offset)[1])[0], queue.ready(),
+                    self._executor.config.redrive_count_max)
+        self.taken += count
+        self._bring(b"", count, count * (_SPECIAL_BYTES + _EVENT_BYTES + _KEY_BYTES)
+                    + _QUEUE_BYTES + _INDEX_BYTES)
+
+    def _promote(self, command: bytes) -> None:
+        self.others += len(command) // 8 * _EVENT_BYTES + _INDEX_BYTES
+
+    def _acknowledge(self, command: bytes) -> None:
+        for _, delivery in queuecommands.decode_ack(command):
+            self._end_lease(delivery)
+
+    def _end_lease(self, delivery: int) -> bool:
+        """Count the memory that a message had before its lease, and return whether it is a job."""
+        lease = self._executor.leases.by_delivery.get(delivery)
+        if lease is None or not self._once(delivery, 1):
+            return False
+        message = lease.message
+        self.taken += len(message.body) + _ITEM_BYTES
+        self.freed += (2 * (len(message.body) + len(lease.queue) + _ITEM_BYTES) + PLAIN_BYTES
+                       + (_SPECIAL_BYTES if message.tags or message.events else 0))
+        return bool(message.keep_ms)
+
+    def _store(self, command: bytes) -> None:
+        (_, delivery), result, _ = jobs.decode_ack_with(command)
+        if self._end_lease(delivery):
+            self._bring(command, len(result), 2 * len(result) + _EVENT_BYTES)
+
+    def _held(self, key: bytes) -> int:
+        item = self._executor.kv.by_key.get(key)
+        return 0 if item is None else len(key) + len(item.value) + _ITEM_BYTES
+
+    def _put(self, command: bytes) -> None:
+        self._delete(command)
+        self._bring(command, len(command), 2 * len(command) + _KEY_BYTES)
+
+    def _delete(self, command: bytes) -> None:
+        key = take_name(command)[0]
+        if (held := self._held(key)) and self._once((key, "key"), 1):
+            self.taken += held
+            self.freed += 2 * (held + _SPARE_BYTES) + _KEY_BYTES
+
+    def _plan(self, command: bytes) -> None:
+        wanted = schedules.decode_schedule(command)
+        before = self._executor.schedules.by_key.get((wanted.queue, wanted.name))
+        if wanted.rule:
+            self._bring(command, len(wanted.message) + _ITEM_BYTES,
+                        2 * len(command) + _RECORD_BYTES)
+        if before is not None:
+            self.taken += len(before.message) + _ITEM_BYTES
+            self.freed += 2 * len(before.message) + _RECORD_BYTES
+
+    def _link(self, command: bytes) -> None:
+        name, topic, subscribed = topics.decode_subscribe(command)
+        if subscribed and name not in self._queue(topic).subscribers:
+            self._bring(command, len(command), 2 * len(command) + _KEY_BYTES)
+        self.links += subscribed
+        self.changes_links |= subscribed
+
+    def _configure(self, command: bytes) -> None:
+        is_new = self._queue(take_name(command)[0]) is _EMPTY
+        self._bring(command, len(command) * is_new, 2 * len(command) + _KEY_BYTES)
+        self.links, self.changes_links = self.links or 1, True
+
+    def _record(self, command: bytes) -> None:
+        self.others += _RECORD_FACTOR * len(command) + _RECORD_BYTES
 
 
-def _sum(pieces: Sequence[bytes], machine: Machine) -> tuple[int, int]:
-    """Bytes that these commands bring, and bytes that they take away."""
-    brought = taken = 0
-    for piece in pieces:
-        weigh = _WEIGHTS.get(piece[0]) if piece else None
-        if weigh is not None:
-            more, less = weigh(piece, machine)
-            brought += more
-            taken += less
-    return brought, taken
+def _decode_head(command: bytes) -> tuple[bytes, int, int, int, bool, int]:
+    """Return an enqueue's queue, count and priority, the extra memory of each message, whether any
+    has a deduplication id, and the size of the fields that say all that."""
+    name, offset = take_name(command)
+    if command[0] == Operation.ENQUEUE:
+        return name, _u32(command, offset)[0], 0, 0, False, offset + _LENGTH_BYTES
+    each = 0
+    if command[0] == Operation.SEND:
+        group, offset = take_text(command, offset)
+        offset += 8
+        each = ((_GROUP_BYTES + 2 * len(group) if group else 0)
+                + (_KEY_BYTES + len(name) if any(command[offset - 8:offset]) else 0))
+    priority, delay_ms, ttl_ms, count = _options(command, offset)
+    offset += 21
+    if each or delay_ms or ttl_ms:
+        each += _SPECIAL_BYTES
+    has_ids = command.count(0, offset, offset + count) != count
+    return name, count, priority, each, has_ids, offset + (0 if has_ids else count)
 
 
-def _enqueued(command: bytes, machine: Machine) -> tuple[int, int]:
-    """Count each copy for a topic in full, although the copies share their bytes."""
-    queue = machine.executor.queues.by_name.get(take_name(command)[0])
-    return len(command) * (queue and len(queue.subscribers) or 1), 0
-
-
-def _acknowledged(command: bytes, machine: Machine) -> tuple[int, int]:
-    leases = machine.executor.leases.by_delivery
-    found = [leases.get(delivery) for _, delivery in queuecommands.decode_ack(command)]
-    return 0, sum(len(lease.message.body) + _ITEM_BYTES for lease in found if lease is not None)
-
-
-def _stored(command: bytes, machine: Machine) -> tuple[int, int]:
-    (_, delivery), result, _ = jobs.decode_ack_with(command)
-    lease = machine.executor.leases.by_delivery.get(delivery)
-    if lease is None:
-        return 0, 0
-    return len(result) if lease.message.keep_ms else 0, len(lease.message.body) + _ITEM_BYTES
-
-
-def _planned(command: bytes, machine: Machine) -> tuple[int, int]:
-    wanted = schedules.decode_schedule(command)
-    before = machine.executor.schedules.by_key.get((wanted.queue, wanted.name))
-    return (len(wanted.message) + _ITEM_BYTES if wanted.rule else 0,
-            0 if before is None else len(before.message) + _ITEM_BYTES)
-
-
-def _linked(command: bytes, machine: Machine) -> tuple[int, int]:
-    name, topic, subscribed = topics.decode_subscribe(command)
-    queue = machine.executor.queues.by_name.get(topic)
-    return len(command) if subscribed and not (queue and name in queue.subscribers) else 0, 0
-
-
-def _held(key: bytes, machine: Machine) -> int:
-    item = machine.executor.kv.by_key.get(key)
-    return 0 if item is None else len(key) + len(item.value) + _ITEM_BYTES
-
-
-def _put(command: bytes, machine: Machine) -> tuple[int, int]:
-    return len(command), _held(kvcommands.decode_kv_put(command)[0], machine)
-
-
-def _deleted(command: bytes, machine: Machine) -> tuple[int, int]:
-    return 0, _held(kvcommands.decode_kv_delete(command)[0], machine)
-
-
-def _listed(command: bytes, machine: Machine) -> tuple[int, int]:
-    # A list inside a list is never executed, and following it could exhaust the stack.
-    pieces = transactions.decode_list(command)[1]
-    return _sum([piece for piece in pieces if piece and piece[0] not in LISTS], machine)
-
-
-# An effect that is missing here fails the import.
-_BY_EFFECT = {Memory.NONE: None, Memory.ADDS: _enqueued, Memory.ACKS: _acknowledged,
-              Memory.PUTS: _put, Memory.DELETES: _deleted, Memory.STORES: _stored,
-              Memory.PLANS: _planned, Memory.LINKS: _linked}
-_WEIGHTS = {row.number: _listed if row.is_list else _BY_EFFECT[row.memory] for row in ROWS}
+# A kind that is missing here fails the import.
+_BY_KIND: dict[Memory, Callable[[Growth, bytes], None]] = {
+    Memory.NONE: Growth._nothing, Memory.ADDS: Growth._enqueue, Memory.TICKS: Growth._tick,
+    Memory.TAKES: Growth._take, Memory.READS: Growth._read, Memory.GETS: Growth._get,
+    Memory.RETURNS: Growth._give_back, Memory.REDRIVES: Growth._redrive,
+    Memory.PROMOTES: Growth._promote, Memory.ACKS: Growth._acknowledge,
+    Memory.STORES: Growth._store, Memory.PUTS: Growth._put, Memory.DELETES: Growth._delete,
+    Memory.PLANS: Growth._plan, Memory.LINKS: Growth._link, Memory.CONFIGURES: Growth._configure,
+    Memory.RECORDS: Growth._record}
+_BY_OPERATION = {row.number: _BY_KIND[row.memory] for row in ROWS}

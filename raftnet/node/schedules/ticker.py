@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable
 
 from raftnet.machine.operations.schedules import Schedules
+from raftnet.node.capacity.admission import Admission
 from raftnet.node.capacity.memory import Memory
 from raftnet.node.schedules.schedulecheck import (
     SLICE_S,
@@ -36,11 +37,12 @@ class Ticker:
     """The ticks of one term. It exists only while the node serves and there are schedules.
     `clock` limits the duration of a turn, as in Replica."""
 
-    def __init__(self, state: NodeState, gateway: Gateway, memory: Memory,
+    def __init__(self, state: NodeState, gateway: Gateway, memory: Memory, admission: Admission,
                  clock: Callable[[], float]) -> None:
         self._state = state
         self._gateway = gateway
         self._memory = memory
+        self._admission = admission
         self._clock = clock
         self._schedules: Schedules = state.machine.executor.schedules
         self._check = ScheduleCheck(state, clock)
@@ -96,7 +98,7 @@ class Ticker:
 
     def _propose(self, now_s: int) -> None:
         ticks: dict[Plan, bytes] = {}
-        until = self._clock() + SLICE_S
+        until, growth = self._clock() + SLICE_S, 0
         for _ in range(_TURN_MAX if len(self._in_flight) < _REQUESTS_MAX else 0):
             plan = self._take_due(now_s)
             if plan is None:
@@ -108,12 +110,16 @@ class Ticker:
                 heapq.heappush(self._waiting, plan)
             elif isinstance(tick := self._tick_of(schedule, now_s), Problem):
                 self._retry_later(plan, tick)
+            elif (more := self._admission.admit_tick(command := encode_tick(tick))) is None:
+                self._retry_later(plan, Problem.MEMORY_FULL)
             else:
-                ticks[plan] = encode_tick(tick)
+                ticks[plan], growth = command, growth + more
             if self._clock() > until:
                 break
         if ticks:
-            self._in_flight.append((self._gateway.send_ticks(list(ticks.values())), list(ticks)))
+            waiter = self._gateway.send_urgent(list(ticks.values()))
+            waiter.growth = growth
+            self._in_flight.append((waiter, list(ticks)))
 
     def _take_due(self, now_s: int) -> Plan | None:
         if self._waiting and self._waiting[0][0] <= now_s:

@@ -9,6 +9,7 @@ import struct
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Collection, Iterator
 from itertools import islice
+from typing import Protocol
 
 from raftnet.config import MIB, GatewayConfig, WireConfig
 from raftnet.errors import ErrorCode
@@ -18,7 +19,7 @@ from raftnet.node.serving.costly import CostlyRequests
 from raftnet.wire import commands
 from raftnet.wire.durations import QUICK_MS, Durations
 from raftnet.wire.frames import Kind
-from raftnet.wire.operations import Operation
+from raftnet.wire.operations import Memory, Operation, select
 from raftnet.wire.requests import (
     INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, encode_error, encode_request)
 
@@ -31,6 +32,11 @@ _FEW_STEPS = 10
 # What is not looked into where it has no more bytes than that: it brings few messages.
 _SHORT_BYTES = 1_000
 _QUICK = frozenset((int(Operation.ENQUEUE), *SIMPLE))
+UNLIMITED_BYTES = 1 << 62
+# No byte of a request takes more memory: an empty message with tags, for a hundred subscribers.
+_GROWTH_FACTOR = 20_000
+# The estimates of later requests depend on these, so the gate must see them.
+_ALWAYS_WEIGHED = select(lambda row: row.is_list or row.memory in (Memory.LINKS, Memory.CONFIGURES))
 
 # (client, request id, kind, body): a frame to send
 Answer = tuple[object, int, int, bytes]
@@ -46,11 +52,11 @@ class Waiter:
     """Who waits for one request's reply. A retry puts its own connection in the place."""
 
     __slots__ = ("client", "request_id", "session", "first_sequence", "next_sequence", "before",
-                 "after", "is_applied")
+                 "after", "is_applied", "growth")
     is_applied: bool        # set only for the leader's own commands
 
     def __init__(self, client: object, request_id: int, session: bytes, first_sequence: int,
-                 next_sequence: int = 0, before: "Waiter | None" = None):
+                 next_sequence: int = 0, before: "Waiter | None" = None, growth: int = 0):
         self.client = client            # None: nobody (the leader's own command)
         self.request_id = request_id
         self.session = session
@@ -59,6 +65,17 @@ class Waiter:
         # Those of the session's other requests that are under way.
         self.before = before
         self.after: Waiter | None = None
+        self.growth = growth            # bytes of memory that the request may take
+
+
+class Gate(Protocol):
+    """The admission of requests by the memory that they need (node/capacity/admission.py)."""
+
+    def admits(self, waiter: Waiter, body: bytes) -> bool: ...
+
+    def holds(self, waiter: Waiter, body: bytes) -> bool: ...
+
+    def drop(self, clients: Collection[object]) -> None: ...
 
 
 class Gateway:
@@ -72,8 +89,9 @@ class Gateway:
         # Admitted and not proposed: body, who waits, cost.
         self._bodies: deque[tuple[bytes, Waiter, int]] = deque()
         self.waiting_bytes = self._waiting_cost = 0
-        self._room_bytes = config.waiting_bytes_max     # above it, `_has_no_room` decides
-        self._why_full: Callable[[bytes], str] | None = None
+        self._room_bytes = config.waiting_bytes_max
+        self.gate: Gate | None = None
+        self.spare_bytes = UNLIMITED_BYTES      # of memory, for requests that the gate need not see
         # Admitted as well, but others go first. Their bytes count as waiting, their cost does not.
         self.costly: CostlyRequests[tuple[bytes, Waiter, int]] = CostlyRequests(config)
         self._costly_bytes = 0
@@ -124,10 +142,11 @@ class Gateway:
     def dismiss(self, clients: Collection[object]) -> None:
         """As `client_gone` of each, but all their waits are cancelled before any request that comes
         later. That includes waits that are admitted and have not begun yet."""
+        if self.gate is not None:
+            self.gate.drop(clients)
         if any(waiter.client in clients for (_, waiter, _), *_ in self.costly.waiting):
             self._add_to_batch(self.costly.take_all())
-        waiters = [*self._waits.values(), *[waiter for _, waiter, _ in self._bodies],
-                   *[waiter for _, some, _ in self._proposed.values() for waiter in some]]
+        waiters = [*self._waits.values(), *self.admitted()]
         cancels = [commands.encode_cancel(waiter.session, waiter.first_sequence)
                    for waiter in waiters if waiter.client in clients]
         for at in range(0, len(cancels), self._config.steps_turn_max):
@@ -218,10 +237,13 @@ class Gateway:
                         "REQUEST: the first sequence number and the count must be at least 1, and "
                         "the session id must not be the reserved internal one")
             return True
-        if self.waiting_bytes > self._room_bytes and self._has_no_room(client, request_id, body):
+        if self.waiting_bytes > self._room_bytes:
+            self._refuse_busy(client, request_id)
             return True
         if session == NO_SESSION:
-            self._append(body, Waiter(client, request_id, session, first))
+            waiter = Waiter(client, request_id, session, first)
+            if self.gate is None or self.gate.admits(waiter, body):
+                self._append(body, waiter)
             return True
         newest = self._sessions.get(session)
         if newest is None:
@@ -238,9 +260,16 @@ class Gateway:
             next_sequence = 1 if last is None else last + 1
         else:
             next_sequence = newest.next_sequence
-        waiter = Waiter(client, request_id, session, first, first + count, newest)
+        waiter = Waiter(client, request_id, session, first, first + count, newest,
+                        size * _GROWTH_FACTOR)
         if first != next_sequence:
+            if first > next_sequence and self.gate is not None and self.gate.holds(waiter, body):
+                return True
             return self._answer_otherwise(waiter, newest, next_sequence, confirmed)
+        if (waiter.growth > self.spare_bytes or count > 1 or size <= _OPERATION_AT
+                or body[_OPERATION_AT] in _ALWAYS_WEIGHED):
+            if self.gate is not None and not self.gate.admits(waiter, body):
+                return True
         if newest is not None:
             newest.after = waiter
         self._sessions[session] = waiter
@@ -255,40 +284,16 @@ class Gateway:
             self.refuse(client, request_id, ErrorCode.MOVED, text)
         return bool(text)
 
-    def refuse_growth(self, why: Callable[[bytes], str] | None) -> None:
-        """From now on `why` is asked about each new request: it gives a text for one that is to be
-        refused as FULL, else "". None: all may come in again."""
-        self._why_full = why
-        self._room_bytes = self._config.waiting_bytes_max if why is None else -1
-
-    def _has_no_room(self, client, request_id: int, body: bytes) -> bool:
-        """Refuse a request that finds no room; False: it does."""
-        if self.waiting_bytes > self._config.waiting_bytes_max:
-            self._refuse_busy(client, request_id)
-            return True
-        if self._why_full is None or not self._is_next(body):
-            return False            # the usual answer says more: it may have come before
-        text = self._why_full(body)
-        if text and self._machine.shards.number and self._machine.shards.moved_reply(body):
-            return False            # its owner may have room
-        if text:
-            self.refuse(client, request_id, ErrorCode.FULL, text)
-        return bool(text)
-
-    def _is_next(self, body: bytes) -> bool:
-        """Whether that request would be admitted."""
-        session, first, acknowledged, _ = _unpack_head(body)
-        newest = self._sessions.get(session)
-        if newest is not None:
-            return first == newest.next_sequence
-        last = self._machine.last_sequence(session)
-        if last is None:
-            return session == NO_SESSION or first == 1 and not acknowledged
-        return first == last + 1
+    def admitted(self) -> list[Waiter]:
+        """Return the waiters of all requests that are admitted and not applied."""
+        return [*[waiter for _, waiter, _ in self._bodies],
+                *[waiter for (_, waiter, _), _, _, _ in self.costly.waiting],
+                *[waiter for _, some, _ in self._proposed.values() for waiter in some]]
 
     def _append(self, body: bytes, waiter: Waiter) -> None:
         size = costs = len(body)
         self.waiting_bytes += size
+        self.spare_bytes -= waiter.growth
         if size > _OPERATION_AT and (size > _SHORT_BYTES or body[_OPERATION_AT] not in _QUICK
                                      or self._machine.executor.configured):
             costs = guess(body, self._machine.executor)
@@ -369,9 +374,9 @@ class Gateway:
         self._waiting_cost += costs
         return waiter
 
-    def send_ticks(self, ticks: list[bytes]) -> Waiter:
-        """Admit TICK commands as one request, ahead of costly ones, and return its waiter."""
-        return self._internal(*ticks, is_urgent=True)
+    def send_urgent(self, own: list[bytes]) -> Waiter:
+        """Admit the leader's commands as one request, ahead of costly ones. Returns its waiter."""
+        return self._internal(*own, is_urgent=True)
 
     def _cancel(self, session: bytes, sequence: int) -> None:
         self._internal(commands.encode_cancel(session, sequence))

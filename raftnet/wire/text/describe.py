@@ -356,6 +356,7 @@ _TEXTS = {
     Operation.CHUNK: _Texts(shard_texts.chunk, shard_texts.next_chunk),
     Operation.DROP: _Texts(shard_texts.drop, results.in_hex),
     Operation.TOKEN_COPY: _Texts(shard_texts.token_copy, results.in_hex),
+    Operation.THROTTLE: _Texts(message_texts.throttle, results.in_hex),
 }
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (

@@ -143,6 +143,7 @@ class RoomTest(KeptLeasesCase):
 
     def test_messages_that_are_taken_for_good_are_kept(self):
         self.start(kept_reply_bytes_max=3_000_000)
+        self.machine.state_version = 4      # test_storedreplies.py has the later versions
         for session in (A, B):
             self.enqueue(b"q", LARGE, LARGE)
             self.ask(session, 1, commands.encode_dequeue(b"q", 2), at=500)

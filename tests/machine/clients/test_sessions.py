@@ -201,12 +201,14 @@ class LifeOfSessionsTest(MachineCase):
                 self.assert_results(self.ask(b"other %010d" % 0, 2, wait).results, Status.LIMIT)
 
     def test_kept_replies_count(self):
-        self.start(kept_reply_bytes_max=1000)
-        self.enqueue(b"q", b"x" * 900)
-        self.ask(A, 1, TAKE)
-        self.assert_refused(self.ask(B, 1, PUT), ErrorCode.SESSION_LIMIT)
-        self.ask(A, 2, PUT, acknowledged=1)
-        self.assertIsNotNone(self.ask(B, 1, PUT).first_message_id)
+        for version, kept_reply_bytes_max in ((4, 1000), (5, 500)):
+            self.start(kept_reply_bytes_max=kept_reply_bytes_max)
+            self.machine.state_version = version
+            self.enqueue(b"q", b"x" * 900)
+            self.ask(A, 1, TAKE)
+            self.assert_refused(self.ask(B, 1, PUT), ErrorCode.SESSION_LIMIT)
+            self.ask(A, 2, PUT, acknowledged=1)
+            self.assertIsNotNone(self.ask(B, 1, PUT).first_message_id)
 
 
 class ClosedTest(MachineCase):

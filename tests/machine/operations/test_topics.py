@@ -1,5 +1,7 @@
 """Topics: every subscriber gets a copy, or none does."""
 
+import operator
+
 from raftnet.wire import commands, queuecommands, requests, topics
 from raftnet.wire.commands import Status
 from raftnet.wire.queuecommands import Overflow
@@ -28,12 +30,19 @@ class PublishTest(JobCase):
     def test_copies_share_their_bytes_and_follow_their_own_queues_settings(self):
         self.configure(b"a", ttl_ms=10)
         self.configure(b"t", ttl_ms=5, messages_max=1)
-        self.send(b"first", b"second", queue=b"t", group=b"g", priority=2)
+        self.send(bytes(256), b"second", queue=b"t", group=b"g", priority=2)
         queues = self.machine.executor.queues.by_name
         self.assertIs(*[next(queues[name].items())[1].body for name in (b"a", b"b")])
         self.assertEqual([self.inspected(name)[0][1:4:2] for name in (b"a", b"b")],
                          [(2, 10), (2, 0)])
         self.assertEqual(self.details(b"b").behind, 1)
+
+    def test_small_bodies_are_not_shared_because_a_snapshot_would_separate_them(self):
+        messages = [b"x" * size for size in (2, 256, 255, 300, 2)]
+        self.send(*messages, queue=b"t")
+        first, second = self.contents(b"a"), self.contents(b"b")
+        self.assertEqual((first, second), (messages, messages))
+        self.assertEqual(list(map(operator.is_, first, second)), [False, True, False, True, False])
 
     def test_a_full_subscriber_refuses_all_copies_and_the_deduplication_id(self):
         self.configure(b"a", messages_max=1, overflow=Overflow.DEAD_LETTER)

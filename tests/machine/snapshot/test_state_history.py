@@ -60,6 +60,7 @@ class HistoryTest(HistoryCase):
                         self.compare(pieces=work.random.random() < 0.3)
                 self.compare(pieces=True)
                 self.let_all_end()
+        seen.pop(19, None)      # shortened windows are rare here; RandomThrottleTest has many
         self.assertEqual(sorted(seen), [*range(1, 15), 255])
         self.assertGreater(min(seen.values()), 3 * seeds // 4, seen)
 

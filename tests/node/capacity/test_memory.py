@@ -70,9 +70,12 @@ class MemoryCase(ReplicaCase):
 
     def assert_full(self, *pieces: bytes) -> None:
         """It is refused, and was never proposed."""
-        last_index = self.leader.state.raft.log.last_index
+        log = self.leader.state.raft.log
+        first = log.last_index + 1
         self.assert_error(self.request(*pieces), ErrorCode.FULL)
-        self.assertEqual(self.leader.state.raft.log.last_index, last_index)
+        proposed = {body[:16] for entry in log.entries(first, log.last_index, 1 << 30)
+                    for body in commands.decode_batch(entry.payload)}
+        self.assertLessEqual(proposed, {requests.INTERNAL_SESSION})     # a THROTTLE
 
 
 class RefusalTest(MemoryCase):

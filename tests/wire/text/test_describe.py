@@ -14,6 +14,7 @@ from raftnet.wire.operations import Operation
 from raftnet.wire.text.describe import describe_batch, describe_command, describe_result
 from raftnet.wire.text.describevalues import (describe_settings, readable_duration, readable_rate,
                                               readable_size)
+from raftnet.wire.throttle import Allowance, encode_throttle
 from tests.thorough import runs
 from tests.wire.shardsamples import LABEL, SHARD_COMMANDS, TWO_SHARDS
 
@@ -89,6 +90,8 @@ QUEUE_CASES = [
     (schedules.encode_schedules(b"p", limit=9), "schedules prefix p limit 9"),
     (schedules.encode_tick(schedules.Tick(b"q", b"n", 4, 60, 120, -3600)),
      "tick q n version 4 next 60 following 120 offset -3600"),
+    (encode_throttle(Allowance(900, 16, 256, 8)), "throttle spare 900 few 16 queues 256 replies 8"),
+    (encode_throttle(Allowance()), "throttle off"),
 ]
 KEY_CASES = [
     (kvcommands.encode_kv_get(b"a key"), 'kv_get "a key"'),

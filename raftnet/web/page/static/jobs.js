@@ -7,11 +7,11 @@ const more = ({first, count}) =>
   count > first.length && h("p", {class: "more"}, `and ${number(count - first.length)} more`);
 
 export const limits = ({limits: all, bound}) =>
-  all.length > 0 &&
+  (all.length > 0 || bound) &&
   h(
     "p",
     {key: "limits", class: "limits"},
-    `Limits: ${all.join(", ")}. `,
+    all.length > 0 && `Limits: ${all.join(", ")}. `,
     bound && h("b", {class: "bound"}, `The ${bound} limit is holding back ready messages.`),
   );
 

@@ -1,0 +1,45 @@
+"""The commands that only the leader's own session may send (peers.md, Internal commands).
+
+They have no session's guard, so a repetition must do no harm. Each handler executes its command and
+returns the status. It raises nothing but MalformedError.
+"""
+
+from typing import TYPE_CHECKING
+
+from raftnet.machine.operations.handlers import CANCELLED, EMPTY, OK, handles
+from raftnet.wire import commands, schedules, throttle
+from raftnet.wire.operations import Operation
+
+if TYPE_CHECKING:
+    from raftnet.machine.executor import Executor
+
+
+class InternalCommands:
+    """The handlers of these commands."""
+
+    __slots__ = ("_executor",)
+
+    def __init__(self, executor: "Executor") -> None:
+        self._executor = executor
+
+    @handles(Operation.CANCEL)
+    def _cancel(self, command: bytes) -> int:
+        wait = self._executor.waits.pending.get(commands.decode_cancel(command))
+        if wait is None:
+            return EMPTY
+        self._executor.end_wait(wait, CANCELLED)
+        return OK
+
+    @handles(Operation.TIME)
+    def _time(self, command: bytes) -> int:
+        commands.decode_nothing(command)
+        return OK
+
+    @handles(Operation.TICK)
+    def _tick(self, command: bytes) -> int:
+        return self._executor.schedules.tick(schedules.decode_tick(command))
+
+    @handles(Operation.THROTTLE)
+    def _throttle(self, command: bytes) -> int:
+        self._executor.throttle.set(throttle.decode_throttle(command))
+        return OK

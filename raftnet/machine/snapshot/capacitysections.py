@@ -1,0 +1,82 @@
+"""The sections of the throttle and of shortened deduplication windows in a snapshot. sections.py
+states the rules."""
+
+import struct
+from collections.abc import Iterator
+
+from raftnet.errors import MalformedError
+from raftnet.machine.contents.dedup import PERIODS_MAX
+from raftnet.machine.machinestate import MachineState
+from raftnet.machine.snapshot.sectionitems import name_item, take, take_name
+from raftnet.wire.throttle import LAYOUT, Allowance
+
+_CREDIT = struct.Struct(">Q")
+_PERIOD = struct.Struct(">QQ")      # the first message id after it, the time when its ids expire
+
+
+def throttle_items(machine: MachineState) -> Iterator[bytes]:
+    """Yield what is left of the allowance, and then the credits by queue, if the throttle is on."""
+    throttle = machine.executor.throttle
+    if throttle.is_on:
+        yield LAYOUT.pack(*throttle.left)
+        for name, credit in sorted(throttle.credits.items()):
+            yield name_item(name) + _CREDIT.pack(credit)
+
+
+class ThrottleLoader:
+    """The loader of that section."""
+
+    def __init__(self, machine: MachineState) -> None:
+        self._throttle = machine.executor.throttle
+        self._name = b""
+
+    def item(self, piece: bytes, offset: int, first: bool) -> int:
+        """Load the allowance or the credit of one queue, and return the offset after it."""
+        if not self._throttle.is_on:
+            self._throttle.set(Allowance(*take(LAYOUT, piece, offset)))
+            if not self._throttle.is_on:
+                raise MalformedError("invalid snapshot: the throttle is off")
+            return offset + LAYOUT.size
+        name, offset = take_name(piece, offset)
+        if name <= self._name:
+            raise MalformedError("invalid snapshot: the credits of queues are out of order")
+        self._name = name
+        (self._throttle.credits[name],) = take(_CREDIT, piece, offset)
+        return offset + _CREDIT.size
+
+    def end(self) -> None:
+        """Do nothing: the section may end after any item."""
+
+
+def period_items(machine: MachineState) -> Iterator[bytes]:
+    """Yield the periods of deduplication ids whose window was shortened, by queue and age."""
+    found = {name: queue.dedup for name, queue in machine.executor.queues.by_name.items()
+             if queue.dedup}
+    for name in sorted(found):
+        for period in found[name].shortened():
+            yield name_item(name) + _PERIOD.pack(period.end_id, period.expires_ms)
+
+
+class PeriodLoader:
+    """The loader of that section."""
+
+    def __init__(self, machine: MachineState) -> None:
+        self._executor = machine.executor
+        self._last = (b"", 0)
+
+    def item(self, piece: bytes, offset: int, first: bool) -> int:
+        """Load one period, and return the offset after it."""
+        executor = self._executor
+        name, offset = take_name(piece, offset)
+        end_id, expires_ms = take(_PERIOD, piece, offset)
+        queue = executor.queues.by_name.get(name)
+        if ((name, end_id) <= self._last or end_id > executor.next_message_id or queue is None
+                or not queue.dedup or len(queue.dedup.periods) == PERIODS_MAX
+                or not queue.dedup.restore_period(end_id, expires_ms)):
+            raise MalformedError("invalid snapshot: invalid period of deduplication ids")
+        self._last = name, end_id
+        executor.deliveries.dedups.note_first(name)
+        return offset + _PERIOD.size
+
+    def end(self) -> None:
+        """Do nothing: the section may end after any item."""

@@ -1,0 +1,32 @@
+"""THROTTLE, the leader's command that limits how much stored messages may grow (peers.md,
+Internal commands).
+
+    THROTTLE  u64 spare, u32 few, u32 queues, u64 reply_bytes
+"""
+
+import struct
+from typing import NamedTuple
+
+from raftnet.wire import fields
+from raftnet.wire.operations import Operation
+
+LAYOUT = struct.Struct(">QIIQ")
+
+
+class Allowance(NamedTuple):
+    """The credits that queues may draw until the next THROTTLE. A credit pays for one delivery."""
+
+    spare: int = 0          # a queue draws a quarter of those that are left,
+    few: int = 0            # and at least this many; 0: nothing is throttled
+    queues: int = 0         # that may draw
+    reply_bytes: int = 0    # the limit of stored replies, if it is below kept_reply_bytes_max
+
+
+def encode_throttle(allowance: Allowance) -> bytes:
+    """Return a THROTTLE, which only the leader's own session may send."""
+    return fields.encode_command(Operation.THROTTLE, LAYOUT.pack(*allowance))
+
+
+def decode_throttle(command: bytes) -> Allowance:
+    """Return the argument of `encode_throttle`. Raises MalformedError."""
+    return Allowance(*fields.take_rest(LAYOUT, command, 1))
