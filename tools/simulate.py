@@ -134,6 +134,8 @@ class Campaign:
         self.used_all = 0           # runs that used each of the FEATURES
         self.paging: Counter[str] = Counter()
         self.paged = 0              # runs that wrote pages and read them back
+        self.memory: Counter[str] = Counter()
+        self.short = 0              # runs that were short of memory
         self.stuck = 0              # runs that left no quorum of whole nodes: liveness not asked
 
     def run(self, seed: int) -> None:
@@ -148,12 +150,14 @@ class Campaign:
         cluster = SimulatedCluster(seed, count, clients, network=network,
                                    echo=print if arguments.verbose else None,
                                    workers=arguments.workers, with_jobs=with_jobs,
-                                   tiny_pages=tiny_pages)
+                                   tiny_pages=tiny_pages, with_memory=True)
         violation = self._violation(cluster, DURATION_MS)
         self._count(cluster)
         self.used.update(cluster.job_invariants.used)
         self.used_all += all(cluster.job_invariants.used[name] for name in FEATURES)
         self.paged += cluster.paging_counts[READ] > 0
+        self.memory.update(cluster.memory.counts)
+        self.short += bool(cluster.memory.counts)
         self.stuck += cluster.is_stuck
         if violation:
             self._tell_failure(seed, cluster, violation,
@@ -251,6 +255,8 @@ class Campaign:
                   f"schedules; in all: {_counted(self.used) or 'none'}")
             print(f"{self.paged} seeds read paged messages; in all: "
                   f"{_counted(self.paging) or 'none'}")
+            print(f"{self.short} seeds ran short of memory; in all: "
+                  f"{_counted(self.memory) or 'none'}")
         verdict = (f"{len(self.failed)} FAILED: {' '.join(map(str, self.failed))}" if self.failed
                    else "no violation")
         if self.stuck:

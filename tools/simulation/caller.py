@@ -11,7 +11,7 @@ Subclasses: client.py (plain messages), workers.py (leases, keys, transactions).
 import itertools
 
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession, Refusal
-from raftnet.errors import MalformedError
+from raftnet.errors import ErrorCode, MalformedError
 from raftnet.wire import requests
 from raftnet.wire.frames import LENGTH_COUNTS_FROM, Kind, encode_frame
 from raftnet.wire.requests import Reply
@@ -23,6 +23,7 @@ _ANSWER_WAIT_MS = 1_500
 # A read's patience is drawn anew each time it is asked: some are asked of a leader that sleeps and,
 # while others go on with its successor, are still there when it wakes up.
 _READ_WAIT_MS_MIN, _READ_WAIT_MS_MAX = 300, 3_000
+_NO_ROOM = (ErrorCode.FULL, ErrorCode.TOO_LARGE, ErrorCode.SESSION_LIMIT)
 _ROUND_TRIPS = 4                # of the network, that an answer may take beyond these
 _READ_ANYWHERE_PERCENT = 40     # of the reads are asked at a node drawn anew
 _BACKOFF_MS = 60
@@ -224,8 +225,12 @@ class Caller:
             if request_id == self._read_id:
                 self._read_frame(kind, body)
             return
+        if kind == Kind.ERROR and self.cluster.memory and self.cluster.memory.is_short and (
+                (code := requests.decode_error(body)[0]) in _NO_ROOM):
+            self.cluster.memory.counts[ErrorCode(code).name] += 1
+            body = requests.encode_error(ErrorCode.BUSY, "")    # to retry until there is room
         try:
-            refusal = self.session.receive(*frame)
+            refusal = self.session.receive(kind, request_id, body)
         except MalformedError as error:
             raise InvariantError(f"each request is executed exactly once: {self.name} received an "
                                  f"invalid reply: {error}") from error

@@ -32,6 +32,7 @@ from tools.simulation.jobworkers import JobWorker
 from tools.simulation.limits import (
     draw_config, draw_job_limits, draw_message_limits, draw_slices, draw_work_limits)
 from tools.simulation.memberfaults import MOVE_ALL, MOVE_ALL_PERCENT
+from tools.simulation.memory import SimulatedMemory
 from tools.simulation.messageworkers import MessageWorker
 from tools.simulation.network import NetworkProfile, SimulatedNetwork
 from tools.simulation.node import SimulatedNode
@@ -81,6 +82,7 @@ class SimulatedCluster:
     schedules, and wall clocks jump. Unless `with_messages` is false, they then also cancel, promote
     and list single messages. `tiny_pages`: the nodes page almost every body, and their scratch
     files fail if the profile has any faults. `beside` has a scheduler, network and trace to share.
+    `with_memory`: in some seeds the nodes run short of memory.
     """
 
     def __init__(self, seed: int, count: int = 3, clients: int = 3, profile: Profile | None = None,
@@ -88,7 +90,7 @@ class SimulatedCluster:
                  echo: Callable[[str], None] | None = None, workers: int | None = None,
                  with_tokens: bool = True, with_endings: bool | None = None,
                  with_jobs: bool = False, with_messages: bool = True, tiny_pages: bool = False,
-                 beside=None):
+                 beside=None, with_memory: bool = False):
         self.seed = seed
         self.has_tiny_pages = tiny_pages
         self.paging_counts: Counter[str] = Counter()        # of all scratch files
@@ -100,6 +102,8 @@ class SimulatedCluster:
         self.chosen = random.Random(f"snapshots {seed}")    # other draws stay as they are
         self.config = draw_config(seed)
         draw_slices(self.config, seed)
+        self.memory = SimulatedMemory(seed, self.config, lambda: self.scheduler.now_ms,
+                                      lambda: self.faults.running) if with_memory else None
         workers = self._draw_workers(with_jobs) if workers is None else workers
         self.has_jobs = with_jobs and workers > 0
         if self.has_jobs:
@@ -303,6 +307,8 @@ class SimulatedCluster:
 
     def _committed(self, entry: Entry) -> None:
         self.work_history.committed(entry, self.scheduler.now_ms)
+        if self.memory and self.job_invariants.machine.executor.throttle.is_on:
+            self.memory.counts["throttled entries"] += 1
         if self.has_jobs:
             is_batch = entry.kind == EntryKind.BATCH
             leader = self.invariants.leader_of(entry.term).calendar if is_batch else None

@@ -147,12 +147,16 @@ class SimulatedNode:
         self._scratch = self.new_scratch()
         self.replica = Replica(self.config, store, self.start, self.scheduler.randint,
                                SilentActions(), self.connections, self._work,
-                               lambda: next(applied) / 1000,
+                               lambda: next(applied) / 1000, self._used_bytes,
                                SimulatedBackground(f"{self.address} {self.life}", self.scheduler,
                                                    self.later, self.turn_soon),
                                calendar=self.calendar, scratch=self._scratch)
         self.connections.dial_all()
         self.pump()
+
+    def _used_bytes(self, _: int) -> int:
+        """Asked only if the cluster has a memory limit."""
+        return self.cluster.memory.used_bytes(self.address)
 
     def new_scratch(self, is_threaded: bool = True) -> SimulatedScratch:
         """Return the scratch files for a process that starts now on this node's disk."""

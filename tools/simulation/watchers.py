@@ -215,7 +215,8 @@ class SimulatedWatcher(Caller):
             raft = node.state.raft
             begun = None if raft is None else raft.snapshot
             snapshot_index = 0 if begun is None else begun.index
-        record.gone = snapshot_index, node.config.gateway.watch_ring_changes_max
+        may_trim = node.config.memory.limit_bytes > 0       # a full node keeps fewer changes
+        record.gone = snapshot_index, 0 if may_trim else node.config.gateway.watch_ring_changes_max
         self.record, self._from_index = None, 0
         self._progress += 1
         self._later(self.scheduler.randint(1, THINK_MS), self._ask_for_it)
