@@ -35,6 +35,7 @@ so that a key that stands in an object twice is an error too.
 from raftnet.client.calls.transactions import JsonObject, check_twice
 from raftnet.client.values.messages import Enqueued, Purged
 from raftnet.errors import MalformedError
+from raftnet.input.jsontext import repeated_name
 
 __all__ = ["Enqueued", "JsonObject", "Purged", "json_object", "split_document"]
 
@@ -43,8 +44,7 @@ def json_object(pairs: list[tuple[str, object]]) -> JsonObject:
     """What a list is read with: the object_pairs_hook of json.loads."""
     found = JsonObject(pairs)
     if len(found) < len(pairs):
-        names = [name for name, _ in pairs]
-        found.twice = next(name for name in names if names.count(name) > 1)
+        found.twice = repeated_name(pairs)
     return found
 
 

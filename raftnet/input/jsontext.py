@@ -7,6 +7,7 @@ writes again. Everywhere else numbers are options, and 3.0 is read as 3.
 """
 
 import json
+from collections import Counter
 from collections.abc import Callable
 
 from raftnet.errors import MalformedError
@@ -42,6 +43,12 @@ def read_json(data: bytes, say: Callable[[str], None],
         raise MalformedError(f"invalid JSON: {error}{hint and '; '}{hint}") from error
     except (ValueError, RecursionError) as error:
         raise MalformedError(f"invalid JSON: {error}") from error
+
+
+def repeated_name(pairs: Pairs) -> str:
+    """Return the first name that occurs more than once. There must be one."""
+    counts = Counter([name for name, _ in pairs])
+    return next(name for name, count in counts.items() if count > 1)
 
 
 def _integer(text: str) -> int | _Number:

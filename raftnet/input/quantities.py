@@ -55,11 +55,11 @@ def read_time(text: str, say: Callable[[str], None] | None = None) -> float:
 
 def _time_with_units(word: str) -> float:
     total_ms, last_ms, end = 0.0, 0, 0
-    for part in re.finditer(_PART, word):
+    while part := re.compile(_PART).match(word, end):       # a search would take quadratic time
         number, unit = part.groups()
         unit_ms = _TIMES_MS.get(unit.lower(), 0)
         # each unit is smaller than the one before; M might be meant as months
-        if part.start() != end or not unit_ms or last_ms and unit_ms >= last_ms or unit == "M":
+        if not unit_ms or last_ms and unit_ms >= last_ms or unit == "M":
             raise _no_time(word)
         total_ms += _decimal(number) * unit_ms
         last_ms, end = unit_ms, part.end()
@@ -81,7 +81,7 @@ def read_size(text: str) -> int:
                              "number of bytes")
     if found[1].isdigit():
         return int(found[1][:40]) * factor
-    return int(_decimal(found[1]) * factor)
+    return int(min(_decimal(found[1]), 1e40) * factor)      # many digits make an infinite float
 
 
 def read_whole(text: str) -> int | None:

@@ -7,6 +7,7 @@ working when an option is added.
 
 import argparse
 import sys
+from itertools import takewhile
 from typing import Any, NoReturn
 
 from raftnet.input.redaction import hide_tokens
@@ -14,6 +15,7 @@ from raftnet.input.redaction import hide_tokens
 # These were added after a release, so they yield to other options: --se still means --servers.
 _NEWER_OPTIONS = ("--secret", "--https", "--setup", "--time-limit", "--quiet", "--log-format",
                   "--max-leased", "--rate", "--result", "--state", "--aws", "--shards")
+OPTIONS_MAX = 5_000         # argparse takes quadratic time for them
 
 
 class RepeatWarningParser(argparse.ArgumentParser):
@@ -29,6 +31,11 @@ class RepeatWarningParser(argparse.ArgumentParser):
 
         A second pass into an existing namespace does not warn again.
         """
+        words = takewhile("--".__ne__, sys.argv[1:] if args is None else args)
+        count = sum(1 for word in words if word[:1] == "-" and word.lstrip("-")[:1].isalpha())
+        if count > OPTIONS_MAX:
+            self.error(f"{count} options are too many: pass at most {OPTIONS_MAX}, and put texts "
+                       "that start with - after --")
         if self._is_subcommand or namespace is not None:
             return super().parse_known_args(args, namespace)
         self._given = {}

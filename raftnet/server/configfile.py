@@ -13,7 +13,7 @@ from collections.abc import Callable, Container, Mapping
 
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_address, read_addresses
-from raftnet.input.jsontext import Pairs, read_json
+from raftnet.input.jsontext import Pairs, read_json, repeated_name
 from raftnet.wire.address import format_address
 
 _PATHS = ("data", "restore")
@@ -62,8 +62,7 @@ def read_object(pairs: Pairs) -> dict[str, object]:
     """An object of the file, in which no name may stand twice."""
     found = dict(pairs)
     if len(found) < len(pairs):
-        names = [name for name, _ in pairs]
-        twice = next(name for name in names if names.count(name) > 1)
+        twice = repeated_name(pairs)
         raise MalformedError(f'"{twice}" appears twice: give each entry its own name or number')
     return found
 

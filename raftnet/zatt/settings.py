@@ -36,7 +36,7 @@ _CONFIG_NAME = "conf"           # in the storage, read where nobody names a file
 _ON = ("1", "true", "yes", "on")
 _DEBUG = ("--log-level", "debug")
 # A comma before a bracket, which the examples of zatt's documents have; or a whole text.
-_LAST_COMMA = re.compile(rb'("(?:[^"\\]|\\.)*")|,(?=\s*[\]}])')
+_LAST_COMMA = re.compile(rb'("(?:[^"\\]|\\.)*+"?)|,(?=\s*[\]}])')
 
 
 @dataclass
@@ -232,7 +232,7 @@ def _of_environment(environment: Mapping[str, str]) -> Layer:
 
 
 def _port(name: str, value: object) -> int:
-    if isinstance(value, str) and value.isdecimal():
+    if isinstance(value, str) and value.isdecimal() and len(value) < 100:
         return int(value)
     if not isinstance(value, int) or isinstance(value, bool):
         raise MalformedError(f"{name} must be a port number, not {value!r}")

@@ -10,13 +10,17 @@ message. Invalid input raises ValueError with a message for the user.
 import ast
 import os
 import re
-import shlex
 from collections.abc import Container
 
 _CALL_NAMES = {"queue": "enqueue"}
 _ARROWS = ("→", "->")
-# A string in Python's or typographic quotes, an arrow, or any other character.
-_PIECE = re.compile(r'"(?:[^"\\]|\\.)*"|' r"'(?:[^'\\]|\\.)*'|“[^”]*”|‘[^’]*’|→|->|.", re.DOTALL)
+# A string in Python's or typographic quotes, an escape, or an arrow. At most one open quote of each
+# kind is searched to the end of the line.
+_PIECE = re.compile(r'"(?:[^"\\]|\\.)*+"|' r"""'(?:[^'\\]|\\.)*+'|\\[\\"']|“[^“”]*”|‘[^‘’]*’|→|->""",
+                    re.DOTALL)
+# The syntax of shlex.split, which takes quadratic time for a long word.
+_QUOTED = r"""'([^']*)'|"((?:[^"\\]|\\.)*+)"|\\(.)"""
+_WORD = rf"""(?s)(?:[^ \t\r\n'"\\]+|{_QUOTED})++|(?P<open>['"\\])"""
 _OPTIONS_OF_EXECUTE = ("--resume", "--json", "--no-redirect", "-s", "--secret", "--timeout", "-h",
                        "--help")
 _CALL = re.compile(r"\s*[^\W\d]\w*\(")
@@ -30,7 +34,20 @@ def split_line(line: str) -> list[list[str]]:
     if first == "execute" and _CALL.match(rest):
         line = rest.strip()
     is_call = line.partition("(")[0].strip().isidentifier() and line.endswith(")")
-    return _split_calls(line) if is_call or _CALL.match(line) else [shlex.split(line)]
+    return _split_calls(line) if is_call or _CALL.match(line) else [_split_words(line)]
+
+
+def _split_words(line: str) -> list[str]:
+    words = []
+    for word in re.finditer(_WORD, line):
+        if word["open"]:
+            raise ValueError("No escaped character" if word[0] == "\\" else "No closing quotation")
+        words.append(re.sub(_QUOTED, _unquoted, word[0], flags=re.DOTALL))
+    return words
+
+
+def _unquoted(part: re.Match[str]) -> str:
+    return part[1] or part[3] or re.sub(r'\\(["\\])', r"\1", part[2] or "")
 
 
 def split_arguments(argv: list[str]) -> tuple[list[str], list[list[str]]]:
@@ -82,13 +99,12 @@ def without_execute(words: list[str], commands: Container[str]) -> list[str]:
 
 
 def _split_calls(line: str) -> list[list[str]]:
-    parts = [""]
-    for piece in _PIECE.findall(line):
-        if piece in _ARROWS:
-            parts.append("")
-        else:
-            parts[-1] += piece
-    return [_call_words(part.strip()) for part in parts]
+    parts, start = [], 0
+    for piece in _PIECE.finditer(line):
+        if piece[0] in _ARROWS:
+            parts.append(line[start:piece.start()])
+            start = piece.end()
+    return [_call_words(part.strip()) for part in (*parts, line[start:])]
 
 
 def _call_words(text: str) -> list[str]:

@@ -94,13 +94,15 @@ def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
 
 
 def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
+    unclosed = set()        # quotes that no later text closes
     for place, text in enumerate(texts):
         ends = _QUOTES.get(text[0])
         if ends is None:
             continue
         if text[-1] in ends and len(text) > 1:
             say(f"the quotes in {text} are kept as part of the text: {_PLAIN_QUOTES}")
-        elif not any(end in text[1:] for end in ends):
+        elif ends not in unclosed and not any(end in text[1:] for end in ends):
+            unclosed.add(ends)
             for last, other in enumerate(texts[place + 1:], place + 1):
                 if other[-1] in ends:
                     raise MalformedError(

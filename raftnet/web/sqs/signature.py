@@ -16,8 +16,8 @@ ALGORITHM = "AWS4-HMAC-SHA256"
 SKEW_S_MAX = 15 * 60
 _SERVICE = "sqs"
 _CREDENTIAL = re.compile(
-    r"Credential=(?P<key_id>[^/, ]+)/(?P<scope>(?P<day>[0-9]{8})/(?P<region>[\w-]{1,64})/"
-    r"(?P<service>[\w-]{1,64})/aws4_request)", re.ASCII)
+    r"(?<![^, ])Credential=(?P<key_id>[^/, ]+)/(?P<scope>(?P<day>[0-9]{8})/"
+    r"(?P<region>[\w-]{1,64})/(?P<service>[\w-]{1,64})/aws4_request)", re.ASCII)
 _AUTHORIZATION = re.compile(
     rf"{ALGORITHM} +{_CREDENTIAL.pattern}, *SignedHeaders=(?P<headers>[^, ]+), *"
     r"Signature=(?P<signature>[0-9a-f]{64})", re.ASCII).fullmatch
