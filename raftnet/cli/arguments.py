@@ -17,7 +17,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.addresses import AROUND, INVISIBLE, QUOTES, read_address, read_addresses
 from raftnet.input.paths import read_path
 from raftnet.input.quantities import read_size, read_time, read_whole
-from raftnet.input.redaction import hide_tokens
+from raftnet.input.redaction import hide_tokens, shown
 from raftnet.security.credentials import is_url
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, SESSION_BYTES
 
@@ -103,7 +103,7 @@ def path(text: str) -> str:
 def file_name(text: str) -> str:
     """The name of a file to write."""
     if text in ("", "-"):
-        raise argparse.ArgumentTypeError(f"expected a file name, got {text!r}")
+        raise argparse.ArgumentTypeError(f"expected a file name, got {shown(text)}")
     return text
 
 
@@ -167,7 +167,7 @@ def duration(text: str) -> float:
     """A time above 0, in seconds."""
     seconds = wait(text)
     if not seconds:
-        raise argparse.ArgumentTypeError(f"expected a duration greater than 0, got {text!r}")
+        raise argparse.ArgumentTypeError(f"expected a duration greater than 0, got {shown(text)}")
     return seconds
 
 
@@ -191,8 +191,8 @@ def size(text: str) -> int:
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
     if found > SEQUENCE_MAX:
-        raise argparse.ArgumentTypeError(f"{text!r} is too large: the maximum is {SEQUENCE_MAX} "
-                                         "bytes")
+        raise argparse.ArgumentTypeError(f"{shown(text)} is too large: the maximum is "
+                                         f"{SEQUENCE_MAX} bytes")
     return found
 
 
@@ -221,7 +221,7 @@ def _bounded(text: str, limit: str) -> float:
     try:
         bounded_milliseconds(seconds, "seconds", limit)
     except MalformedError as error:
-        raise argparse.ArgumentTypeError(f"{text!r}: {LIMIT_MEANING[limit]}") from error
+        raise argparse.ArgumentTypeError(f"{shown(text)}: {LIMIT_MEANING[limit]}") from error
     return seconds
 
 
@@ -274,7 +274,7 @@ def _whole(text: str, least: int, most: int, words: str) -> int:
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
     if found is None or not least <= found <= most:
-        raise argparse.ArgumentTypeError(f"expected an integer {words}, got {text!r}")
+        raise argparse.ArgumentTypeError(f"expected an integer {words}, got {shown(text)}")
     return found
 
 
@@ -298,5 +298,5 @@ def resumed(text: str) -> tuple[bytes, int, int | None]:
             or not set(checksum) <= set("0123456789abcdef")):
         raise argparse.ArgumentTypeError(f"expected {CHECKSUM_DIGITS} or {2 * CHECKSUM_DIGITS} "
                                          "hexadecimal digits after the token's second colon, got "
-                                         f"{checksum!r}")
+                                         f"{shown(checksum)}")
     return data, positive(sequence), int(checksum, 16)

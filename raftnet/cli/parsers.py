@@ -14,8 +14,8 @@ from raftnet.cli.nextcommand import PROGRAM
 from raftnet.cli.terminal.text import one_line
 from raftnet.client.core.endpoint import (SECRET_VARIABLE, SERVERS_DEFAULT, SERVERS_VARIABLE,
                                           URL_VARIABLE)
-from raftnet.input.redaction import hide_tokens
-from raftnet.input.repeats import RepeatWarningParser
+from raftnet.input.redaction import hide_tokens, shortened, shown
+from raftnet.input.repeats import MESSAGE_MAX, RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
 
 _PROGRAMS = """\
@@ -81,6 +81,7 @@ class CommandParser(RepeatWarningParser):
 
     def error(self, message: str):
         """Ends the process with status 2."""
+        message = shortened(message, MESSAGE_MAX)
         words = self._words[:self._words.index("--")] if "--" in self._words else self._words
         taken = [word for word in words if len(word) > 1 and word.startswith("-")
                  and (word in message if "unrecognized" in message
@@ -88,7 +89,8 @@ class CommandParser(RepeatWarningParser):
         like = self._like_an_option(message) if "unrecognized" in message else ""
         if taken and typos.takes_text([*self.prog.split(), *words]) and (
                 "required: " in message or "unrecognized" in message):
-            message += f"{like} (to pass text that starts with -, put it after --: -- {taken[0]})"
+            message += (f"{like} (to pass text that starts with -, put it after --: -- "
+                        f"{shortened(taken[0])})")
         else:
             message += like or typos.hint(message, [*self.prog.split(" ")[1:], *words])
         if self.prog[:1] in ("", " "):      # at the prompt
@@ -110,15 +112,15 @@ class CommandParser(RepeatWarningParser):
             return
         if action.metavar == "COMMAND":
             like = did_you_mean(str(value), (*action.choices, *INSTALLED_PROGRAMS))
-            raise argparse.ArgumentError(None, f"{value!r} is not a command"
+            raise argparse.ArgumentError(None, f"{shown(value)} is not a command"
                                          + (like or "; --help lists the commands"))
         like = did_you_mean(str(value), action.choices)
         if isinstance(action, argparse._SubParsersAction):
-            raise argparse.ArgumentError(None,
-                                         f"{value!r} is not a subcommand of {self.prog.split()[-1]}"
+            raise argparse.ArgumentError(None, f"{shown(value)} is not a subcommand of "
+                                         + self.prog.split()[-1]
                                          + (like or f"; choose from {', '.join(action.choices)}"))
         raise argparse.ArgumentError(action, f"expected one of {', '.join(action.choices)}, got "
-                                     f"{value!r}{like}")
+                                     f"{shown(value)}{like}")
 
 
 class _UnnamedParser:

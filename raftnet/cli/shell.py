@@ -21,7 +21,7 @@ from raftnet.cli.terminal.text import one_line
 from raftnet.client.client import Client
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import RaftnetError, RefusedError
-from raftnet.input.redaction import hide_tokens
+from raftnet.input.redaction import hide_tokens, shown
 from raftnet.input.suggestions import did_you_mean
 from raftnet.wire.requests import NodeStatus
 
@@ -153,7 +153,8 @@ class Prompt(cmd.Cmd):
             return None
         if words[0] not in self._commands and not words[0].startswith("--sec"):
             like = did_you_mean(words[0], [*self._commands, "exit", _HELP])
-            self._output.say(f"{words[0]!r} is not a command{like or '; help lists the commands'}")
+            self._output.say(f"{shown(words[0])} is not a command"
+                             + (like or "; help lists the commands"))
             return None
         try:
             arguments = self._parser.parse_args(kinds.mark_literals(words))

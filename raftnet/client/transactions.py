@@ -32,7 +32,7 @@ Errors name the place, counted from 1. A list that is read from JSON is to be re
 so that a key that stands in an object twice is an error too.
 """
 
-from raftnet.client.calls.transactions import JsonObject, check_twice
+from raftnet.client.calls.transactions import JsonObject, check_twice, field_names
 from raftnet.client.values.messages import Enqueued, Purged
 from raftnet.errors import MalformedError
 from raftnet.input.jsontext import repeated_name
@@ -54,9 +54,9 @@ def split_document(document: object) -> tuple[list[dict], list[dict] | None]:
     if not isinstance(document, dict):
         return document, None       # encode_list says what is wrong with it
     check_twice(document)
-    strange = sorted(set(document) - {"when", "do"}, key=str)
+    strange = [name for name in document if name not in ("when", "do")]
     if strange or "do" not in document:
-        found = f"; unexpected field {', '.join(map(repr, strange))}" if strange else ""
+        found = f"; unexpected field {field_names(strange)}" if strange else ""
         raise MalformedError('a transaction must be a list of operations, or an object with "do" '
                              f'and optionally "when"{found}')
     return document["do"], document.get("when", [])

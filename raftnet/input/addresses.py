@@ -9,7 +9,7 @@ import ipaddress
 import re
 
 from raftnet.errors import MalformedError
-from raftnet.input.redaction import hide_tokens
+from raftnet.input.redaction import hide_tokens, shortened, shown
 from raftnet.wire.address import format_address, parse_address
 
 QUOTES = "\"'`“”„‟‘’‚‛«»"
@@ -31,18 +31,19 @@ def _read_address(text: str) -> str:
     word = text.translate(_WIDE).strip(AROUND + ",;")
     scheme, mark, rest = word.partition("://")
     if mark and scheme.lower() in _ENCRYPTED:
-        raise MalformedError(f"{text!r}: nodes do not support {scheme}://, and it would not enable "
-                             f"encryption; write {_host_and_port(rest)}, and for TLS use --secret "
-                             "FILE or a raftnet:// URL")
+        raise MalformedError(f"{shown(text)}: nodes do not support {scheme}://, and it would not "
+                             f"enable encryption; write {_host_and_port(rest)}, and for TLS use "
+                             "--secret FILE or a raftnet:// URL")
     if scheme.lower() == "raftnet" and "@" in rest:
         raise MalformedError("expected an address (HOST:PORT), got a URL; pass the URL on its own, "
                              "with -s or in RAFTNET_URL")
     word = (rest if mark else word).rstrip("/")
     if "/" in word or "@" in word:
-        raise MalformedError(f"expected only HOST:PORT, got {text!r}; write {_host_and_port(word)}")
+        raise MalformedError(f"expected only HOST:PORT, got {shown(text)}; write "
+                             f"{_host_and_port(word)}")
     if "," in word or ";" in word:
-        raise MalformedError(f"expected one address, got {text!r} (if the command takes several "
-                             "addresses, separate them with spaces)")
+        raise MalformedError(f"expected one address, got {shown(text)} (if the command takes "
+                             "several addresses, separate them with spaces)")
     host, _, port = word.rpartition(":")
     if host.isdigit() and not port.isdigit() and port:
         word = f"{port}:{host}"                 # 5001:127.0.0.1
@@ -50,7 +51,7 @@ def _read_address(text: str) -> str:
 
 
 def _host_and_port(text: str) -> str:
-    return text.partition("/")[0].rpartition("@")[2]
+    return shortened(text.partition("/")[0].rpartition("@")[2])
 
 
 def read_addresses(text: str) -> list[str]:

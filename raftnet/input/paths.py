@@ -4,6 +4,7 @@ import os
 import re
 
 from raftnet.errors import MalformedError
+from raftnet.input.redaction import shown
 
 
 def read_path(text: str) -> str:
@@ -13,6 +14,6 @@ def read_path(text: str) -> str:
         return text
     variable = re.match(r"\$\w+|\$\{\w+\}|%\w+%", text)
     if variable is not None:
-        raise MalformedError(f"{text!r}: the variable {variable[0]} is not expanded here; write "
-                             "the actual path")
+        raise MalformedError(f"{shown(text)}: the variable {variable[0]:.80} is not expanded here; "
+                             "write the actual path")
     return os.path.expanduser(text)

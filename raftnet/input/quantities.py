@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable
 
 from raftnet.errors import MalformedError
+from raftnet.input.redaction import shown
 
 SECONDS_MAX = 1e9
 TIME_FORMS = "10s, 5m, 1h30m or 250ms"
@@ -77,7 +78,7 @@ def read_size(text: str) -> int:
     if found is None or factor is None or not found[2] and not found[1].isdigit():
         if found is not None and not found[2]:
             _decimal(found[1])                  # says that it is doubtful, where it is
-        raise MalformedError(f"{text!r} is not a size: use a form such as {SIZE_FORMS}, or a "
+        raise MalformedError(f"{shown(text)} is not a size: use a form such as {SIZE_FORMS}, or a "
                              "number of bytes")
     if found[1].isdigit():
         return int(found[1][:40]) * factor
@@ -121,5 +122,5 @@ def _doubt(word: str) -> MalformedError:
 
 
 def _no_time(text: str) -> MalformedError:
-    return MalformedError(f"{text!r} is not a duration: use a form such as {TIME_FORMS}, or a "
+    return MalformedError(f"{shown(text)} is not a duration: use a form such as {TIME_FORMS}, or a "
                           "number of seconds")

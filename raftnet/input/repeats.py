@@ -10,12 +10,13 @@ import sys
 from itertools import takewhile
 from typing import Any, NoReturn
 
-from raftnet.input.redaction import hide_tokens
+from raftnet.input.redaction import hide_tokens, shortened, shown
 
 # These were added after a release, so they yield to other options: --se still means --servers.
 _NEWER_OPTIONS = ("--secret", "--https", "--setup", "--time-limit", "--quiet", "--log-format",
                   "--max-leased", "--rate", "--result", "--state", "--aws", "--shards")
 OPTIONS_MAX = 5_000         # argparse takes quadratic time for them
+MESSAGE_MAX = 500           # characters of an error of argparse, which quotes whole arguments
 
 
 class RepeatWarningParser(argparse.ArgumentParser):
@@ -41,10 +42,10 @@ class RepeatWarningParser(argparse.ArgumentParser):
         self._given = {}
         parsed = super().parse_known_args(args, namespace)
         for option, (*earlier, (used, used_text)) in self._given.items():
-            ignored = dict.fromkeys(repr(text) for value, text in earlier if value != used)
+            ignored = dict.fromkeys(shown(text) for value, text in earlier if value != used)
             if ignored:
-                self.warn(hide_tokens(f"{option} was given more than once: using {used_text!r}, "
-                                      f"ignoring {', '.join(ignored)}"))
+                self.warn(hide_tokens(f"{option} was given more than once: using {shown(used_text)}"
+                                      f", ignoring {shortened(', '.join(ignored), MESSAGE_MAX)}"))
         return parsed
 
     def warn(self, text: str) -> None:
@@ -53,7 +54,7 @@ class RepeatWarningParser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Print the usage and the message, and exit with status 2."""
-        super().error(hide_tokens(message))
+        super().error(hide_tokens(shortened(message, 2 * MESSAGE_MAX)))      # with room for advice
 
     def _get_option_tuples(self, option_string: str) -> Any:
         found = super()._get_option_tuples(option_string)

@@ -9,6 +9,7 @@ import re
 from typing import TYPE_CHECKING, NamedTuple
 
 from raftnet.errors import MalformedError
+from raftnet.input.redaction import shown
 
 if TYPE_CHECKING:
     from datetime import tzinfo
@@ -16,7 +17,6 @@ if TYPE_CHECKING:
 UTC = "UTC"
 EVERY_S_MAX = 1_000_000_000
 _RULE_CHARACTERS_MAX = 255
-_SHOWN_MAX = 60             # characters of a value in an error
 _SHORTHANDS = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0",
                "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *"}
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
@@ -57,11 +57,11 @@ def checked_rule(every_s: float | None, cron: str | None, zone: str | None) -> t
                              "exactly one of them")
     if every_s is not None:
         if zone is not None:
-            raise MalformedError(f"the time zone {_shown(zone)} has no effect on an interval "
+            raise MalformedError(f"the time zone {shown(zone)} has no effect on an interval "
                                  "(every): omit the zone, or use a cron rule")
         return f"every {_whole_seconds(every_s)}s", UTC
     if not isinstance(cron, str) or len(cron) > _RULE_CHARACTERS_MAX:
-        raise MalformedError(f"{_shown(cron)} is not a cron rule: use a text of at most "
+        raise MalformedError(f"{shown(cron)} is not a cron rule: use a text of at most "
                              f"{_RULE_CHARACTERS_MAX} characters, such as '30 2 * * mon-fri'")
     rule = " ".join(cron.split())
     rule = _SHORTHANDS.get(rule.lower(), rule)
@@ -97,7 +97,7 @@ def _checked_zone(zone: object) -> str:
     if (isinstance(zone, str) and re.fullmatch(_ZONE_NAME, zone)
             and (load_zone(zone) is not None or load_zone("Europe/London") is None)):
         return zone
-    raise MalformedError(f"unknown time zone {_shown(zone)}: use a name from the IANA database, "
+    raise MalformedError(f"unknown time zone {shown(zone)}: use a name from the IANA database, "
                          "such as Europe/Berlin, America/New_York or UTC")
 
 
@@ -106,7 +106,7 @@ def _whole_seconds(every_s: object) -> int:
     if (isinstance(every_s, int | float) and not isinstance(every_s, bool)
             and 1 <= every_s <= EVERY_S_MAX and round(every_s, 6) == round(every_s)):
         return round(every_s)
-    raise MalformedError(f"cannot schedule every {_shown(every_s)} seconds: use a whole number of "
+    raise MalformedError(f"cannot schedule every {shown(every_s)} seconds: use a whole number of "
                          f"seconds from 1 to {EVERY_S_MAX}")
 
 
@@ -124,7 +124,7 @@ def _parse_cron(rule: str) -> Cron:
             raise MalformedError(f"it is never due, because none of its months has {days[0]} "
                                  "days; change the day or the month")
     except MalformedError as error:
-        raise MalformedError(f"invalid cron rule {_shown(rule)}: {error}") from None
+        raise MalformedError(f"invalid cron rule {shown(rule)}: {error}") from None
     return Cron(minutes, hours, days, months, weekdays, either_day, texts[1].startswith("*"))
 
 
@@ -140,7 +140,7 @@ def _values(item: str, field: _Field) -> range:
     if field is _FIELDS[-1] and high == 0 < low:
         high = 7        # fri-sun
     if low > high:
-        raise MalformedError(f"the range {_shown(span)} runs backwards; write it as two ranges, "
+        raise MalformedError(f"the range {shown(span)} runs backwards; write it as two ranges, "
                              "separated by a comma")
     steps = _Field(f"step for the {field.title}", 1, field.high - field.low + 1)
     return range(low, high + 1, _value(step, steps) if slash else 1)
@@ -152,13 +152,5 @@ def _value(word: str, field: _Field) -> int:
     if word.isascii() and word.isdigit() and field.low <= int(word) <= field.high:
         return int(word)
     names = f", or {field.names[0]} to {field.names[-1]}" if field.names else ""
-    raise MalformedError(f"{_shown(word)} is not a valid {field.title}; use {field.low} to "
+    raise MalformedError(f"{shown(word)} is not a valid {field.title}; use {field.low} to "
                          f"{field.high}{names}")
-
-
-def _shown(value: object) -> str:
-    """Return a user's value as a short text without control characters."""
-    if isinstance(value, int) and abs(value) >= 10**_SHOWN_MAX:
-        return f"about 2**{value.bit_length()}"     # repr refuses very long numbers
-    text = repr(value[:_SHOWN_MAX] if isinstance(value, str | bytes) else value)
-    return text if len(text) <= _SHOWN_MAX else text[:_SHOWN_MAX] + "..."

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import INVISIBLE, is_address
 from raftnet.input.quantities import SIZE_UNITS, TIME_UNITS
+from raftnet.input.redaction import shortened
 
 LONG_DASHES = "‐‑‒–—―−﹣－"
 TIME, SIZE = "TIME", "SIZE"         # metavars of options that take units
@@ -81,6 +82,7 @@ def _meant(word: str, names: Names, takes_text: bool, is_first: bool) -> list[st
     if option not in names:
         return [word]
     if takes_text and alone[0] in LONG_DASHES:
+        alone = shortened(alone)
         raise MalformedError(f"{alone} starts with a long dash, probably copied from a web page; "
                              f"type {option} (if it is meant as text, put it after --, as in: -- "
                              f"{alone})")

@@ -8,12 +8,12 @@ name that stands twice in an object is refused: one of the two would be lost. Ra
 """
 
 import difflib
-import json
 from collections.abc import Callable, Container, Mapping
 
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_address, read_addresses
-from raftnet.input.jsontext import Pairs, read_json, repeated_name
+from raftnet.input.jsontext import Pairs, read_json, repeated_name, shown_json
+from raftnet.input.redaction import shortened, shown
 from raftnet.wire.address import format_address
 
 _PATHS = ("data", "restore")
@@ -34,25 +34,25 @@ def read_settings(path: str, kinds: Mapping[str, Callable[[str], object]], flags
     for given, value in settings.items():
         name = given.strip("- ").replace("-", "_")
         if name in found:
-            raise MalformedError(f"{given!r} is set twice")
+            raise MalformedError(f"{shown(given)} is set twice")
         if name == "cluster":
             found[name] = _founders(value)
         elif name == "secret":      # a path, or several
             paths = value if isinstance(value, list) and value else [value]
             if not all(isinstance(path, str) for path in paths):
                 raise MalformedError("'secret' must be the path of a file, not "
-                                     f"{json.dumps(value)}")
+                                     f"{shown_json(value)}")
             found[name] = list(map(kinds[name], paths))
         elif name in flags:
             if not isinstance(value, bool):
-                raise MalformedError(f"{name!r} must be true or false, not {value!r}")
+                raise MalformedError(f"{name!r} must be true or false, not {shown(value)}")
             found[name] = value
         elif name not in kinds:
             close = difflib.get_close_matches(name, [*kinds, "cluster"], 1)
-            raise MalformedError(f"unknown setting {given!r}"
+            raise MalformedError(f"unknown setting {shown(given)}"
                                  + (f": did you mean {close[0]!r}?" if close else ""))
         elif isinstance(value, bool) or not isinstance(value, str if name in _PATHS else _TYPED):
-            raise MalformedError(f"invalid value for {name!r}: {json.dumps(value)}")
+            raise MalformedError(f"invalid value for {name!r}: {shown_json(value)}")
         else:
             found[name] = kinds[name](str(value))
     return found
@@ -62,8 +62,8 @@ def read_object(pairs: Pairs) -> dict[str, object]:
     """An object of the file, in which no name may stand twice."""
     found = dict(pairs)
     if len(found) < len(pairs):
-        twice = repeated_name(pairs)
-        raise MalformedError(f'"{twice}" appears twice: give each entry its own name or number')
+        twice = shown_json(repeated_name(pairs))
+        raise MalformedError(f"{twice} appears twice: give each entry its own name or number")
     return found
 
 
@@ -76,7 +76,7 @@ def _founders(value: object) -> list[str]:
     else:
         raise MalformedError(_FOUNDERS)
     if len(set(found)) < len(found):
-        raise MalformedError(f"an address is listed twice: {', '.join(found)}")
+        raise MalformedError(f"an address is listed twice: {shortened(', '.join(found), 500)}")
     return found
 
 
@@ -87,4 +87,4 @@ def read_founder(value: object) -> str:
     if isinstance(value, list) and len(value) == 2 and isinstance(value[0], str):
         host, port = value
         return read_address(format_address(host, port))
-    raise MalformedError(f"{value!r} is not a node address: {_FOUNDERS}")
+    raise MalformedError(f"{shown(value)} is not a node address: {_FOUNDERS}")

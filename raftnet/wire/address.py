@@ -17,6 +17,9 @@ def parse_address(text: str) -> tuple[str, int]:
     Raises MalformedError, with a text that says what is wrong and how it is written.
     """
     text = text.strip()
+    if len(text) > 2 * HOST_BYTES_MAX:      # too little is quoted to reveal a token's secret part
+        raise MalformedError(f"{text[:16]!r}... is not an address: a host name can have at most "
+                             f"{HOST_BYTES_MAX} bytes")
     if text.startswith("["):
         host, bracket, port = text[1:].partition("]")
         if not bracket or not port.startswith(":"):

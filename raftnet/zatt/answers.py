@@ -19,6 +19,7 @@ from typing import Any
 from raftnet.client import AsyncClient, Client
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
+from raftnet.input.redaction import shown
 from raftnet.wire.requests import MemberStatus
 from raftnet.zatt import cluster, messagepack, stored
 from raftnet.zatt.diagnostic import are_members, describe, members_of
@@ -97,7 +98,7 @@ class Answers:
             data = asked["data"]
             action, key = data["action"], data["key"]
             if action not in (_CHANGE, _DELETE):
-                raise MalformedError(f"unknown action {action!r}")
+                raise MalformedError(f"unknown action {shown(action)}")
             if key == stored.CLUSTER:
                 await self._check_members(data.get("value"))
             elif action == _CHANGE:

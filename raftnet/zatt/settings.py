@@ -25,6 +25,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_addresses
 from raftnet.input.jsontext import read_json
 from raftnet.input.paths import read_path
+from raftnet.input.redaction import shown
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.security import SECRET_VARIABLE
 from raftnet.server.configfile import read_founder, read_object
@@ -235,7 +236,7 @@ def _port(name: str, value: object) -> int:
     if isinstance(value, str) and value.isdecimal() and len(value) < 100:
         return int(value)
     if not isinstance(value, int) or isinstance(value, bool):
-        raise MalformedError(f"{name} must be a port number, not {value!r}")
+        raise MalformedError(f"{name} must be a port number, not {shown(value)}")
     return value
 
 
@@ -277,24 +278,25 @@ def _of_settings(settings: object) -> Layer:
             found.has_ids = isinstance(value, dict)
         elif name == "storage":
             if not isinstance(value, str):
-                raise MalformedError(f'"storage" must be the path of a directory, not {value!r}')
+                raise MalformedError('"storage" must be the path of a directory, not '
+                                     + shown(value))
             found.storage = value
         elif name == "secret" and value is not None:
             found.secrets = value if isinstance(value, list) else [value]
             if not all(isinstance(path, str) for path in found.secrets):
                 raise MalformedError('"secret" must be the path of a secret file, or a list of '
-                                     f"paths with the newest first, not {value!r}")
+                                     f"paths with the newest first, not {shown(value)}")
         elif name in ("debug", "insecure"):
             if not isinstance(value, bool):
-                raise MalformedError(f"{name!r} must be true or false, not {value!r}")
+                raise MalformedError(f"{shown(name)} must be true or false, not {shown(value)}")
             setattr(found, name, value)
         elif value is True:
             found.others.append(f"--{name.replace('_', '-')}")
         elif isinstance(value, (str, int, float)) and value is not False:
             found.others.append(f"--{name.replace('_', '-')}={value}")
         elif value not in (None, False):
-            raise MalformedError(f"{name!r} must be a string, a number, true or false, not "
-                                 f"{value!r}")
+            raise MalformedError(f"{shown(name)} must be a string, a number, true or false, not "
+                                 f"{shown(value)}")
     return found
 
 

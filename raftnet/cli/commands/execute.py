@@ -15,6 +15,7 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.errors import MalformedError
 from raftnet.input.jsontext import read_json
 from raftnet.input.names import describe_name, is_padded
+from raftnet.input.redaction import shortened, shown
 from raftnet.report.jsonforms import outcome_object
 
 COMMANDS = Commands()
@@ -81,8 +82,8 @@ def execute(client: Client, arguments: argparse.Namespace, output: Output) -> in
     """Perform a list of operations atomically; a JSON object a line, or one list with --json."""
     name = arguments.file
     if name != "-" and not _is_json(name) and not os.path.lexists(name):
-        raise MalformedError(f"{name!r} is neither a file nor a command; execute takes a JSON file "
-                             "with a transaction, or a command with its arguments")
+        raise MalformedError(f"{shown(name)} is neither a file nor a command; execute takes a JSON "
+                             "file with a transaction, or a command with its arguments")
     operations, when = split_document(read_document(name, output.say))
     _tell_names([operations, when], output)
     found = [outcome_object(outcome) for outcome in client.execute(operations, when)]
@@ -100,7 +101,7 @@ def _tell_names(lists: list, output: Output) -> None:
             name = each.get(field)
             if isinstance(name, str) and (describe_name(name) or is_padded(name)):
                 strange = describe_name(name) or "leading or trailing spaces"
-                output.say_once(f"the name {json.dumps(name)} has {strange}")
+                output.say_once(f"the name {shortened(json.dumps(name))} has {strange}")
 
 
 def read_document(name: str, say: Callable[[str], None]) -> object:

@@ -7,6 +7,7 @@ import sys
 import raftnet
 from raftnet.cli.commands import Commands, Section, argument
 from raftnet.cli.editing import completion
+from raftnet.input.redaction import shown
 from raftnet.input.suggestions import did_you_mean
 
 COMMANDS = Commands()
@@ -52,11 +53,11 @@ def explain(parser: argparse.ArgumentParser, topic: list[str]) -> str:
         if commands is None:        # the remaining words are arguments
             break
         if word not in commands and place:
-            raise ValueError(f"{word!r} is not a subcommand of {topic[place - 1]}" + (
+            raise ValueError(f"{shown(word)} is not a subcommand of {topic[place - 1]}" + (
                 did_you_mean(word, commands) or f"; choose from {', '.join(commands)}"))
         if word not in commands:
             like = did_you_mean(word, [*commands, *PROGRAMS, COMPAT])
-            raise ValueError(f"{word!r} is not a command{like or '; help lists the commands'}")
+            raise ValueError(f"{shown(word)} is not a command{like or '; help lists the commands'}")
         parser = commands[word]
     return parser.format_help().replace("usage:  ", "usage: ", 1)       # the prompt has no name
 

@@ -12,11 +12,13 @@ import os
 import re
 from collections.abc import Container
 
+from raftnet.input.redaction import shown
+
 _CALL_NAMES = {"queue": "enqueue"}
 _ARROWS = ("→", "->")
 # A string in Python's or typographic quotes, an escape, or an arrow. At most one open quote of each
 # kind is searched to the end of the line.
-_PIECE = re.compile(r'"(?:[^"\\]|\\.)*+"|' r"""'(?:[^'\\]|\\.)*+'|\\[\\"']|“[^“”]*”|‘[^‘’]*’|→|->""",
+_PIECE = re.compile(r""""(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+'|\\[\\"']|“[^“”]*”|‘[^‘’]*’|→|->""",
                     re.DOTALL)
 # The syntax of shlex.split, which takes quadratic time for a long word.
 _QUOTED = r"""'([^']*)'|"((?:[^"\\]|\\.)*+)"|\\(.)"""
@@ -62,8 +64,8 @@ def split_arguments(argv: list[str]) -> tuple[list[str], list[list[str]]]:
         return [], [argv]
     steps, options = _split_calls(" ".join(argv[first:last])), argv[last:]
     if options and not options[0].startswith("-"):
-        raise ValueError(f'unexpected argument {options[0]!r}: put text inside the parentheses, as '
-                         'in queue("text")')
+        raise ValueError(f'unexpected argument {shown(options[0])}: put text inside the '
+                         'parentheses, as in queue("text")')
     return argv[:place], [[words[0], *options, *words[1:]] for words in steps]
 
 

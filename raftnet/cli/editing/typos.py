@@ -17,6 +17,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.addresses import is_address
 from raftnet.input.names import QUOTES, describe_name, is_padded
 from raftnet.input.quantities import TIME_UNITS
+from raftnet.input.redaction import shortened, shown
 from raftnet.input.words import meant_words, names_of
 
 _QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})      # cmd.exe has only double quotes
@@ -80,9 +81,9 @@ def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
     for noun, name in names:
         strange = describe_name(name) if isinstance(name, str) else ""
         if strange and arguments.command.creates_names:
-            raise MalformedError(f"the {noun} name {name!r} has {strange}; retype the name")
+            raise MalformedError(f"the {noun} name {shown(name)} has {strange}; retype the name")
         if strange or isinstance(name, str) and is_padded(name):
-            say(f"the {noun} name {name!r} has {strange or 'leading or trailing spaces'}")
+            say(f"the {noun} name {shown(name)} has {strange or 'leading or trailing spaces'}")
     texts = [text for text in [*getattr(arguments, "message", []), getattr(arguments, "value", "")]
              if isinstance(text, str) and text and not isinstance(text, Literal)]
     if texts:
@@ -100,15 +101,15 @@ def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
         if ends is None:
             continue
         if text[-1] in ends and len(text) > 1:
-            say(f"the quotes in {text} are kept as part of the text: {_PLAIN_QUOTES}")
+            say(f"the quotes in {shortened(text)} are kept as part of the text: {_PLAIN_QUOTES}")
         elif ends not in unclosed and not any(end in text[1:] for end in ends):
             unclosed.add(ends)
             for last, other in enumerate(texts[place + 1:], place + 1):
                 if other[-1] in ends:
                     raise MalformedError(
-                        f"{' '.join(texts[place:last + 1])} was split into {last - place + 1} "
-                        f"arguments: {_PLAIN_QUOTES} (to send the arguments unchanged, put them "
-                        "after --)")
+                        f"{shortened(' '.join(texts[place:last + 1]))} was split into "
+                        f"{last - place + 1} arguments: {_PLAIN_QUOTES} (to send the arguments "
+                        "unchanged, put them after --)")
     if texts[-1][-1] == "\r":
         say("the last argument ends with a carriage return, which is kept; check your script for "
             "Windows line endings")

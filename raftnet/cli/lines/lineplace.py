@@ -17,6 +17,7 @@ from typing import Self
 
 from raftnet.cli import arguments
 from raftnet.client.core.resume import LATE_S
+from raftnet.input.redaction import shown
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, SESSION_BYTES
 
 _MINUTE_S = 60
@@ -81,7 +82,7 @@ def parse_line_place(text: str) -> LinePlace:
     except ValueError:
         raise argparse.ArgumentTypeError(
             "expected the token that the interrupted command printed, or the number of the first "
-            f"line to enqueue, got {text!r}") from None
+            f"line to enqueue, got {shown(text)}") from None
 
 
 def _number(text: str) -> int:

@@ -12,6 +12,7 @@ from raftnet.client.values.checks import U64_MAX, check_count, check_ids, short_
 from raftnet.client.values.messages import IdOutcomes, MessagePage, read_id_outcomes
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError
+from raftnet.input.redaction import shown
 from raftnet.wire import listings, messagecommands
 from raftnet.wire.listings import (
     ALL_EVENTS,
@@ -54,7 +55,7 @@ def listing(queue: bytes, limit: int, local: str | None, state: str | None, id: 
             requests_max: int | None) -> Steps[tuple[int, MessagePage]]:
     """Return the replicated time and up to `limit` messages. Queue.inspect has the arguments."""
     if state is not None and (not isinstance(state, str) or state not in STATES):
-        raise MalformedError(f"state must be one of {', '.join(STATES)}, not {state!r}")
+        raise MalformedError(f"state must be one of {', '.join(STATES)}, not {shown(state)}")
     if id is not None and after is not None:
         raise MalformedError("id selects one message, so it cannot be combined with after")
     check_count(limit, "limit")

@@ -17,7 +17,7 @@ from raftnet.client.core.endpoint import SECRET_VARIABLE, Endpoint
 from raftnet.client.values.checks import milliseconds, short_text
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, RaftnetError, RefusedError, StateRefusedError
-from raftnet.input.redaction import hide_tokens
+from raftnet.input.redaction import hide_tokens, shown
 from raftnet.security.credentials import format_url
 from raftnet.wire import tokens
 from raftnet.wire.auth import Grant, Role
@@ -52,7 +52,7 @@ def create(router: Router, name: str, role: str | Role, prefix: str | bytes,
     secret, its_prefix = _secret_of(router.routes.home.endpoint), short_text(prefix, "prefix")
     its_role = role if isinstance(role, Role) else Role.__members__.get(str(role).upper())
     if its_role is None:
-        raise MalformedError(f"role must be read, write or admin, not {role!r}")
+        raise MalformedError(f"role must be read, write or admin, not {shown(role)}")
     _check(name, its_role, its_prefix)
     life_ms = 0 if expires is None else milliseconds(expires, "expires")
     if expires is not None and not life_ms:
@@ -112,7 +112,7 @@ def _sync(store: Store | None, done: str) -> Steps[None]:
 
 def _check(name: str, role: Role = Role.WRITE, prefix: bytes = b"") -> None:
     if rule := tokens.why_invalid(name if isinstance(name, str) else "", role, prefix):
-        raise MalformedError(hide_tokens(f"token {name!r}: {rule}"))
+        raise MalformedError(hide_tokens(f"token {shown(name)}: {rule}"))
 
 
 def _secret_of(endpoint: Endpoint) -> "Secret":

@@ -1,7 +1,8 @@
 """Transactions as commands, and their results as values. client/transactions.py has the forms."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
+from itertools import islice
 
 from raftnet.client.values.checks import (U64_MAX, bounded_count, bounded_milliseconds,
                                           check_ids, check_receipt_count, check_request_bytes,
@@ -16,6 +17,8 @@ from raftnet.client.values.settings import normalized, setting_values
 from raftnet.client.values.statuses import check_status
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
+from raftnet.input.jsontext import shown_json
+from raftnet.input.redaction import shortened, shown
 from raftnet.wire import (commands, jobs, kvcommands, messagecommands, queuecommands, queueresults,
                           transactions)
 from raftnet.wire.commands import Status
@@ -57,7 +60,12 @@ class JsonObject(dict):
 
 def check_twice(value: dict) -> None:
     if isinstance(value, JsonObject) and value.twice is not None:
-        raise MalformedError(f'"{value.twice}" appears twice in the same object')
+        raise MalformedError(f"{shown_json(value.twice)} appears twice in the same object")
+
+
+def field_names(names: Iterable[object]) -> str:
+    """Return the first few of these names, for an error."""
+    return shortened(", ".join(map(shown, sorted(islice(names, 100), key=str))), 200)
 
 
 def decode_outcomes(payload: bytes, readers: list[Reader]) -> list:
@@ -78,7 +86,7 @@ def decode_outcomes(payload: bytes, readers: list[Reader]) -> list:
 def _placed(noun: str, place: int, function, value: object):
     try:
         if not isinstance(value, dict):
-            raise MalformedError(f"expected an object, got {value!r}")
+            raise MalformedError(f"expected an object, got {shown(value)}")
         check_twice(value)
         return function(value)
     except MalformedError as error:
@@ -100,7 +108,7 @@ def _operation(operation: dict) -> tuple[bytes, Reader]:
     strange = set(operation) - {verb} - set(optional) - set(needed)
     if strange:
         known = ", ".join((*needed, *optional)) or "none"
-        names = ", ".join(map(repr, sorted(strange, key=str)))
+        names = field_names(strange)
         raise MalformedError(f"{verb} does not accept {names} (allowed fields: {known})")
     for name in needed:
         if name not in operation:
@@ -134,7 +142,7 @@ def check_priority(priority: int) -> int:
     if not isinstance(priority, int) or isinstance(priority, bool) \
             or not 0 <= priority <= _PRIORITY_MAX:
         raise MalformedError(f"priority must be an integer from 0 to {_PRIORITY_MAX}, not "
-                             f"{priority!r}")
+                             f"{shown(priority)}")
     return priority
 
 
@@ -208,7 +216,7 @@ def _extend(receipts, seconds) -> tuple[bytes, Reader]:
 def _receipts(receipts) -> list[tuple[int, int]]:
     if not isinstance(receipts, (str, tuple, list, Message)):
         raise MalformedError('expected a receipt "ID:DELIVERY" or a list of receipts, got '
-                             f"{receipts!r}")
+                             f"{shown(receipts)}")
     found = parse_receipts(receipts)
     check_receipt_count(len(found))
     return found
@@ -254,7 +262,7 @@ def _read_purged(_: int, result: bytes) -> Purged:
 def _configure(queue, settings) -> tuple[bytes, Reader]:
     if not isinstance(settings, dict):
         raise MalformedError('"settings" must be an object such as {"max_messages": 1000}, not '
-                             f"{settings!r:.50}")
+                             f"{shown(settings)}")
     check_twice(settings)
     name, values = queue_name(queue), setting_values(normalized(settings))
     return queuecommands.encode_configure(name, values), lambda status, _: status == Status.OK
@@ -313,7 +321,7 @@ def key_condition(condition: dict | Condition, key: bytes) -> Condition:
         return condition
     if not isinstance(condition, dict):
         raise MalformedError("condition must be a dict such as {'equals': 'blue'}, not "
-                             f"{condition!r}")
+                             f"{shown(condition)}")
     rest = dict(condition)
     if key_name(rest.pop("kv", key)) != key:
         raise MalformedError("the condition refers to a different key: use `execute` for "
@@ -349,10 +357,10 @@ def _queue_condition(queue: bytes, rest: dict) -> QueueCondition:
 
 def _number(name: str, value: object) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= U64_MAX:
-        raise MalformedError(f'"{name}" must be a non-negative integer, not {value!r}')
+        raise MalformedError(f'"{name}" must be a non-negative integer, not {shown(value)}')
     return value
 
 
 def _no_more(rest: dict) -> None:
     if rest:
-        raise MalformedError(f"unexpected field {', '.join(map(repr, sorted(rest, key=str)))}")
+        raise MalformedError(f"unexpected field {field_names(rest)}")

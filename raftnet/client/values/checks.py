@@ -10,6 +10,7 @@ from raftnet.client.values.statuses import LIMIT_MEANING
 from raftnet.client.values.times import FORMS, Time, to_seconds
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
+from raftnet.input.redaction import shown
 from raftnet.wire import requests
 from raftnet.wire.commands import Status
 
@@ -27,7 +28,7 @@ _ZERO_TYPES = (float, int)
 def queue_name(name: str) -> bytes:
     """A queue's name as bytes, 1 to 255; raises MalformedError."""
     if not isinstance(name, str):
-        raise MalformedError(f"a queue name must be a string, not {name!r}")
+        raise MalformedError(f"a queue name must be a string, not {shown(name)}")
     data = to_bytes(name)
     if not 1 <= len(data) <= _LIMITS.queue_name_bytes_max:
         raise MalformedError(
@@ -66,7 +67,7 @@ def message_data(message: str | bytes, noun: str = "message") -> bytes:
 def key_name(key: str | bytes) -> bytes:
     """A key as bytes, 1 to 255; raises MalformedError."""
     if not isinstance(key, (str, bytes)):
-        raise MalformedError(f"a key must be a string, not {key!r}")
+        raise MalformedError(f"a key must be a string, not {shown(key)}")
     data = key if isinstance(key, bytes) else to_bytes(key)
     if not 1 <= len(data) <= _LIMITS.queue_name_bytes_max:
         raise MalformedError(f"a key must be 1 to {_LIMITS.queue_name_bytes_max} bytes long, not "
@@ -104,7 +105,7 @@ def reason_text(text: str | bytes, bytes_max: int = REASON_BYTES_MAX) -> bytes:
     """Encode the reason of a nack or reject. A longer one is cut between two characters, and ends
     in dots. Raises MalformedError if it is not a string."""
     if not isinstance(text, (str, bytes)):
-        raise MalformedError(f"reason must be a string, not {text!r}")
+        raise MalformedError(f"reason must be a string, not {shown(text)}")
     data = text if isinstance(text, bytes) else to_bytes(text)
     if len(data) <= bytes_max:
         return data
@@ -122,7 +123,7 @@ def milliseconds(time: Time, what: str) -> int:
         return 0
     seconds = to_seconds(time, what)
     if isinstance(seconds, bool) or not 0 <= seconds <= _SECONDS_MAX:       # refuses nan too
-        raise MalformedError(f"{what} must be {FORMS}, not {time!r}")
+        raise MalformedError(f"{what} must be {FORMS}, not {shown(time)}")
     return max(round(seconds * 1000), 1) if seconds else 0
 
 
@@ -138,14 +139,14 @@ def bounded_milliseconds(time: Time, what: str, limit: str) -> int:
 def check_count(count: int, what: str = "count") -> int:
     """A number of messages asked for, at least 1; raises MalformedError."""
     if not isinstance(count, int) or isinstance(count, bool) or not 1 <= count <= COUNT_MAX:
-        raise MalformedError(f"{what} must be an integer of at least 1, not {count!r}")
+        raise MalformedError(f"{what} must be an integer of at least 1, not {shown(count)}")
     return count
 
 
 def bounded_count(count: int, limit: str, what: str = "count") -> int:
     """`check_count`, within the limit of that name in LIMIT_MEANING; raises MalformedError."""
     if check_count(count, what) > getattr(_MACHINE, limit):
-        raise MalformedError(f"{what} {count}: {LIMIT_MEANING[limit]}")
+        raise MalformedError(f"{what} {shown(count)}: {LIMIT_MEANING[limit]}")
     return count
 
 
@@ -172,5 +173,5 @@ def check_ids(ids: Iterable[int] | int) -> list[int]:
         if not isinstance(message_id, int) or isinstance(message_id, bool) \
                 or not 1 <= message_id <= U64_MAX:
             raise MalformedError("a message id must be a positive integer, as returned by enqueue "
-                                 f"and inspect, not {message_id!r}")
+                                 f"and inspect, not {shown(message_id)}")
     return list(dict.fromkeys(found))

@@ -20,6 +20,7 @@ from raftnet.client.values.messages import Message
 from raftnet.client.values.statuses import is_too_old
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, RaftnetError
+from raftnet.input.redaction import shown
 from raftnet.wire import queueresults
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome
@@ -314,10 +315,10 @@ def parse_receipt(receipt: Receipt) -> tuple[int, int]:
         raise MalformedError(f"message {receipt.id} was dequeued without a lease and is already "
                              "deleted: ack, nack and extend work only on leased messages")
     else:
-        raise MalformedError(f"{receipt!r} is not a receipt: expected a leased message or a string "
-                             "ID:DELIVERY")
+        raise MalformedError(f"{shown(receipt)} is not a receipt: expected a leased message or a "
+                             "string ID:DELIVERY")
     if not all(isinstance(number, int) and 0 <= number <= U64_MAX for number in numbers):
-        raise MalformedError(f"{receipt!r} is not a receipt: its numbers are too large")
+        raise MalformedError(f"{shown(receipt)} is not a receipt: its numbers are too large")
     return numbers
 
 

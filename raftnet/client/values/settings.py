@@ -9,8 +9,10 @@ from typing import Any
 
 from raftnet.client.values.checks import U64_MAX, milliseconds, queue_name
 from raftnet.errors import MalformedError
+from raftnet.input.jsontext import shown_json
 from raftnet.input.quantities import read_size
 from raftnet.input.rates import DAY_S, read_rate
+from raftnet.input.redaction import shown
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
 
 NAMES = {
@@ -65,7 +67,7 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
     """Return (setting, value) as sent on the wire. Raises MalformedError."""
     known = _OLD_NAMES.get(name, name)
     if known not in NAMES:
-        raise MalformedError(f"unknown setting {name!r}; the settings are {', '.join(NAMES)}")
+        raise MalformedError(f"unknown setting {shown(name)}; the settings are {', '.join(NAMES)}")
     setting = NAMES[known]
     if setting == Setting.DEAD_LETTER:
         return setting, b"" if value in (None, "", b"") else queue_name(value)
@@ -77,9 +79,9 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
         value = _read(known, value)
     if known in WORDS and value not in WORDS[known].values():
         raise MalformedError(f"{name} must be {' or '.join(map(repr, WORDS[known]))}, not "
-                             f"{value!r}")
+                             f"{shown(value)}")
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= U64_MAX:
-        raise MalformedError(f"{name} must be a non-negative integer, not {value!r}")
+        raise MalformedError(f"{name} must be a non-negative integer, not {shown(value)}")
     return setting, int(value)
 
 
@@ -101,18 +103,19 @@ def normalized(document: dict[str, Any]) -> dict[str, Any]:
         name = str(given).replace("-", "_")
         if name in _MILLISECOND_FIELDS:
             if type(value) not in (int, float) or not 0 <= value <= U64_MAX:
-                raise MalformedError(f"{given} must be a number of milliseconds, not {value!a:.50};"
-                                     f' {given[:-3]} also accepts a time with a unit, such as "5m"')
+                raise MalformedError(f"{given} must be a number of milliseconds, not {shown(value)}"
+                                     f'; {given[:-3]} also accepts a time with a unit, such as '
+                                     '"5m"')
             name, value = name.removesuffix("_ms"), value / 1000
         elif name == "rate_per_day":
             if type(value) is not int:
-                raise MalformedError(f"{given} must be a whole number, not {value!a:.50}; rate "
+                raise MalformedError(f"{given} must be a whole number, not {shown(value)}; rate "
                                      'also accepts a text such as "100/m"')
             name, value = "rate", f"{value}/d"
         elif name == "leased_max":
             name = "max_leased"
         if name in found:
-            raise MalformedError(f'"{name}" is given twice, under two of its names')
+            raise MalformedError(f"{shown_json(name)} is given twice, under two of its names")
         found[name] = "" if value is None and name == "dead_letter" else value
     return found
 

@@ -4,6 +4,7 @@ from datetime import timedelta
 
 from raftnet.errors import MalformedError
 from raftnet.input.quantities import read_time
+from raftnet.input.redaction import shown
 
 Time = float | str | timedelta
 FORMS = 'a non-negative number of seconds, a string such as "5m", or a timedelta'
@@ -23,4 +24,4 @@ def to_seconds(time: Time, what: str) -> float:
             raise MalformedError(f"{what}: {error}") from error
     if hasattr(time, "__float__"):
         return float(time)
-    raise MalformedError(f"{what} must be {FORMS}, not {time!r}")
+    raise MalformedError(f"{what} must be {FORMS}, not {shown(time)}")

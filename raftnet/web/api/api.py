@@ -73,8 +73,8 @@ class Api:
         call = Call(self._service, request, found.names, given, self._service.client)
         try:
             if request.body and not route.body and route.method != "GET":
-                raise Problem(400, f"{route.method} {request.path} does not accept a body: pass "
-                              "parameters in the query string, such as ?wait=10")
+                raise Problem(400, f"{route.method} {request.path:.200} does not accept a body: "
+                              "pass parameters in the query string, such as ?wait=10")
             if route.body and "content-range" in request.headers:
                 raise Problem(400, "Content-Range is not supported, and nothing was changed: send "
                               "the whole body in one request (curl without -C)")

@@ -19,7 +19,8 @@ _TEXT_MAX = 255             # bytes of a short text
 
 
 def _over(text: str, limit: str) -> RefusedError:
-    return RefusedError(ErrorCode.TOO_LARGE, f"{text:.50}: {LIMIT_MEANING[limit]}",
+    return RefusedError(ErrorCode.TOO_LARGE,
+                        f"{' '.join(text.split()):.50}: {LIMIT_MEANING[limit]}",
                         status=Status.LIMIT, limit=limit)
 
 

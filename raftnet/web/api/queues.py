@@ -9,6 +9,7 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.settings import normalized, setting_value
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError
+from raftnet.input.jsontext import shown_json
 from raftnet.report.jsonforms import (
     description_object,
     listed_object,
@@ -78,7 +79,7 @@ def _settings(document: object) -> dict[str, Any]:
     if not isinstance(document, JsonObject) or not document:
         raise MalformedError('expected a JSON object with settings, such as {"max_messages": 1000}')
     if document.twice is not None:
-        raise MalformedError(f'"{document.twice}" is given twice')
+        raise MalformedError(f"{shown_json(document.twice)} is given twice")
     return normalized(document)
 
 

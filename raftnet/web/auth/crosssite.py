@@ -78,8 +78,8 @@ class Guard:
     def _check_host(self, host: str) -> None:
         name = name_of(host)
         if self._listens_here and not (is_loopback(name) or name in self._allowed):
-            raise Problem(403, f"the host name {name} is not allowed: use localhost, or start the "
-                          f"web process with {ALLOW} {name} if a proxy sends that name")
+            raise Problem(403, f"the host name {name:.255} is not allowed: use localhost, or start "
+                          f"the web process with {ALLOW} {name:.255} if a proxy sends that name")
         if len(self._known) < _KNOWN_MAX:
             self._known.add(host)
 
@@ -93,8 +93,9 @@ class Guard:
         if name in self._allowed or is_loopback(name) and (self._listens_here or is_loopback(host)):
             return name in self._allowed
         if not name or self._listens_here or name != host:
-            raise Problem(403, f"requests from web pages on {name} are not allowed: if the page is "
-                          f"yours and on the same site, start the web process with {ALLOW} {name}")
+            raise Problem(403, f"requests from web pages on {name:.255} are not allowed: if the "
+                          "page is yours and on the same site, start the web process with "
+                          f"{ALLOW} {name:.255}")
         return False
 
 
