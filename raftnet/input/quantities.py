@@ -12,6 +12,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.redaction import shown
 
 SECONDS_MAX = 1e9
+TEXT_MAX = 255
 TIME_FORMS = "10s, 5m, 1h30m or 250ms"
 SIZE_FORMS = "64M or 1.5G"
 _UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -39,7 +40,7 @@ _DOUBTFUL = r"(?a)([1-9]\d{0,2})[.,](\d{3})"
 def read_time(text: str, say: Callable[[str], None] | None = None) -> float:
     """Seconds, from 0 on. `say`: where a number alone is doubtful (`1.000`), it is taken as it
     always was, and this gets a line; without it, such a number is refused."""
-    word = _plain(text)
+    word = _plain(text, TIME_FORMS)
     try:
         seconds = float(word)
     except ValueError:
@@ -73,7 +74,7 @@ def _time_with_units(word: str) -> float:
 
 def read_size(text: str) -> int:
     """Bytes, from 0 on; a part of one is left out."""
-    found = re.fullmatch(_SIZE, _plain(text))
+    found = re.fullmatch(_SIZE, _plain(text, SIZE_FORMS))
     factor = _SIZES.get(found[2].lower()) if found is not None else None
     if found is None or factor is None or not found[2] and not found[1].isdigit():
         if found is not None and not found[2]:
@@ -82,12 +83,12 @@ def read_size(text: str) -> int:
                              "number of bytes")
     if found[1].isdigit():
         return int(found[1][:40]) * factor
-    return int(min(_decimal(found[1]), 1e40) * factor)      # many digits make an infinite float
+    return int(_decimal(found[1]) * factor)
 
 
 def read_whole(text: str) -> int | None:
     """A whole number from 0 on; None where it is none. Raises MalformedError for `1.000`."""
-    word = _plain(text)
+    word = _plain(text, "1000")
     if word.isascii() and word.isdigit():
         return int(word[:40])
     if re.fullmatch(_DOUBTFUL, word):
@@ -102,10 +103,13 @@ def _decimal(number: str) -> float:
     return float(number.replace(",", "."))
 
 
-def _plain(text: str) -> str:
+def _plain(text: str, forms: str) -> str:
     """With single blanks, and without what stands between thousands where it can be nothing else:
     1,000,000 and 10 000."""
     word = text.strip()
+    if len(word) > TEXT_MAX:
+        raise MalformedError(f"{shown(word)} is too long: use at most {TEXT_MAX} characters, in a "
+                             f"form such as {forms}")
     found = re.match(_THOUSANDS, word)
     if found is not None:
         word = re.sub(r"\D", "", found[0]) + word[found.end():]

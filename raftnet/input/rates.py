@@ -20,12 +20,13 @@ def read_rate(rate: object) -> int:
     """Return the messages per day for a text, or for a number per second. 0 means unlimited.
     Raises MalformedError, also for a positive rate that would be rounded to 0."""
     count, period_s = _split(rate) if isinstance(rate, str) else (rate, 1.0)
+    text = shown(rate)[:_TEXT_MAX]
     if isinstance(count, bool) or not isinstance(count, (int, float)) or not count >= 0:
-        raise MalformedError(f"{shown(rate)} is not a rate: use a form such as {RATE_FORMS}, or a "
-                             "number per second")
+        raise MalformedError(f"{text} is not a rate: use a form such as {RATE_FORMS}, or a number "
+                             "per second")
     if count > RATE_MAX * period_s or 0 < count * DAY_S < 0.999 * period_s:
-        raise MalformedError(f"the rate {shown(rate)} is out of range: use 1/d to {RATE_MAX}/s, or "
-                             "0 for no limit")
+        raise MalformedError(f"the rate {text} is out of range: use 1/d to {RATE_MAX}/s, or 0 for "
+                             "no limit")
     return round(count * DAY_S / period_s)
 
 

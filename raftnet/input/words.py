@@ -49,16 +49,17 @@ def meant_words(words: list[str], known: Callable[[], Names],
     if not any(map(_is_doubtful, typed, [*typed[1:], ""])):
         return words
     names = known()
-    found: list[str] = []
+    found: list[list[str]] = []     # the pieces of each word
     for place, word in enumerate(typed):
         for each in _meant(word, names, takes_text, place == 0):
-            takes = names.get(found[-2], "") if len(found) > 1 else ""
-            if takes and (takes.endswith(ADDRESSES) and _goes_on(found[-1], each)
-                          or not takes_text and _is_apart(takes, found[-1], each)):
-                found[-1] += each
+            takes = names.get(found[-2][0], "") if len(found) > 1 else ""
+            value = "".join(found[-1][-3:]) if takes else ""        # only its end matters
+            if takes and (takes.endswith(ADDRESSES) and _goes_on(value, each)
+                          or not takes_text and _is_apart(takes, value, each)):
+                found[-1].append(each)
             else:
-                found.append(each)
-    return found + words[end:]
+                found.append([each])
+    return [*map("".join, found), *words[end:]]
 
 
 def _is_doubtful(word: str, following: str) -> bool:

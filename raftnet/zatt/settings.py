@@ -37,7 +37,7 @@ _CONFIG_NAME = "conf"           # in the storage, read where nobody names a file
 _ON = ("1", "true", "yes", "on")
 _DEBUG = ("--log-level", "debug")
 # A comma before a bracket, which the examples of zatt's documents have; or a whole text.
-_LAST_COMMA = re.compile(rb'("(?:[^"\\]|\\.)*+"?)|,(?=\s*[\]}])')
+_LAST_COMMA = re.compile(rb'("(?:[^"\\]|\\.)*"?)|,(?=\s*[\]}])')
 
 
 @dataclass

@@ -41,7 +41,8 @@ class TypedLine(NamedTuple):
 def read(line: str) -> TypedLine:
     """Split the line up to the cursor into words."""
     words: list[str] = []
-    word = quote = ""
+    word: list[str] = []
+    quote = ""
     begin: int | None = None        # of the current word; None between words
     bare: list[int] = []
     place = quote_at = 0
@@ -51,20 +52,20 @@ def read(line: str) -> TypedLine:
             begin = place
         if quote and character == quote:
             quote = ""
-        elif quote != "'" and character == "\\" and line[place + 1:] and (
+        elif quote != "'" and character == "\\" and place + 1 < len(line) and (
                 not quote or line[place + 1] in _SPECIAL_QUOTED):
             place += 1
-            word += line[place]
+            word.append(line[place])
         elif not quote and character in "'\"":
             quote, quote_at = character, place
         elif quote or not character.isspace():
-            word += character
+            word.append(character)
             if not quote:
                 bare.append(place)
         elif begin is not None:
-            words.append(word)
-            word, begin, bare = "", None, []
+            words.append("".join(word))
+            word, begin, bare = [], None, []
         place += 1
     start = len(line) if begin is None else begin
-    return TypedLine(words, word, line[start:], quote, tuple(at - start for at in bare),
+    return TypedLine(words, "".join(word), line[start:], quote, tuple(at - start for at in bare),
                      quote_at - start)
