@@ -28,7 +28,11 @@ from raftnet.wire.transactions import (KeyCondition, LeasedCondition, QueueCondi
                                        TransactCondition)
 
 ABSENT = Condition(ConditionKind.ABSENT)
-_PRIORITY_MAX = MachineConfig().priorities - 1
+_MACHINE = MachineConfig()
+_PRIORITY_MAX = _MACHINE.priorities - 1
+# The least that one item of a field's list adds to a command.
+_ITEM_BYTES_MIN = {"messages": 4, "json": 3, "dedup": 1, "ids": 8,
+                   "ack": 16, "nack": 16, "reject": 16, "extend": 16}
 Reader = Callable[[int, bytes], object]     # (status, payload) -> the operation's outcome
 
 
@@ -40,6 +44,7 @@ def encode_list(operations: list[dict], when: list[dict] | None = None,
         raise MalformedError("a transaction must be a list of at least one operation")
     if when is not None and not isinstance(when, list):
         raise MalformedError('"when" must be a list of conditions')
+    _check_counts(operations, when or [])
     conditions = [_placed("condition", place, _condition, condition)
                   for place, condition in enumerate(when or [], 1)]
     found = [_placed("operation", place, _operation, operation)
@@ -49,6 +54,17 @@ def encode_list(operations: list[dict], when: list[dict] | None = None,
                else transactions.encode_transact(conditions, pieces))
     check_request_bytes(len(command))
     return command, [reader for _, reader in found]
+
+
+def _check_counts(operations: list, when: list) -> None:
+    """Raise RefusedError if there are too many items to fit, before any of them is encoded."""
+    for items, limit in ((when, "conditions_max"), (operations, "execute_operations_max")):
+        if len(items) > getattr(_MACHINE, limit):
+            check_status(Status.LIMIT, limit.encode())      # the error that a node would cause
+    check_request_bytes(sum(_ITEM_BYTES_MIN.get(name, 0) * len(value)
+                            for operation in operations if isinstance(operation, dict)
+                            for name, value in operation.items() if isinstance(value, list)),
+                        "at least ")
 
 
 class JsonObject(dict):
@@ -249,7 +265,7 @@ def _delete(key) -> tuple[bytes, Reader]:
 def _purge(queue, limit=None, leased=False) -> tuple[bytes, Reader]:
     limit = MachineConfig().purge_count_max if limit is None else limit
     if not isinstance(leased, bool):
-        raise MalformedError(f'"leased" must be true or false, not {leased!r}')
+        raise MalformedError(f'"leased" must be true or false, not {shown(leased)}')
     arguments = queue_name(queue), bounded_count(limit, "purge_count_max", "limit")
     return (queuecommands.encode_purge_with(*arguments, True) if leased
             else queuecommands.encode_purge(*arguments)), _read_purged

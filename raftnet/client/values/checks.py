@@ -156,12 +156,12 @@ def check_receipt_count(count: int) -> None:
         raise MalformedError(f"{count} receipts: {LIMIT_MEANING['receipts_per_command_max']}")
 
 
-def check_request_bytes(command_bytes: int) -> None:
+def check_request_bytes(command_bytes: int, qualifier: str = "") -> None:
     """Raises RefusedError (TOO_LARGE) for a command that does not fit a request."""
     bytes_max = _LIMITS.request_bytes_max - requests.REQUEST_HEAD_BYTES
     if command_bytes > bytes_max:
-        raise RefusedError(ErrorCode.TOO_LARGE, f"the request is too large: {command_bytes} bytes "
-                           f"(maximum: {bytes_max})", status=Status.LIMIT,
+        raise RefusedError(ErrorCode.TOO_LARGE, f"the request is too large: {qualifier}"
+                           f"{command_bytes} bytes (maximum: {bytes_max})", status=Status.LIMIT,
                            limit="request_bytes_max")
 
 

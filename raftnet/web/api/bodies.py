@@ -1,6 +1,7 @@
 """Bodies that the web process reads itself: JSON, and lines."""
 
 import asyncio
+import gc
 
 from raftnet.client.transactions import json_object
 from raftnet.errors import MalformedError
@@ -10,15 +11,19 @@ from raftnet.web.api.call import Call
 from raftnet.web.http.messages import Problem
 
 JSON_BYTES_MAX = 4 * 1024 * 1024        # twice what a request to the cluster may have
-_SHORT_BYTES = 64 * 1024                # read at once: a longer one would hold up other requests
+SHORT_BYTES = 64 * 1024                 # read at once: a longer one would hold up other requests
 
 
 async def read_document(call: Call) -> object:
     """What the body says, whatever its Content-Type. Raises MalformedError."""
     body = _uncompressed(call)
-    if len(body) <= _SHORT_BYTES:
+    if len(body) <= SHORT_BYTES:
         return _read(body)
-    return await asyncio.to_thread(_read, body)
+    gc.disable()        # collections among millions of new lists would block the loop for a second
+    try:
+        return await asyncio.to_thread(_read, body)
+    finally:
+        gc.enable()
 
 
 def read_lines(call: Call) -> bytes:

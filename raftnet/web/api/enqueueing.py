@@ -45,6 +45,7 @@ LINES_BYTES_MAX = 16 * 1024 * 1024      # of a body with a message per line
 LINES_MAX = 1_000_000                   # ... and so many of them
 _MESSAGE_BYTES_MAX = WireConfig().message_bytes_max
 _LENGTH_BYTES = 3           # of a message in a command, beyond the line end that it replaces
+_ID_BYTES = 33              # of a line's deduplication id in a command
 _MANY = 10_000              # ids whose text is made beside the event loop
 _FORM = "application/x-www-form-urlencoded"
 _Options = dict[str, Any]   # keyword arguments that all of the library's enqueue calls accept
@@ -60,7 +61,7 @@ async def enqueue(call: Call) -> Response:
     if given.get("lines"):
         return await _enqueue_lines(call, options, dedup)
     if not call.has_body:
-        path = request.path
+        path = request.path[:800]
         raise Problem(400, f"the request has no body: POST {path} enqueues its body (curl -d '' "
                       f"for an empty message); to dequeue, use POST {path}/take")
     acks = call.service.acks
@@ -174,7 +175,8 @@ def _check_lines(call: Call, body: bytes) -> None:
                       f"the body has more than {LINES_MAX} lines: split it into several requests",
                       code=Status.LIMIT.name, limit="lines")
     if call.has_key:            # all of them travel in one command, each with its length
-        check_request_bytes(len(body) + _LENGTH_BYTES * body.count(b"\n"))
+        line_bytes = _LENGTH_BYTES + (_ID_BYTES if "dedup" in call.given else 0)
+        check_request_bytes(len(body) + line_bytes * body.count(b"\n"))
     start = 0
     while len(body) - start > _MESSAGE_BYTES_MAX:
         end = body.rfind(b"\n", start, start + _MESSAGE_BYTES_MAX + 1)

@@ -1,18 +1,21 @@
 """Lists of operations that are done together, or not at all."""
 
+import asyncio
 from typing import Any
 
 from raftnet.client.transactions import split_document
 from raftnet.client.values.messages import Message
 from raftnet.report.jsonforms import outcome_object
 from raftnet.web.api import answers, cors
-from raftnet.web.api.bodies import JSON_BYTES_MAX, read_document
+from raftnet.web.api.bodies import JSON_BYTES_MAX, SHORT_BYTES, read_document
 from raftnet.web.api.call import Call
 from raftnet.web.api.envelopes import strip_envelopes
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Route
 from raftnet.web.api.schemas import as_json, listed, ref
 from raftnet.web.http.messages import Problem, Response
 from raftnet.wire.kvcommands import KvItem
+
+_ROW_BYTES = 24         # about the JSON of one message without its body
 
 
 async def execute(call: Call) -> Response:
@@ -21,7 +24,10 @@ async def execute(call: Call) -> Response:
     for place, operation in enumerate(operations if isinstance(operations, list) else (), 1):
         if isinstance(operation, dict):
             _check(call, place, operation)
-    outcomes = await call.client.execute(operations, when)
+    if len(call.request.body) <= SHORT_BYTES:
+        outcomes = await call.client.execute(operations, when)
+    else:       # the method encodes the transaction, and returns the coroutine that sends it
+        outcomes = await (await asyncio.to_thread(call.client.execute, operations, when))
     for outcome in outcomes:
         strip_envelopes(_messages(outcome))
     return answers.stored(lambda: [outcome_object(outcome) for outcome in outcomes],
@@ -50,7 +56,7 @@ def _data_bytes(outcome: Any) -> int:
     """Of the value or the messages in it."""
     if isinstance(outcome, KvItem):
         return len(outcome.value)
-    return sum([len(each.data) for each in _messages(outcome)])
+    return sum([_ROW_BYTES + len(each.data) for each in _messages(outcome)])
 
 
 ROUTES = (
