@@ -1,5 +1,5 @@
 """Every parser of users' text, with its slowest inputs: ten times the length may take at most 15
-times the CPU time. .ci/measure runs this.
+times the CPU time. .ci/measure runs this on Linux.
 
 Each regular expression is also tried on repetitions of its own words and signs, so a new one is
 checked without a row here.
@@ -8,6 +8,7 @@ checked without a row here.
 import argparse
 import ast
 import contextlib
+import ctypes
 import functools
 import gc
 import importlib
@@ -64,6 +65,12 @@ NEGLIGIBLE_S = 0.000_2      # a shorter time mostly shows the processor's caches
 REFUSALS = (RaftnetError, Problem, ValueError, argparse.ArgumentTypeError, SystemExit)
 ROUTER, PARSER = Router(ROUTES), parsers.build_parser()
 Parser = Callable[[str], object]
+
+
+def setUpModule():
+    """Let glibc keep freed memory. Otherwise only the longer input pays for page faults."""
+    ctypes.CDLL(None).mallopt(-1, 2 ** 30)      # M_TRIM_THRESHOLD
+    ctypes.CDLL(None).mallopt(-3, 2 ** 25)      # M_MMAP_THRESHOLD
 
 
 def ignore(_: str) -> None:

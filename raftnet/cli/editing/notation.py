@@ -18,10 +18,10 @@ _CALL_NAMES = {"queue": "enqueue"}
 _ARROWS = ("→", "->")
 # A string in Python's or typographic quotes, an escape, or an arrow. At most one open quote of each
 # kind is searched to the end of the line.
-_PIECE = re.compile(r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|\\[\\"']|“[^“”]*”|‘[^‘’]*’|→|->""",
-                    re.DOTALL)
+_PIECE = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|' r"'[^'\\]*(?:\\.[^'\\]*)*'|"
+                    r"""\\[\\"']|“[^“”]*”|‘[^‘’]*’|→|->""", re.DOTALL)
 # The syntax of shlex.split, which takes quadratic time for a long word.
-_QUOTED = r"""'([^']*)'|"((?:[^"\\]|\\.)*)"|\\(.)"""
+_QUOTED = r"""'([^']*)'|"([^"\\]*(?:\\.[^"\\]*)*)"|\\(.)"""
 _WORD = rf"""(?s)(?:[^ \t\r\n'"\\]+|{_QUOTED})+|(?P<open>['"\\])"""
 _OPTIONS_OF_EXECUTE = ("--resume", "--json", "--no-redirect", "-s", "--secret", "--timeout", "-h",
                        "--help")

@@ -39,8 +39,8 @@ def _check(call: Call, place: int, operation: dict) -> None:
     if "dequeue" in operation:
         cors.check_readable(call.request)
     queue, settings = operation.get("configure"), operation.get("settings")
-    if queue and isinstance(settings, dict) and queue in (settings.get("dead_letter"),
-                                                          settings.get("dead-letter")):
+    if queue and isinstance(queue, str) and isinstance(settings, dict) and queue in (
+            settings.get("dead_letter"), settings.get("dead-letter")):
         raise Problem(422, f"operation {place}: a queue cannot send dead letters to itself: name a "
                       "different queue")
 

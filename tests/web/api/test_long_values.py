@@ -24,6 +24,12 @@ class TestLongValues(ApiCase):
                 self.assertLess(len(answer.detail), 2_000)
                 self.assertTrue(answer.detail.isprintable())
 
+    async def test_deeply_nested_names_are_refused(self):
+        for depth in range(900, 1_000, 4):
+            name = '{"json":' * depth + "1" + "}" * depth
+            body = f'[{{"configure": {name}, "settings": {{"dead_letter": {name}}}}}]'
+            self.assertEqual((await self.post("/execute", body + " " * 70_000)).status, 400)
+
     async def test_lines_are_counted_before_they_get_ids(self):
         with mock.patch("raftnet.web.api.enqueueing._line_id") as line_id:
             answer = await self.post("/queues/q?lines&dedup=d", "\n" * 57_000, idempotency_key="k")
