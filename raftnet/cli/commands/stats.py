@@ -38,6 +38,7 @@ _MOST_PERCENT = 99      # the percentile shown for durations
 # The columns of the two queue tables, with their titles.
 _HOLDS = {"ready": "READY", "ready_bytes": "BYTES", "leased": "LEASED", "delayed": "DELAYED",
           "waiting": "WAITING", "dead_letters": "DEAD LETTERS", "oldest_ready_ms": "OLDEST"}
+_GROUPED = {BEHIND: "BEHIND", "held_bytes": "ALL BYTES"}    # last, because scripts count columns
 _HAPPENED = {"enqueued": "ENQUEUED", "delivered": "DELIVERED", "acknowledged": "ACKNOWLEDGED",
              "returned": "RETURNED", "dead_lettered": "DEAD-LETTERED", "dropped": "DROPPED"}
 # Titles and names that are shorter or plainer on a terminal.
@@ -50,8 +51,9 @@ _PLAIN = {"DEAD LETTERS": "DEAD", "ACKNOWLEDGED": "ACKED", "DEAD-LETTERED": "DEA
     "stats", (Section.CLUSTER, 3, "show queue and node statistics"),
     "Show the leader's statistics for each queue, longest queue first. On a terminal, WAITING is "
     "the number of waiting consumers, DEAD the number of dead letters, and OLDEST the age of the "
-    "oldest ready message. BEHIND appears if messages wait for their turn in a group. A warning "
-    "appears if a limit is nearly reached. A pipe always gets all tables, with exact numbers.",
+    "oldest ready message. If messages wait for their turn in a group, BEHIND counts them, and ALL "
+    "BYTES is the size of the messages in all states. A warning appears if a limit is nearly "
+    "reached. A pipe always gets all tables and columns, with exact numbers.",
     argument("-n", dest="count", metavar="COUNT", type=kinds.taken_count, default=_SHOWN,
              help=f"maximum number of queues to show, or 'all' (default: {_SHOWN})"),
     argument("--sort", dest="order", metavar="COLUMN", choices=ORDERS, default=ORDERS[0],
@@ -75,7 +77,7 @@ def stats(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     if output.readable:
         output.lines(_readable_lines(found, queues, arguments))
         return DONE
-    parts = [_queue_rows(found, queues, _HOLDS), _queue_rows(found, queues, _HAPPENED),
+    parts = [_queue_rows(found, queues, _HOLDS | _GROUPED), _queue_rows(found, queues, _HAPPENED),
              _limit_rows(found), _peer_rows(found), _duration_rows(found)]
     lines = [line for rows in parts if len(rows) > 1 for line in [*columns(rows), ""]]
     output.lines([*lines, *columns([(name, _number(name, value))
@@ -104,8 +106,7 @@ def _readable_lines(found: Statistics, queues: list[QueueStatistics],
                     arguments: argparse.Namespace) -> list[str | bytes]:
     """Return the output for a terminal."""
     has_behind = found.all_queues.get(BEHIND) or any(queue.behind for queue in queues)
-    parts = [_queue_rows(found, queues, _HOLDS | ({BEHIND: "BEHIND"} if has_behind else {}),
-                         _readable)]
+    parts = [_queue_rows(found, queues, _HOLDS | (_GROUPED if has_behind else {}), _readable)]
     if arguments.all or arguments.order in _HAPPENED:
         parts.append(_queue_rows(found, queues, _HAPPENED, _readable))
     if arguments.all:
