@@ -5,7 +5,8 @@ important first. Rules: what may be only on its way (something not yet committed
 behind) is wrong after one look, and with a second look only if nothing has moved. A finding that is
 not `wrong` is worth knowing while nothing stands still. Here are the rules about what stops a
 cluster as a whole; those about single nodes: findings.py; about secrets: securing.py; about
-schedules: schedulefindings.py; about queues: queuefindings.py. What a look shows: clusterview.py.
+schedules: schedulefindings.py; about queues: queuefindings.py and largestfindings.py. What a look
+shows: clusterview.py.
 """
 
 import math
@@ -18,6 +19,7 @@ from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedE
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report import findings, securing
 from raftnet.report.clusterview import Finding, Look, ClusterView
+from raftnet.report.largestfindings import largest_queues
 from raftnet.report.queuefindings import queue_notes
 from raftnet.report.schedulefindings import stuck_schedules
 from raftnet.report.statusview import ask_all, ask_each
@@ -25,7 +27,8 @@ from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.memory import MemoryUse, decode_memory_reply
 from raftnet.wire.requests import MemberStatus, NodeStatus
-from raftnet.wire.statistics import Page, Statistics, decode_statistics_reply, encode_statistics
+from raftnet.wire.statistics import (LARGEST_NAMED, Page, Statistics, decode_statistics_reply,
+                                     encode_statistics)
 from raftnet.wire.text.limits import MEMORY
 
 PAIRS_SHOWN_MAX = 6
@@ -64,8 +67,9 @@ def with_queue_notes(look: Look, endpoint: Endpoint, timeout_s: float,
     told = look.statistics.get(view.server) if view.leader is not None else None
     if told is None or not told.numbers.get("queues"):
         return look
+    page = Page(LARGEST_NAMED, order="held_bytes")      # an older leader ranks only these rows
     told = decode_statistics_reply(ask_node(
-        endpoint.only(view.server), Kind.STATISTICS, encode_statistics(Page(limit=1)),
+        endpoint.only(view.server), Kind.STATISTICS, encode_statistics(page),
         Kind.STATISTICS_REPLY, deadline, timeout_s))
     return look._replace(statistics=look.statistics | {view.server: told})
 
@@ -335,4 +339,5 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
 
 
 _RULES = (queue_notes, _several_clusters, _digests, _same_identity, securing.refusals, _founding,
-          _no_quorum, _no_leader, _strangers, *findings.RULES, stuck_schedules, securing.rounds)
+          _no_quorum, _no_leader, _strangers, *findings.RULES, largest_queues, stuck_schedules,
+          securing.rounds)

@@ -48,7 +48,8 @@ class LimitsTest(unittest.TestCase):
         for name in ("sessions_max", "kept_reply_bytes_max", "waiters_max", "leases_max",
                      "settings_max", "dedup_ids_max", "keys_max", "watches_max",
                      "waiting_bytes_max", "reads_waiting_max", "connections_max",
-                     "buffer_bytes_max", "disk"):
+                     "buffer_bytes_max", "disk", "subscriptions_max", "schedules_max",
+                     "tokens_max"):
             with self.subTest(name):
                 self.assertEqual(self.find({"h:1": [Limit(name, 90, 100)]}), [])
                 near, full = Limit(name, 91, 100), Limit(name, 100, 100)

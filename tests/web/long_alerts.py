@@ -37,6 +37,12 @@ def memory(used: int) -> dict[str, str]:
     return {"raftnet_memory_used_bytes": f"{used}x30", "raftnet_memory_limit_bytes": "100x30"}
 
 
+def limit(name: str, used: int) -> dict[str, str]:
+    """Return the series of a limit whose value is 100."""
+    return {f'raftnet_limit_used{{limit="{name}"}}': f"{used}x30",
+            f'raftnet_limit_maximum{{limit="{name}"}}': "100x30"}
+
+
 # For each alert: the inputs with which it fires at minute 30, and those with which it does not.
 # A series has one sample a minute, in promtool's notation; `_` is a missing sample.
 CASES = {
@@ -63,6 +69,7 @@ CASES = {
                      [{"raftnet_schedule_late_seconds": "0x29 3"}]),
     "MemoryShort": ([memory(80)], [memory(70)]),
     "MemoryFull": ([{"raftnet_memory_full": "0x29 1"}], [{"raftnet_memory_full": "0x30"}]),
+    "LimitNear": ([limit("keys_max", 95)], [limit("keys_max", 90), limit("memory", 95)]),
     "DiskShort": ([{"raftnet_disk_needed_bytes": "80x30", "raftnet_disk_free_bytes": "100x30"}],
                   [{"raftnet_disk_needed_bytes": "60x30", "raftnet_disk_free_bytes": "100x30"}]),
     "DiskNearlyFull": ([{"raftnet_disk_nearly_full": "0x29 1"}],

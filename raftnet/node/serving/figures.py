@@ -27,6 +27,7 @@ from raftnet.wire.statistics import (
     Table,
 )
 from raftnet.wire.text.limits import DISK, MEMORY, limit_advice, limit_text, near_limits
+from raftnet.wire.tokens import TOKENS_MAX
 
 
 class Figures:
@@ -137,6 +138,9 @@ class Figures:
             Limit("settings_max", executor.configured, shared.settings_max),
             Limit("dedup_ids_max", executor.dedup_count, shared.dedup_ids_max),
             Limit("keys_max", len(executor.kv.by_key), shared.keys_max),
+            Limit("subscriptions_max", len(executor.topics.by_topic), shared.subscriptions_max),
+            Limit("schedules_max", len(executor.schedules.by_key), shared.schedules_max),
+            Limit("tokens_max", len(executor.tokens.by_name), TOKENS_MAX),
             Limit("watches_max", self._watches.count, own.watches_max),
             Limit("waiting_bytes_max", gateway.waiting_bytes, own.waiting_bytes_max),
             Limit("reads_waiting_max", self._reads.waiting, own.reads_waiting_max)]

@@ -6,7 +6,7 @@ waits for the machine. Queues may come and go meanwhile. In the end the chosen o
 anew: what is told of them is of one moment. Queues that vanished lately are told too: one that is
 emptied again and again would seldom be seen else, and its events never. So are queues that
 have only a schedule or a subscription, although the machine stores no Queue for them.
-The first page of an unfiltered scan also has the notes of queuenotes.py.
+The first page of an unfiltered scan also has the results of queuenotes.py and largestqueues.py.
 """
 
 from collections.abc import Sequence
@@ -16,6 +16,7 @@ from raftnet.machine.contents.eventcounts import NO_EVENTS, numbers
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.contents.settings import DEAD_LETTER_ENDING
 from raftnet.machine.machine import Machine
+from raftnet.node.serving.largestqueues import LargestQueues
 from raftnet.node.serving.queuenotes import NoteFinder, oldest_ready_ms
 from raftnet.wire.queuenotes import note_tables
 from raftnet.wire.statistics import (
@@ -105,6 +106,7 @@ class QueuePage:
         self._seen: set[bytes] = set()              # names so far, with `fold_dead`
         is_whole = not (page.prefix or page.part or page.has_ready or page.after or page.fold_dead)
         self._finder = NoteFinder(now_ms) if is_whole else None
+        self._largest = LargestQueues()
 
     def go_on(self, machine: Machine) -> bool:
         """Look at some more queues; False: all have been."""
@@ -156,7 +158,7 @@ class QueuePage:
 
     def _look_at(self, names: list[bytes], machine: Machine) -> None:
         queues, column, has_ready = machine.executor.queues, self._column, self._page.has_ready
-        counted, events = [], []
+        counted, events, checked = [], [], []
         for name in names:
             queue = queues.by_name.get(name) or self._absent(name, machine)
             if queue is None:
@@ -166,6 +168,7 @@ class QueuePage:
                 continue
             if self._finder is not None:
                 self._finder.check(name, queue, counts[0], machine)
+                checked.append((name, queue))
             if name.endswith(DEAD_LETTER_ENDING) and _owner(name, machine) != name:
                 self._dead_ready += counts[0]
             counted.append(counts)
@@ -178,6 +181,7 @@ class QueuePage:
                 self._best.append(key)
         self._count += len(counted)
         self._add(counted, events)
+        self._largest.add(checked)
         if len(self._best) > 2 * self._limit:
             self._choose()
 
@@ -218,7 +222,8 @@ class QueuePage:
                     self._count, *self._sums[:_COUNTED],
                     *_happened(self._sums, self._events, machine), self._sums[-1],
                     self._dead_ready))]),
-                *note_tables([] if self._finder is None else self._finder.notes())]
+                *([] if self._finder is None else
+                  [*note_tables(self._finder.notes()), self._largest.table()])]
 
 
 def _happened(counts: Sequence[int], events: Sequence[int], machine: Machine) -> tuple[int, ...]:

@@ -131,6 +131,14 @@ def _memory(name: str, field: str, text: str) -> Metric:
     return Metric(f"raftnet_memory_{name}", GAUGE, {"node": ()}, text, samples)
 
 
+def _limit(field: str, text: str) -> Metric:
+    def samples(scrape: Scrape) -> Iterator[Sample]:
+        for node in scrape.nodes:
+            for limit in node.limits:
+                yield pairs(node=node.address, limit=limit.name), getattr(limit, field)
+    return Metric(f"raftnet_limit_{field}", GAUGE, {"node": (), "limit": ()}, text, samples)
+
+
 def _requests(scrape: Scrape) -> Iterator[Sample]:
     """Each ErrorCode is a result."""
     for node in scrape.nodes:
@@ -213,6 +221,8 @@ METRICS = (
     _memory("used_bytes", "used", "Memory used by the node (measured on Linux only)."),
     _memory("limit_bytes", "limit", "Memory limit of the node; writes are refused at 90 % of it."),
     _memory("full", "full", "1 if enqueues and puts are refused for lack of memory."),
+    _limit("used", "Amount of the limit that is in use, as a count or in bytes."),
+    _limit("maximum", "Value of the limit, in the same unit."),
     Metric("raftnet_clusters", GAUGE, {},
            "Number of distinct clusters among the web process's servers; more than 1 is a fault.",
            lambda scrape: [("", scrape.clusters)]),

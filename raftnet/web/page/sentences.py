@@ -34,6 +34,8 @@ _HEADLINES = {
     "disk_short": "{} is low on disk space.",
     "memory_full": "Memory is full: new messages and keys are refused.",
     "memory_short": "{} is low on memory.",
+    "largest_queues": "These queues are the largest.",
+    "most_dedup_ids": "These queues have the most deduplication ids.",
     "installing": "{} is receiving a snapshot.",
     "change_stuck": "A membership change is stuck.",
     "target_not_reached": "The requested membership change is not complete.",
@@ -61,7 +63,11 @@ _ADVICE = {
     "all_well": "",
     "no_leader": "The nodes are electing a new leader, which takes a second or two. If it takes "
     "longer, check their logs and the network between them.",
+    # The advice of these two has a queue's name, of which no part may be shown as a command.
+    "largest_queues": "Consume or purge their messages.",
+    "most_dedup_ids": "Shorten their deduplication window to free ids.",
 }
+_NAMED_IN_TEXT = ("schedule_", "largest_queues", "most_dedup_ids")      # starts of kinds
 
 
 def finding_object(finding: Finding) -> dict:
@@ -75,7 +81,7 @@ def finding_object(finding: Finding) -> dict:
                     if finding.kind in _HEADLINES and finding.address
                     else sentence)
     steps = _steps(_ADVICE.get(finding.kind, finding.advice))
-    if finding.kind.startswith("schedule_"):        # only the text names the schedule
+    if finding.kind.startswith(_NAMED_IN_TEXT):     # only the text names the schedule or queues
         steps.insert(0, (sentence, None))
     return {"kind": finding.kind, "level": level, "headline": headline, "text": finding.text,
             "steps": steps}

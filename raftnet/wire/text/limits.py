@@ -30,22 +30,32 @@ _WORDS = {
         "sessions", "new clients are refused", "reuse one client per program and close it on "
         "exit; an idle session expires after 10 minutes", True),
     "kept_reply_bytes_max": _Words(
-        "MB for stored replies", "new clients are refused", "request fewer items at once, and "
-        "close clients that have finished", True),
+        "MB for stored replies", "large dequeues return fewer messages or are refused",
+        "lease messages instead of dequeuing them, request fewer at once, and close clients that "
+        "have finished", True),
     "waiters_max": _Words(
         "slots for waiting dequeues", "new waiting dequeues are refused", "reduce the number of "
-        "waiting consumers", True),
+        "waiting consumers; `stats --sort waiting` shows their queues", True),
     "leases_max": _Words(
         "leases", "no more messages can be leased", "acknowledge messages sooner, and lease fewer "
-        "at once", True),
+        "at once; `stats --sort leased` shows their queues", True),
     "settings_max": _Words(
         "slots for configured queues", "no more queues can be configured", "delete unused queues",
         True),
     "dedup_ids_max": _Words(
         "deduplication ids", "enqueues with new ids are refused", "configure a shorter "
-        "dedup-window", True),
+        "dedup-window for the queues that have the most", True),
     "keys_max": _Words(
         "keys", "new keys are refused", "delete unused keys, or set a time to live on them", True),
+    "subscriptions_max": _Words(
+        "subscriptions", "new subscriptions are refused", "list them with `subscriptions`, and "
+        "remove unused ones with `unsubscribe`", True),
+    "schedules_max": _Words(
+        "schedules", "new schedules are refused", "list them with `schedules`, and remove unused "
+        "ones with `unschedule`; for a one-time job, use `enqueue --delay`", True),
+    "tokens_max": _Words(
+        "tokens", "new tokens are refused", "list them with `token list`, and remove unused and "
+        "expired ones with `token revoke`", True),
     "watches_max": _Words(
         "watches", "new watches are refused", "watch a prefix instead of many keys, or watch on "
         "other nodes with --local"),

@@ -200,8 +200,8 @@ class LimitsTest(StatisticsCase):
     def test_how_near_each_is(self):
         self.assertEqual({name: limit.used for name, limit in self.limits().items()}, dict.fromkeys(
             ("sessions_max", "kept_reply_bytes_max", "waiters_max", "leases_max", "settings_max",
-             "dedup_ids_max", "keys_max", "watches_max", "waiting_bytes_max", "reads_waiting_max"),
-            0) | {MEMORY: 1})
+             "dedup_ids_max", "keys_max", "watches_max", "waiting_bytes_max", "reads_waiting_max",
+             "subscriptions_max", "schedules_max", "tokens_max"), 0) | {MEMORY: 1})
         self.execute(queuecommands.encode_configure(b"q", {7: 60_000}),
                      queuecommands.encode_enqueue_with(b"q", [b"a", b"b"], dedup_ids=[b"1", b"2"]))
         self.execute(queuecommands.encode_lease(b"q", 60_000, 2),
