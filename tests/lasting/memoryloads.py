@@ -382,7 +382,8 @@ def removals_of_jobs(run):
     backlog(run, 85, jobs.encode_send(jobs.Send(JOBS, small(), keep_ms=HOUR_MS)))
     yield from repeat(run, lambda number: [
         messagecommands.encode_cancel_messages(JOBS, list(each_of(3 * number + 2, 1_000))),
-        queuecommands.encode_purge(JOBS, 1_000), queuecommands.encode_purge_with(JOBS, 1_000, True)])
+        queuecommands.encode_purge(JOBS, 1_000),
+        queuecommands.encode_purge_with(JOBS, 1_000, True)])
 
 
 # --- shards

@@ -1,5 +1,6 @@
 """What the long tests judge by: figures out of /proc, and the thirds of a soak."""
 
+import mmap
 import os
 import tempfile
 import unittest
@@ -16,9 +17,10 @@ class TestMeasures(unittest.TestCase):
 
     def test_memory(self):
         before = rss_bytes(os.getpid())
-        taken = b"x" * (32 * MIB)
-        self.assertGreater(rss_bytes(os.getpid()), before + 24 * MIB)
-        del taken
+        with mmap.mmap(-1, 32 * MIB) as taken:      # the heap may have that much free
+            for _ in range(32):
+                taken.write(b"x" * MIB)
+            self.assertGreater(rss_bytes(os.getpid()), before + 24 * MIB)
 
     def test_files_with_and_without_a_name(self):
         with tempfile.TemporaryDirectory() as directory:

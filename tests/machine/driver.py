@@ -228,7 +228,8 @@ class MachineCase(unittest.TestCase):
                 self.assertEqual(names.size, sum(map(len, names._chunks)))
                 self.assertEqual(len(names), len(items))
         if queue.dedup is not None:
-            self.assertEqual(len(queue.dedup), sum(len(one.deadlines) for one in queue.dedup.periods))
+            self.assertEqual(len(queue.dedup),
+                             sum(len(one.deadlines) for one in queue.dedup.periods))
         leases = self.machine.executor.leases
         self.assertEqual(len(leases.by_delivery), len(leases._deadlines))
 

@@ -423,7 +423,8 @@ class ExamplesTest(unittest.TestCase):
 
     def test_every_kind_and_operation_has_an_example(self):
         shown = {example.label or Kind(example.data[9]).name for example in DOCUMENT.examples}
-        operations = set(Operation.__members__) - {"CANCEL", "TIME", "TICK", "THROTTLE", "FORBIDDEN"}
+        operations = set(Operation.__members__) - {"CANCEL", "TIME", "TICK", "THROTTLE",
+                                                   "FORBIDDEN"}
         self.assertLessEqual(set(Kind.__members__) | operations, shown)
 
     def test_the_tables_take_each_apart(self):

@@ -17,7 +17,7 @@ from raftnet.errors import ErrorCode
 from raftnet.node.capacity.allowances import Allowances
 from raftnet.node.capacity.memory import Memory
 from raftnet.node.capacity.memorygrowth import SESSION_BYTES, WAIT_BYTES, Growth
-from raftnet.node.serving.gateway import UNLIMITED_BYTES, Gateway, Waiter
+from raftnet.node.serving.gateway import Gateway, Waiter
 from raftnet.node.state import NodeState
 from raftnet.wire.operations import RELIEVING
 from raftnet.wire.requests import NO_SESSION, REQUEST, REQUEST_HEAD_BYTES
@@ -52,6 +52,8 @@ class Admission:
         self._lowest_percent = 0        # of this term's usage, but at least 100; 0: not known
         self._granted_bytes = 0         # `gateway.spare_bytes`, were nothing pending
         self._linking: list[tuple[Waiter, int]] = []    # requests in flight, with `Growth.links`
+        self._links = 0                 # their sum
+        self._much_bytes = 0            # pending, from which a new measurement is useful
         self._measured_ms: int | None = None            # None: measure before the next request
         # Requests that wait, by session, and when the first of each began to.
         self._waiting: dict[object, deque[_Request]] = {}
@@ -81,46 +83,50 @@ class Admission:
         if self._linking:
             in_flight = set(admitted)
             self._linking = [each for each in self._linking if each[0] in in_flight]
+            self._links = sum([links for _, links in self._linking])
         self._measured_ms = self._state.now_ms
         percent = max(memory.percent, 100)
         self._lowest_percent = min(self._lowest_percent or percent, percent)
         has_plenty = not (memory.refusal or self._waiting or self._state.memory_note)
         room = memory.left_bytes(memory.full_percent) if has_plenty else 0
+        self._much_bytes = memory.left_bytes(self._line_percent) // (2 * _SPARE_DIVISOR)
         self._grant(room // _SPARE_DIVISOR, sum([waiter.growth for waiter in admitted]))
 
-    def _measure_if_useful(self) -> None:
-        if self._measured_ms is None or self._state.now_ms >= self._measured_ms + _MEASURE_MS and (
-                self._pending_bytes > self._memory.left_bytes(self._line_percent) // 8):
-            self._measure()
-
     def _estimate(self) -> Growth:
-        return Growth(self._state.machine.executor, sum([links for _, links in self._linking]))
+        """Return an empty estimate, after a new measurement if much is pending."""
+        state = self._state
+        if self._measured_ms is None or (
+                self._granted_bytes - self._gateway.spare_bytes > self._much_bytes
+                and state.now_ms >= self._measured_ms + _MEASURE_MS):
+            self._measure()
+        return Growth(state.machine.executor, self._links)
 
     # --- for the gateway
 
     def admits(self, waiter: Waiter, body: bytes) -> bool:
         """Count the next request of a session and return True, or else refuse it or let it wait."""
-        state, gateway, memory = self._state, self._gateway, self._memory
         if self._waiting and self.holds(waiter, body):
             return False
-        self._measure_if_useful()
-        waiter.growth = 0
-        if self._granted_bytes >= UNLIMITED_BYTES // _SPARE_DIVISOR:    # memory is not measured
-            return True
         growth = self._estimate()
-        links = growth.links
         growth.add_request(body)
-        refusal = self._why_not(growth, links) if growth.brought else None
+        waiter.growth = growth.bytes + growth.others
+        if waiter.growth >= self._gateway.spare_bytes and not self._has_room(waiter, body, growth):
+            return False
+        if growth.changes_links:
+            self._linking.append((waiter, max(growth.links - self._links, 1)))
+            self._links += self._linking[-1][1]
+        return True
+
+    def _has_room(self, waiter: Waiter, body: bytes, growth: Growth) -> bool:
+        """Decide about a request that does not fit into the spare memory."""
+        state, memory, shards = self._state, self._memory, self._state.machine.shards
+        refusal = self._why_not(growth) if growth.brought else None
         if refusal is None and memory.percent >= 100:
             refusal = self._why_no_session(body)
-        if refusal is None or state.machine.shards.number and (
-                state.machine.shards.moved_reply(body)):        # its owner may have room
-            waiter.growth = growth.bytes + growth.others
+        if refusal is None or shards.number and shards.moved_reply(body):   # its owner may have room
             if growth.others > growth.bytes and (self._pending_bytes + waiter.growth
                                                  > memory.left_bytes(memory.full_percent)):
                 self._allowances.start(self._pending_bytes)
-            if growth.changes_links:
-                self._linking.append((waiter, max(growth.links - links, 1)))
             return True
         key = _key_of(waiter)
         if refusal is _WAIT and state.now_ms < (self._since_ms.setdefault(key, state.now_ms)
@@ -130,7 +136,7 @@ class Admission:
             state.due_ms = min(state.due_ms, state.now_ms + _MEASURE_MS)
             self.holds(waiter, body)
         else:
-            gateway.refuse(waiter.client, waiter.request_id, *refusal)
+            self._gateway.refuse(waiter.client, waiter.request_id, *refusal)
         return False
 
     def holds(self, waiter: Waiter, body: bytes) -> bool:
@@ -151,7 +157,7 @@ class Admission:
             self._waiting_bytes -= sum([len(each[2]) for each in requests if each[0] in clients])
             self._waiting[key] = deque(each for each in requests if each[0] not in clients)
 
-    def _why_not(self, growth: Growth, links: int) -> _Refusal | None:
+    def _why_not(self, growth: Growth) -> _Refusal | None:
         """Return the refusal of a request that brings data, or None if it fits."""
         memory, needed = self._memory, growth.bytes
         if growth.is_exchange:
@@ -165,7 +171,7 @@ class Admission:
             left = memory.left_bytes(self._line_percent)
         if needed <= max(left - self._pending_bytes, 0):
             return None
-        if needed <= left or links:     # the estimate is smaller once these are applied
+        if needed <= left or self._links:   # the estimate is smaller once these are applied
             return _WAIT
         return memory.why_not_fitting(needed, self._line_percent)
 
@@ -191,7 +197,6 @@ class Admission:
 
     def admit_tick(self, command: bytes) -> int | None:
         """Count a TICK with its length and return its estimate, or None if it does not fit."""
-        self._measure_if_useful()
         growth = self._estimate()
         growth.add(command[_OPERATION_AT - REQUEST_HEAD_BYTES:])
         if growth.brought and growth.bytes > (self._memory.left_bytes(self._line_percent)
@@ -244,7 +249,7 @@ class Admission:
                 self._gateway.refuse(client, request_id, ErrorCode.NOT_LEADER,
                                      "this node is no longer the leader", leader)
         self._waiting, self._since_ms, self._linking = {}, {}, []
-        self._waiting_bytes = self._lowest_percent = 0
+        self._waiting_bytes = self._lowest_percent = self._links = 0
         self._allowances.close()
         self._forget_measurement()
 

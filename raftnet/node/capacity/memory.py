@@ -2,9 +2,9 @@
 
 Each node measures its own. The leader also asks the voters, which hold the same queues and keys.
 If one of them is nearly full, a request that would make these grow is refused before it is
-proposed (admission.py); all others continue, so that consumers can make room. Requests are accepted again only
-when clearly less is in use, or the limit would come and go with every message. Meanwhile small
-writes can use a reserve (memoryreserve.py).
+proposed (admission.py); all others continue, so that consumers can make room. Requests are accepted
+again only when clearly less is in use, or the limit would come and go with every message. Meanwhile
+small writes can use a reserve (memoryreserve.py).
 
 A voter that is behind or unreachable must have memory for the leader's state, so that is compared
 with the limit that the voter last reported. A node that installs a snapshot holds two states for a

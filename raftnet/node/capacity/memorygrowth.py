@@ -12,7 +12,7 @@ workers can move messages on and locks are renewed.
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import repeat
-from struct import Struct, error
+from struct import Struct, error, iter_unpack
 
 from raftnet.errors import MalformedError
 from raftnet.machine.contents.queue import Queue
@@ -52,14 +52,15 @@ _LENGTH_BYTES = 4
 _u32 = Struct(">I").unpack_from
 _options = Struct(">BQQI").unpack_from      # priority, delay, time to live, count
 _EMPTY = Queue()
+_Head = tuple[bytes, int, int, int, bool, int]
 
 
 class Growth:
     """The estimate for some commands. `links` allows for commands that are admitted but not applied
     yet: any queue may get a time to live, and so many more subscribers."""
 
-    __slots__ = ("_executor", "_made", "backlog", "brought", "bytes", "changes_links", "freed",
-                 "largest", "links", "others", "taken")
+    __slots__ = ("_executor", "_made", "brought", "bytes", "changes_links", "freed", "largest",
+                 "links", "others", "taken", "targets")
 
     def __init__(self, executor: Executor, links: int = 0) -> None:
         self._executor = executor
@@ -70,7 +71,7 @@ class Growth:
         self.others = 0                     # of memory, for leases, histories, replies and sessions
         self.brought = self.taken = 0       # bytes of users' data
         self.largest = 0                    # the size of the largest command that brings any
-        self.backlog = -1                   # memory of the largest queue that gets messages
+        self.targets: dict[bytes, Queue] = {}       # the queues that get messages
 
     @property
     def is_exchange(self) -> bool:
@@ -104,18 +105,18 @@ class Growth:
         each = _LENGTH_BYTES + _u32(body, REQUEST_HEAD_BYTES)[0]
         command = body[start:REQUEST_HEAD_BYTES + each]
         try:
-            head = command[:_decode_head(command)[-1]]
+            decoded = _decode_head(command)
         except (MalformedError, LookupError, error):
             return False
-        times = size // each
-        if size % each or any(body[at::each].count(body[at]) != times
-                              for at in range(REQUEST_HEAD_BYTES, start + len(head))):
+        times, fixed = size // each, _LENGTH_BYTES + decoded[-1]
+        if size % each or len({*iter_unpack(f"{fixed}s{each - fixed}x",
+                                            body[REQUEST_HEAD_BYTES:])}) > 1:
             starts = [start, *[end + _LENGTH_BYTES
                                for end in commands.ends_of(body, REQUEST_HEAD_BYTES)[:-1]]]
-            if not all(map(body.startswith, repeat(head), starts)):
+            if not all(map(body.startswith, repeat(command[:decoded[-1]]), starts)):
                 return False
             times = len(starts)
-        self._enqueue(command, times, size - _LENGTH_BYTES * times)
+        self._enqueue_alike(decoded, times, size - _LENGTH_BYTES * times)
         return True
 
     def _bring(self, command: bytes, size: int, memory: int) -> None:
@@ -143,32 +144,34 @@ class Growth:
         """Count a command that stores at most its reply."""
         self.others += len(command)
 
-    def _enqueue(self, command: bytes, times: int = 1, size: int = 0) -> None:
-        name, count, priority, each, has_ids, _ = _decode_head(command)
-        size = size or len(command)
+    def _enqueue(self, command: bytes) -> None:
+        self._enqueue_alike(_decode_head(command), 1, len(command))
+
+    def _enqueue_alike(self, head: _Head, times: int, size: int) -> None:
+        name, count, priority, each, has_ids, _ = head
         count = min(count * times, size // _LENGTH_BYTES)
         self._deliver(name, count, size, priority, each)
         if has_ids:
             self.bytes += count * _KEY_BYTES + self._once((name, "ids"), _INDEX_BYTES)
-        self.largest = max(self.largest, len(command), size // times)
+        self.largest = max(self.largest, size // times)
 
     def _deliver(self, name: bytes, count: int, size: int, priority: int, each: int) -> None:
         """Count messages of `size` bytes in all, which need `each` bytes more than plain ones."""
         config = self._executor.config
-        names = self._queue(name).subscribers
-        links = min(self.links, config.subscribers_max)
+        queue = self._queue(name)
+        names, links = queue.subscribers, self.links and min(self.links, config.subscribers_max)
         own = size + count * PLAIN_BYTES        # a subscriber has its own copy of a small body
         if names or links:
             own = min(size, count * SHARED_BYTES_MIN) + count * PLAIN_BYTES
             self.bytes += size
-        self.brought += size * (len(names) or 1)
         self.bytes += size + links * (own + count * (each or _SPECIAL_BYTES) + _QUEUE_BYTES
                                       + _INDEX_BYTES)
         for target in names or (name,):
-            queue = self._queue(target)
+            queue = self._queue(target) if names else queue
             settings, more = queue.settings, each
             if not more and (links or settings is not None and settings.ttl_ms):
                 more = _SPECIAL_BYTES
+            self.brought += size
             self.bytes += own + count * more
             if more and queue.by_id is None:
                 self.bytes += self._once((target, "index"), _INDEX_BYTES)
@@ -182,8 +185,7 @@ class Growth:
                 served = len(queue.waiters) * queue.first_waiter().count
                 self.bytes += size * bool(names)        # each subscriber's reply has its own copy
                 self.others += size + min(count, served) * _LEASE_BYTES
-            self.backlog = max(self.backlog, queue.size_bytes + queue.away_bytes
-                               + PLAIN_BYTES * queue.held())
+            self.targets[target] = queue
 
     def _tick(self, command: bytes) -> None:
         tick = schedules.decode_tick(command)
@@ -290,7 +292,7 @@ class Growth:
         self.others += _RECORD_FACTOR * len(command) + _RECORD_BYTES
 
 
-def _decode_head(command: bytes) -> tuple[bytes, int, int, int, bool, int]:
+def _decode_head(command: bytes) -> _Head:
     """Return an enqueue's queue, count and priority, the extra memory of each message, whether any
     has a deduplication id, and the size of the fields that say all that."""
     name, offset = take_name(command)

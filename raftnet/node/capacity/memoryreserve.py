@@ -5,7 +5,7 @@ is measured, so it grows when anything frees memory. A queue may use the reserve
 queue is smaller than the remaining part. That excludes the queue with the backlog.
 """
 
-from raftnet.node.capacity.memorygrowth import Growth
+from raftnet.node.capacity.memorygrowth import PLAIN_BYTES, Growth
 
 _SMALL_BYTES = 1024         # the largest command that may use the reserve
 
@@ -24,7 +24,8 @@ class Reserve:
 
     def admit(self, growth: Growth) -> bool:
         """Return whether a request may use the reserve, and if so, count it."""
-        must_stay = 0 if growth.backlog < 0 else growth.backlog + self.keys_only_bytes
+        must_stay = max([queue.size_bytes + queue.away_bytes + PLAIN_BYTES * queue.held()
+                         + self.keys_only_bytes for queue in growth.targets.values()], default=0)
         if (growth.largest > _SMALL_BYTES
                 or growth.bytes + must_stay > self.free_bytes - self._spent_bytes):
             return False

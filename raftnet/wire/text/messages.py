@@ -1,5 +1,5 @@
-"""The one-line texts for cancelling, promoting, listing and throttling messages. describe.py selects
-them by operation, and states the rules."""
+"""The one-line texts for cancelling, promoting, listing and throttling messages. describe.py
+selects them by operation, and states the rules."""
 
 from raftnet.wire import listings, messagecommands
 from raftnet.wire.listings import ALL_EVENTS, ALL_STATES, WHOLE_BODY, Position, State

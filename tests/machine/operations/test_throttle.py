@@ -84,7 +84,8 @@ class ThrottleTest(JobCase):
         self.put(b"fresh")
         self.throttle()
         self.clock(10)
-        self.assertEqual((self.ready(b"late"), self.ready(b"dropped"), self.take()), ("0 1", "", ""))
+        self.assertEqual((self.ready(b"late"), self.ready(b"dropped"), self.take()),
+                         ("0 1", "", ""))
         self.assertIsNone(self.machine.executor.deliveries.earliest_ms())
         self.throttle(few=9)
         self.clock(10)

@@ -30,6 +30,7 @@ class AdmissionCase(MemoryCase):
     """The limit is 100 MB. The use is `base_bytes`, and 500 bytes for each message."""
 
     limit = 100 * MB
+    addresses = MemoryCase.addresses[:1]
 
     def setUp(self):
         super().setUp()
@@ -92,25 +93,6 @@ class FittingTest(AdmissionCase):
         self.look()
         self.execute(*stream(1_000))        # the guess about empty nodes refuses nothing that fits
 
-    def test_it_must_fit_on_the_fullest_voter_even_before_that_reports_again(self):
-        self.execute(*SUBSCRIBE)
-        self.others[0].memory_bytes = 20 * MB
-        self.look()
-        self.nodes.kill(self.others[0].begin.address)
-        self.assertEqual(self.outcomes(*[self.send(*stream(100)) for _ in range(3)]),
-                         ["done", "done", ErrorCode.FULL])
-
-    def test_a_new_leader_counts_the_entries_that_it_inherits(self):
-        self.execute(*SUBSCRIBE)
-        self.send(*stream(500))
-        self.nodes.turn(self.leader)
-        self.nodes.kill(self.leader.begin.address)
-        self.assertEqual([self.held(node) for node in self.others], [0, 0])
-        self.nodes.run_until(lambda: self.nodes.serving() is not None)
-        self.leader = self.nodes.serving()
-        self.assert_full(*stream(200))
-        self.assertEqual(self.held(), 500 * 100)
-
     def test_only_a_new_queue_cannot_be_configured_while_memory_is_full(self):
         self.execute(commands.encode_enqueue(b"old", [b"x"]))
         self.base_bytes = 100 * MB
@@ -120,7 +102,8 @@ class FittingTest(AdmissionCase):
                          [(Status.OK, b"")])
 
     def test_exchanges_that_need_more_memory_end_a_tenth_above_the_limit(self):
-        self.execute(commands.encode_enqueue(b"q", [b"x"] * 9), kvcommands.encode_kv_put(b"k", b"1"),
+        self.execute(commands.encode_enqueue(b"q", [b"x"] * 9),
+                     kvcommands.encode_kv_put(b"k", b"1"),
                      queuecommands.encode_lease(b"q", 60_000, 3))
 
         def move_on(number, queue):
@@ -150,6 +133,30 @@ class FittingTest(AdmissionCase):
         self.assertIn(self.held(), range(5_000, 16_000))
 
 
+class VotersTest(AdmissionCase):
+
+    addresses = MemoryCase.addresses
+
+    def test_it_must_fit_on_the_fullest_voter_even_before_that_reports_again(self):
+        self.execute(*SUBSCRIBE)
+        self.others[0].memory_bytes = 20 * MB
+        self.look()
+        self.nodes.kill(self.others[0].begin.address)
+        self.assertEqual(self.outcomes(*[self.send(*stream(100)) for _ in range(3)]),
+                         ["done", "done", ErrorCode.FULL])
+
+    def test_a_new_leader_counts_the_entries_that_it_inherits(self):
+        self.execute(*SUBSCRIBE)
+        self.send(*stream(500))
+        self.nodes.turn(self.leader)
+        self.nodes.kill(self.leader.begin.address)
+        self.assertEqual([self.held(node) for node in self.others], [0, 0])
+        self.nodes.run_until(lambda: self.nodes.serving() is not None)
+        self.leader = self.nodes.serving()
+        self.assert_full(*stream(200))
+        self.assertEqual(self.held(), 500 * 100)
+
+
 class WaitingTest(AdmissionCase):
     """The nodes use less than is estimated, so each request fits once the others are applied."""
 
@@ -172,8 +179,7 @@ class WaitingTest(AdmissionCase):
         self.assertEqual(len(self.leader.state.machine.executor.leases.by_delivery), 800)
 
     def test_it_gets_busy_if_nothing_is_applied_for_two_seconds(self):
-        for node in self.others:
-            node.disk_slow = True
+        self.leader.disk_slow = True
         self.send(*stream(400))
         began_ms = self.leader.clock_ms
         self.assertEqual(self.outcomes(self.send(*stream(400)), self.send(*stream(1))),

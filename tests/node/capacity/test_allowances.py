@@ -76,13 +76,17 @@ class AllowanceTest(MemoryCase):
         self.nodes.kill(self.leader.begin.address)
         self.nodes.run_until(lambda: self.nodes.settled() and not self.is_on)
 
-    def test_stored_replies_get_a_quarter_of_a_small_limit(self):
-        self.use(30)
-        for number in range(12):
-            self.execute(commands.encode_enqueue(b"images", [bytes(1_000_000)] * 2))
-            self.execute(commands.encode_enqueue(b"images", [bytes(1_000_000)] * 2))
+
+class StoredRepliesTest(MemoryCase):
+
+    limit = 36_000_000
+    addresses = MemoryCase.addresses[:1]
+
+    def test_they_get_a_quarter_of_a_small_limit(self):
+        for number in range(8):
+            self.execute(commands.encode_enqueue(b"images", [bytes(500_000)] * 3))
             _, reply = self.nodes.answer_to(self.leader, Kind.REQUEST, requests.encode_request(
-                b"%016d" % number, 1, 0, [commands.encode_dequeue(b"images", 4)]))
+                b"%016d" % number, 1, 0, [commands.encode_dequeue(b"images", 3)]))
         self.assertEqual(requests.decode_reply(reply).results,
                          [(Status.LIMIT, b"kept_reply_bytes_max")])
-        self.assertIn(self.leader.state.machine.sessions.kept_bytes, range(29_000_000, 33_750_000))
+        self.assertIn(self.leader.state.machine.sessions.kept_bytes, range(7_000_000, 9_000_000))

@@ -34,10 +34,11 @@ class MemoryCase(ReplicaCase):
     """Three voters; a test says how much memory each uses."""
 
     limit = LIMIT
+    addresses = (A, B, C)
 
     def setUp(self):
         self.nodes = Nodes(config=limited(self.limit))
-        self.founded = self.nodes.founders(A, B, C)
+        self.founded = self.nodes.founders(*self.addresses)
         self.nodes.run_until(self.nodes.settled)
         self.leader = self.nodes.serving()
         self.others = [node for node in self.founded if node is not self.leader]

@@ -187,7 +187,7 @@ class TestTicks(TickerCase):
     def test_a_turn_ends_when_its_time_is_up(self):
         self.schedule(b"every 60s", names=[b"a", b"b", b"c"])
         replica = self.leader.replica
-        slow = ticker.Ticker(replica.state, replica.gateway, replica.memory,
+        slow = ticker.Ticker(replica.state, replica.gateway, replica.memory, replica.admission,
                              itertools.count().__next__)
         self.jump(60)
         slow.tick()

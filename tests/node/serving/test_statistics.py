@@ -192,7 +192,7 @@ class LimitsTest(StatisticsCase):
     config = Config(
         machine=MachineConfig(sessions_max=10, waiters_max=1, leases_max=10, keys_max=10,
                               settings_max=10, dedup_ids_max=10, kept_reply_bytes_max=1_000_000),
-        gateway=GatewayConfig(watches_max=10), memory=MemoryConfig(limit_bytes=1_000))
+        gateway=GatewayConfig(watches_max=10), memory=MemoryConfig(limit_bytes=1_000_000))
 
     def limits(self) -> dict[str, Limit]:
         return {limit.name: limit for limit in self.ask().limits}
