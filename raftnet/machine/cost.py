@@ -29,7 +29,7 @@ _MOVED = 150                # a message that goes elsewhere
 _TAGGED = 250               # more for a message with a group or a keep time, coming or going
 _COPY = 60                  # for each subscriber that gets the messages of a command
 _LISTED = 35                # a row of a listing
-_REPLY_BYTES = 20           # count as one, which also bounds the memory of an entry's replies
+REPLY_BYTES = 20            # count as one, which also bounds the memory of an entry's replies
 _CONDITION = 50
 _RECEIPT_BYTES = 16
 _PASSED_PER_MOVED = 10      # dead letters that are looked at for each that may go
@@ -181,7 +181,7 @@ class _Counter:
             each, there = each + _TAGGED, queue.held()      # each that leaves lets the next in
         if there and queue is not None and cost.per is _READY:
             each += (queue.size_bytes + queue.away_bytes * queue.has_tags) // (
-                there * _REPLY_BYTES)
+                there * REPLY_BYTES)
         self.work += each * min(_u32(data, behind)[0], self._added + there)
         if is_ordinary and data[start] == _DEQUEUE:
             self.work -= _COMMAND - _TAKING

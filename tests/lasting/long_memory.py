@@ -82,6 +82,12 @@ class Run:
         self._next += len(pieces) * (answer[0] == Kind.REPLY)
         return _results(answer, may_stop)
 
+    def pipeline(self, pieces):
+        """Send each command in a request of its own, without a session."""
+        for answer in self._ask(map(request, pieces)):
+            if answer[0] == Kind.REPLY or requests.decode_error(answer[2])[0] != ErrorCode.BUSY:
+                _results(answer)
+
     def crowd(self, pieces, waits=False):
         """Send each command in a session of its own, all at once."""
         frames = [request(piece, session=os.urandom(16)) for piece in pieces]
@@ -107,7 +113,7 @@ def _results(answer, may_stop=False):
     if reply.refusal is not None:
         raise RefusedError(*reply.refusal)
     for status, payload in reply.results or ():
-        if status != Status.FORBIDDEN and not may_stop:
+        if status not in (Status.FORBIDDEN, Status.CONFLICT) and not may_stop:
             check_status(status, payload)
     return reply.results
 

@@ -32,6 +32,7 @@ from raftnet.wire.queuecommands import Overflow, Setting
 HOUR_MS = 3_600_000
 JOBS = b"jobs"
 _BATCH = 10_000
+_ABSENT = kvcommands.Condition(kvcommands.ConditionKind.ABSENT)
 _IDLE_S = 0.05      # between requests that find nothing to do
 
 
@@ -219,6 +220,25 @@ def results(run):
         yield
 
 
+@load(Op.ACK_WITH)
+def results_of_paged_jobs(run):
+    """Each result is smaller than its job, but the job was on disk."""
+    for _ in range(150):
+        run.do(jobs.encode_send(jobs.Send(JOBS, [bytes(100_000)] * 20, keep_ms=HOUR_MS)))
+    while True:
+        if receipts := lease(run, most=10):
+            run.do(*[jobs.encode_ack_with(receipt, bytes(90_000)) for receipt in receipts])
+        yield
+
+
+@load(Op.KV_PUT)
+def values_that_grow_slowly(run):
+    backlog(run, 70)
+    for size in count(0, 200):
+        run.pipeline([kvcommands.encode_kv_put(b"%d" % key, bytes(size)) for key in range(10_000)])
+        yield
+
+
 @load(Op.REDRIVE)
 def redrives_of_a_backlog(run):
     backlog(run)
@@ -344,6 +364,16 @@ def large_leases_at_once(run):
             run.do(commands.encode_enqueue(b"images", [bytes(1_000_000)] * 2))
         run.crowd([queuecommands.encode_lease(b"images", HOUR_MS, 4)] * 50)
         run.do(queuecommands.encode_purge_with(b"images", _BATCH, True))
+        yield
+
+
+@load(Op.KV_PUT, fills=False)
+def conflicts_at_once(run):
+    """Each reply has the large value of the key."""
+    run.do(kvcommands.encode_kv_put(b"key", bytes(1_000_000)))
+    backlog(run, 70)
+    while True:
+        run.crowd([kvcommands.encode_kv_put(b"key", b"", 0, _ABSENT)] * 300)
         yield
 
 

@@ -103,19 +103,20 @@ class Admission:
 
     # --- for the gateway
 
-    def admits(self, waiter: Waiter, body: bytes) -> bool:
-        """Count the next request of a session and return True, or else refuse it or let it wait."""
+    def admits(self, waiter: Waiter, body: bytes) -> int | None:
+        """Count the next request of a session, and return the memory for its reply and leases. Or
+        else refuse it or let it wait, and return None."""
         if self._waiting and self.holds(waiter, body):
-            return False
+            return None
         growth = self._estimate()
         growth.add_request(body)
         waiter.growth = growth.bytes + growth.others
         if waiter.growth >= self._gateway.spare_bytes and not self._has_room(waiter, body, growth):
-            return False
+            return None
         if growth.changes_links:
             self._linking.append((waiter, max(growth.links - self._links, 1)))
             self._links += self._linking[-1][1]
-        return True
+        return growth.others
 
     def _has_room(self, waiter: Waiter, body: bytes, growth: Growth) -> bool:
         """Decide about a request that does not fit into the spare memory."""
@@ -161,7 +162,7 @@ class Admission:
         """Return the refusal of a request that brings data, or None if it fits."""
         memory, needed = self._memory, growth.bytes
         if growth.is_exchange:
-            needed -= growth.freed
+            needed = growth.net_bytes
             left = memory.left_bytes(self._lowest_percent + self._config.exchange_percent)
         elif memory.refusal:
             if memory.reserve.admit(growth):

@@ -18,7 +18,7 @@ from raftnet.wire.throttle import Allowance, encode_throttle
 _INTERVAL_MS = 1_000
 _CREDIT_BYTES = 1_000       # a lease, and an event with the longest texts
 _QUEUE_BYTES = 5_000        # the indexes for a queue's first failure, and its dead-letter queue
-_QUEUES_MIN = 256
+_QUEUES_MIN, _QUEUES_MAX = 256, 1 << 30
 _FEW_DIVISOR = 8 * MIB      # of the limit
 _FEW_MIN, _FEW_MAX = 4, 256
 _REPLIES_DIVISOR, _FULL_REPLIES_DIVISOR = 4, 10     # of the limit, for stored replies
@@ -80,9 +80,8 @@ class Allowances:
         limit = self._memory.smallest_limit
         room = max(0, self._memory.left_bytes(100) - pending_bytes) // 2
         few = min(max(limit // _FEW_DIVISOR, _FEW_MIN), _FEW_MAX)
-        return Allowance(room // _CREDIT_BYTES, few,
-                         max(room // (few * _CREDIT_BYTES + _QUEUE_BYTES), _QUEUES_MIN),
-                         self._reply_bytes)
+        queues = min(max(room // (few * _CREDIT_BYTES + _QUEUE_BYTES), _QUEUES_MIN), _QUEUES_MAX)
+        return Allowance(room // _CREDIT_BYTES, few, queues, self._reply_bytes)
 
     def _send(self, allowance: Allowance) -> None:
         state = self._state

@@ -28,7 +28,7 @@ from raftnet.wire import (
     transactions,
 )
 from raftnet.wire.fields import take_name, take_text
-from raftnet.wire.operations import LISTS, ROWS, Memory, Operation
+from raftnet.wire.operations import LISTS, ROWS, Memory, Operation, select
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 
 # The memory of an item, in addition to its own bytes.
@@ -51,6 +51,7 @@ _RECEIPT_BYTES = 16
 _LENGTH_BYTES = 4
 _u32 = Struct(">I").unpack_from
 _options = Struct(">BQQI").unpack_from      # priority, delay, time to live, count
+_ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
 _EMPTY = Queue()
 _Head = tuple[bytes, int, int, int, bool, int]
 
@@ -59,15 +60,17 @@ class Growth:
     """The estimate for some commands. `links` allows for commands that are admitted but not applied
     yet: any queue may get a time to live, and so many more subscribers."""
 
-    __slots__ = ("_executor", "_made", "brought", "bytes", "changes_links", "freed", "largest",
-                 "links", "others", "taken", "targets")
+    __slots__ = ("_acknowledged", "_executor", "_forwarded", "_freed", "_made", "brought", "bytes",
+                 "changes_links", "largest", "links", "others", "taken", "targets")
 
     def __init__(self, executor: Executor, links: int = 0) -> None:
         self._executor = executor
         self._made: set[object] = set()     # the queues and containers that are counted already
         self.links = links
         self.changes_links = False
-        self.bytes = self.freed = 0         # of memory, for the data
+        self.bytes = self._freed = 0        # of memory, for the data
+        # The part of the memory that is for the bodies of messages, which may be paged or shared.
+        self._acknowledged = self._forwarded = 0
         self.others = 0                     # of memory, for leases, histories, replies and sessions
         self.brought = self.taken = 0       # bytes of users' data
         self.largest = 0                    # the size of the largest command that brings any
@@ -77,6 +80,12 @@ class Growth:
     def is_exchange(self) -> bool:
         """Whether the commands remove about as much data as they bring."""
         return self.brought <= self.taken + (_SPARE_BYTES if self.taken else 0)
+
+    @property
+    def net_bytes(self) -> int:
+        """The memory for the data, without what is certain to be freed. An acknowledged body makes
+        room only for a plain message, because that is paged if the other was."""
+        return self.bytes - self._freed - min(self._acknowledged, self._forwarded)
 
     def add_request(self, body: bytes) -> None:
         """Count the commands of a REQUEST, and its session."""
@@ -100,7 +109,7 @@ class Growth:
     def _add_alike(self, body: bytes) -> bool:
         """Count a stream's request at once: enqueues that differ only in their messages."""
         start, size = REQUEST_HEAD_BYTES + _LENGTH_BYTES, len(body) - REQUEST_HEAD_BYTES
-        if size <= _LENGTH_BYTES or _BY_OPERATION.get(body[start]) is not Growth._enqueue:
+        if size <= _LENGTH_BYTES or body[start] not in _ENQUEUES:
             return False
         each = _LENGTH_BYTES + _u32(body, REQUEST_HEAD_BYTES)[0]
         command = body[start:REQUEST_HEAD_BYTES + each]
@@ -153,7 +162,8 @@ class Growth:
         self._deliver(name, count, size, priority, each)
         if has_ids:
             self.bytes += count * _KEY_BYTES + self._once((name, "ids"), _INDEX_BYTES)
-        self.largest = max(self.largest, size // times)
+        if size > self.largest * times:
+            self.largest = size // times
 
     def _deliver(self, name: bytes, count: int, size: int, priority: int, each: int) -> None:
         """Count messages of `size` bytes in all, which need `each` bytes more than plain ones."""
@@ -164,6 +174,8 @@ class Growth:
         if names or links:
             own = min(size, count * SHARED_BYTES_MIN) + count * PLAIN_BYTES
             self.bytes += size
+        elif not each:
+            self._forwarded += 2 * size
         self.bytes += size + links * (own + count * (each or _SPECIAL_BYTES) + _QUEUE_BYTES
                                       + _INDEX_BYTES)
         for target in names or (name,):
@@ -212,9 +224,6 @@ class Growth:
         """Count a reply that may be as large as any."""
         self.others += self._once("reply", self._executor.result_bytes_max)
 
-    def _get(self, command: bytes) -> None:
-        self.others += self._held(kvcommands.decode_kv_get(command))
-
     def _give_back(self, command: bytes) -> None:
         """Count an event for each receipt, and a new dead-letter queue."""
         self.others += (len(command) // _RECEIPT_BYTES * _EVENT_BYTES
@@ -243,8 +252,8 @@ class Growth:
             return False
         message = lease.message
         self.taken += len(message.body) + _ITEM_BYTES
-        self.freed += (2 * (len(message.body) + len(lease.queue) + _ITEM_BYTES) + PLAIN_BYTES
-                       + (_SPECIAL_BYTES if message.tags or message.events else 0))
+        self._acknowledged += 2 * (len(message.body) + len(lease.queue) + _ITEM_BYTES)
+        self._freed += PLAIN_BYTES + (_SPECIAL_BYTES if message.tags or message.events else 0)
         return bool(message.keep_ms)
 
     def _store(self, command: bytes) -> None:
@@ -252,19 +261,28 @@ class Growth:
         if self._end_lease(delivery):
             self._bring(command, len(result), 2 * len(result) + _EVENT_BYTES)
 
-    def _held(self, key: bytes) -> int:
-        item = self._executor.kv.by_key.get(key)
-        return 0 if item is None else len(key) + len(item.value) + _ITEM_BYTES
+    def _get(self, command: bytes) -> None:
+        item = self._executor.kv.by_key.get(kvcommands.decode_kv_get(command))
+        self.others += 0 if item is None else len(item.value)
 
     def _put(self, command: bytes) -> None:
-        self._delete(command)
-        self._bring(command, len(command), 2 * len(command) + _KEY_BYTES)
+        key, _, condition, value = kvcommands.decode_kv_put(command)
+        memory = 2 * len(command) + _KEY_BYTES
+        self._bring(command, len(command), memory)
+        if (before := self._remove(key, condition)) is not None:
+            self._freed += memory - 2 * max(0, len(value) - before)
 
     def _delete(self, command: bytes) -> None:
-        key = take_name(command)[0]
-        if (held := self._held(key)) and self._once((key, "key"), 1):
-            self.taken += held
-            self.freed += 2 * (held + _SPARE_BYTES) + _KEY_BYTES
+        self._remove(*kvcommands.decode_kv_delete(command))
+
+    def _remove(self, key: bytes, condition: kvcommands.Condition) -> int | None:
+        """Count the old value of a key, and return its size if there is one."""
+        item = self._executor.kv.by_key.get(key)
+        if item is None or not self._once((key, "key"), 1):
+            return None
+        self.taken += len(key) + len(item.value) + _ITEM_BYTES
+        self.others += len(item.value) if condition[0] else 0       # a conflict returns it
+        return len(item.value)
 
     def _plan(self, command: bytes) -> None:
         wanted = schedules.decode_schedule(command)
@@ -274,7 +292,7 @@ class Growth:
                         2 * len(command) + _RECORD_BYTES)
         if before is not None:
             self.taken += len(before.message) + _ITEM_BYTES
-            self.freed += 2 * len(before.message) + _RECORD_BYTES
+            self._freed += 2 * len(before.message) + _RECORD_BYTES
 
     def _link(self, command: bytes) -> None:
         name, topic, subscribed = topics.decode_subscribe(command)

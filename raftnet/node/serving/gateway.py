@@ -13,7 +13,7 @@ from typing import Protocol
 
 from raftnet.config import MIB, GatewayConfig, WireConfig
 from raftnet.errors import ErrorCode
-from raftnet.machine.cost import SIMPLE, guess
+from raftnet.machine.cost import REPLY_BYTES, SIMPLE, guess
 from raftnet.machine.machine import Applied, Machine
 from raftnet.node.serving.costly import CostlyRequests
 from raftnet.wire import commands
@@ -71,7 +71,7 @@ class Waiter:
 class Gate(Protocol):
     """The admission of requests by the memory that they need (node/capacity/admission.py)."""
 
-    def admits(self, waiter: Waiter, body: bytes) -> bool: ...
+    def admits(self, waiter: Waiter, body: bytes) -> int | None: ...
 
     def holds(self, waiter: Waiter, body: bytes) -> bool: ...
 
@@ -242,8 +242,8 @@ class Gateway:
             return True
         if session == NO_SESSION:
             waiter = Waiter(client, request_id, session, first)
-            if self.gate is None or self.gate.admits(waiter, body):
-                self._append(body, waiter)
+            if (reply_bytes := self.gate.admits(waiter, body) if self.gate else 0) is not None:
+                self._append(body, waiter, reply_bytes)
             return True
         newest = self._sessions.get(session)
         if newest is None:
@@ -266,14 +266,16 @@ class Gateway:
             if first > next_sequence and self.gate is not None and self.gate.holds(waiter, body):
                 return True
             return self._answer_otherwise(waiter, newest, next_sequence, confirmed)
+        reply_bytes = 0
         if (waiter.growth > self.spare_bytes or count > 1 or size <= _OPERATION_AT
-                or body[_OPERATION_AT] in _ALWAYS_WEIGHED):
-            if self.gate is not None and not self.gate.admits(waiter, body):
+                or body[_OPERATION_AT] in _ALWAYS_WEIGHED) and self.gate is not None:
+            reply_bytes = self.gate.admits(waiter, body)
+            if reply_bytes is None:
                 return True
         if newest is not None:
             newest.after = waiter
         self._sessions[session] = waiter
-        self._append(body, waiter)
+        self._append(body, waiter, reply_bytes)
         return True
 
     def _has_moved(self, client, request_id: int, session: bytes) -> bool:
@@ -290,13 +292,15 @@ class Gateway:
                 *[waiter for (_, waiter, _), _, _, _ in self.costly.waiting],
                 *[waiter for _, some, _ in self._proposed.values() for waiter in some]]
 
-    def _append(self, body: bytes, waiter: Waiter) -> None:
+    def _append(self, body: bytes, waiter: Waiter, reply_bytes: int) -> None:
         size = costs = len(body)
         self.waiting_bytes += size
         self.spare_bytes -= waiter.growth
         if size > _OPERATION_AT and (size > _SHORT_BYTES or body[_OPERATION_AT] not in _QUICK
-                                     or self._machine.executor.configured):
+                                     or self._machine.executor.configured or reply_bytes):
             costs = guess(body, self._machine.executor)
+            if reply_bytes > costs * REPLY_BYTES:       # the guess looks only at the first command
+                costs = reply_bytes // REPLY_BYTES
             if costs - size > self._config.costly_work:
                 self._put_off(body, waiter, costs)
                 return

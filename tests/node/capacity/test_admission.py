@@ -117,10 +117,18 @@ class FittingTest(AdmissionCase):
         self.base_bytes = 110 * MB
         self.look()
         self.assert_full(move_on(2, b"newer"))
+        self.assert_full(kvcommands.encode_kv_put(b"k", b"12"))
         self.assert_full(queuecommands.encode_redrive(b"q", b"other", 1))
         for piece in (move_on(2, b"q"), kvcommands.encode_kv_put(b"k", b"2"),
                       queuecommands.encode_ack([(3, 3)])):
             self.assertEqual(self.execute(piece)[0][0], Status.OK)
+
+    def test_large_replies_do_not_share_an_entry_wherever_their_command_is(self):
+        self.execute(kvcommands.encode_kv_put(b"k", bytes(1_000_000)))
+        first = self.leader.state.raft.log.last_index
+        self.outcomes(*[self.send(commands.encode_size(b"q"), kvcommands.encode_kv_get(b"k"))
+                        for _ in range(12)])
+        self.assertGreaterEqual(self.leader.state.raft.log.last_index - first, 3)
 
     def test_ticks_are_admitted_like_enqueues(self):
         self.execute(*SUBSCRIBE, *[schedules.encode_schedule(schedules.Schedule(
