@@ -17,7 +17,8 @@ from raftnet.errors import MalformedError
 from raftnet.input.addresses import AROUND, INVISIBLE, QUOTES, read_address, read_addresses
 from raftnet.input.paths import read_path
 from raftnet.input.quantities import read_size, read_time, read_whole
-from raftnet.input.redaction import hide_tokens, shown
+from raftnet.input.quoting import shown
+from raftnet.input.redaction import hide_tokens
 from raftnet.security.credentials import is_url
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, SESSION_BYTES
 

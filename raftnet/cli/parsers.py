@@ -14,7 +14,8 @@ from raftnet.cli.nextcommand import PROGRAM
 from raftnet.cli.terminal.text import one_line
 from raftnet.client.core.endpoint import (SECRET_VARIABLE, SERVERS_DEFAULT, SERVERS_VARIABLE,
                                           URL_VARIABLE)
-from raftnet.input.redaction import hide_tokens, shortened, shown
+from raftnet.input.quoting import shortened, shown
+from raftnet.input.redaction import hide_tokens
 from raftnet.input.repeats import MESSAGE_MAX, RepeatWarningParser
 from raftnet.input.suggestions import did_you_mean
 

@@ -21,7 +21,8 @@ from raftnet.cli.terminal.text import one_line
 from raftnet.client.client import Client
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import RaftnetError, RefusedError
-from raftnet.input.redaction import hide_tokens, shown
+from raftnet.input.quoting import shown
+from raftnet.input.redaction import hide_tokens
 from raftnet.input.suggestions import did_you_mean
 from raftnet.wire.requests import NodeStatus
 

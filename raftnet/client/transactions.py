@@ -32,10 +32,10 @@ Errors name the place, counted from 1. A list that is read from JSON is to be re
 so that a key that stands in an object twice is an error too.
 """
 
-from raftnet.client.calls.transactions import JsonObject, check_twice, field_names
+from raftnet.client.calls.transactions import JsonObject, check_twice
 from raftnet.client.values.messages import Enqueued, Purged
 from raftnet.errors import MalformedError
-from raftnet.input.jsontext import repeated_name
+from raftnet.input.jsonquoting import field_names, repeated_name
 
 __all__ = ["Enqueued", "JsonObject", "Purged", "json_object", "split_document"]
 

@@ -9,7 +9,8 @@ import ipaddress
 import re
 
 from raftnet.errors import MalformedError
-from raftnet.input.redaction import hide_tokens, shortened, shown
+from raftnet.input.quoting import shortened, shown
+from raftnet.input.redaction import hide_tokens
 from raftnet.wire.address import format_address, parse_address
 
 QUOTES = "\"'`“”„‟‘’‚‛«»"

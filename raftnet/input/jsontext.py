@@ -7,12 +7,10 @@ writes again. Everywhere else numbers are options, and 3.0 is read as 3.
 """
 
 import json
-from collections import Counter
 from collections.abc import Callable
 
 from raftnet.errors import MalformedError
 from raftnet.input.plaintext import describe_latin
-from raftnet.input.redaction import shortened
 
 Pairs = list[tuple[str, object]]
 # What stands where JSON was expected to go on, and what that means.
@@ -44,17 +42,6 @@ def read_json(data: bytes, say: Callable[[str], None],
         raise MalformedError(f"invalid JSON: {error}{hint and '; '}{hint}") from error
     except (ValueError, RecursionError) as error:
         raise MalformedError(f"invalid JSON: {error}") from error
-
-
-def repeated_name(pairs: Pairs) -> str:
-    """Return the first name that occurs more than once. There must be one."""
-    counts = Counter([name for name, _ in pairs])
-    return next(name for name, count in counts.items() if count > 1)
-
-
-def shown_json(value: object) -> str:
-    """Return the start of a name or value as JSON, for an error."""
-    return shortened(json.dumps(value, ensure_ascii=False))
 
 
 def _integer(text: str) -> int | _Number:

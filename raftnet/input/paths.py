@@ -4,7 +4,7 @@ import os
 import re
 
 from raftnet.errors import MalformedError
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 
 
 def read_path(text: str) -> str:

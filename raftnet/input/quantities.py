@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable
 
 from raftnet.errors import MalformedError
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 
 SECONDS_MAX = 1e9
 TEXT_MAX = 255

@@ -7,7 +7,7 @@ import re
 
 from raftnet.errors import MalformedError
 from raftnet.input.quantities import read_time
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 
 DAY_S = 86_400
 RATE_FORMS = "10/s, 100/m, 5/h or 2/d"

@@ -1,9 +1,7 @@
-"""Shortens texts that repeat what somebody typed, and removes tokens from them."""
+"""Removes tokens from texts that repeat what somebody typed."""
 
 import re
 
-_SHOWN_MAX = 80             # characters of a value in an error
-_TOKEN_MAX = 200            # characters in which a token is recognised
 # The user part of a URL, or something like the part of a token after its name. The match is loose,
 # because a mistyped token is nearly as secret as a correct one.
 _TOKEN = re.compile(r"(?<=raftnet://)[^\s/@]+(?=@)|(?<=\.)00\w{30,}|\b\w{20,}(?=@)",
@@ -16,17 +14,3 @@ _SECRET_KEY = re.compile(r"""((?:secret_access_key|\.00[0-9a-f]{14})["' =,:]{1,8
 def hide_tokens(text: str) -> str:
     """Return the text with *** in place of each token and AWS secret access key."""
     return _SECRET_KEY.sub(r"\1***", _TOKEN.sub("***", text))
-
-
-def shortened(text: str, most: int = _SHOWN_MAX) -> str:
-    """Return the start of a long text. Tokens are hidden first, because a cut token would not be
-    recognised later."""
-    return text if len(text) <= most else hide_tokens(text[:most + _TOKEN_MAX])[:most] + "..."
-
-
-def shown(value: object) -> str:
-    """Return the start of a user's value for an error, without control characters."""
-    try:
-        return shortened(repr(value))
-    except (ValueError, RecursionError):        # too many digits, or nested too deeply
-        return f"a very large {type(value).__name__}"

@@ -10,7 +10,8 @@ import sys
 from itertools import takewhile
 from typing import Any, NoReturn
 
-from raftnet.input.redaction import hide_tokens, shortened, shown
+from raftnet.input.quoting import shortened, shown
+from raftnet.input.redaction import hide_tokens
 
 # These were added after a release, so they yield to other options: --se still means --servers.
 _NEWER_OPTIONS = ("--secret", "--https", "--setup", "--time-limit", "--quiet", "--log-format",

@@ -9,7 +9,7 @@ import re
 from typing import TYPE_CHECKING, NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 
 if TYPE_CHECKING:
     from datetime import tzinfo

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import INVISIBLE, is_address
 from raftnet.input.quantities import SIZE_UNITS, TIME_UNITS
-from raftnet.input.redaction import shortened
+from raftnet.input.quoting import shortened
 
 LONG_DASHES = "‐‑‒–—―−﹣－"
 TIME, SIZE = "TIME", "SIZE"         # metavars of options that take units

@@ -12,7 +12,8 @@ from raftnet.input.shellwords import queue_option
 from raftnet.report import findings
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.queuefindings import counted, shown_name
-from raftnet.wire.statistics import LARGEST, LARGEST_NAMED, QUEUES, Statistics
+from raftnet.wire.largest import LARGEST, LARGEST_NAMED
+from raftnet.wire.statistics import QUEUES, Statistics
 from raftnet.wire.text.describevalues import readable_size
 from raftnet.wire.text.limits import DISK, near_limits
 

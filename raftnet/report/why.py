@@ -25,10 +25,10 @@ from raftnet.report.schedulefindings import stuck_schedules
 from raftnet.report.statusview import ask_all, ask_each
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
+from raftnet.wire.largest import LARGEST_NAMED
 from raftnet.wire.memory import MemoryUse, decode_memory_reply
 from raftnet.wire.requests import MemberStatus, NodeStatus
-from raftnet.wire.statistics import (LARGEST_NAMED, Page, Statistics, decode_statistics_reply,
-                                     encode_statistics)
+from raftnet.wire.statistics import Page, Statistics, decode_statistics_reply, encode_statistics
 from raftnet.wire.text.limits import MEMORY
 
 PAIRS_SHOWN_MAX = 6

@@ -12,8 +12,9 @@ from collections.abc import Callable, Container, Mapping
 
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_address, read_addresses
-from raftnet.input.jsontext import Pairs, read_json, repeated_name, shown_json
-from raftnet.input.redaction import shortened, shown
+from raftnet.input.jsonquoting import repeated_name, shown_json
+from raftnet.input.jsontext import Pairs, read_json
+from raftnet.input.quoting import shortened, shown
 from raftnet.wire.address import format_address
 
 _PATHS = ("data", "restore")

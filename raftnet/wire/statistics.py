@@ -18,8 +18,6 @@ NUMBERS, LIMITS, PEERS, DURATIONS, QUEUES, ALL_QUEUES = (
     "numbers", "limits", "peers", "durations", "queues", "all_queues")
 OUTDATED_CALLERS = "outdated_callers"
 DEAD_READY = "dead_ready"       # a column of ALL_QUEUES: the part of `ready` that is in NAME.dead
-LARGEST, LARGEST_NAMED = "largest_queues", 3    # the table has so many queues for each resource
-LARGEST_COLUMNS = ("memory_bytes", "disk_bytes", "dedup_ids", "messages")
 
 _PAGE = struct.Struct(">IB")
 _U16 = struct.Struct(">H")

@@ -19,7 +19,7 @@ from typing import Any
 from raftnet.client import AsyncClient, Client
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 from raftnet.wire.requests import MemberStatus
 from raftnet.zatt import cluster, messagepack, stored
 from raftnet.zatt.diagnostic import are_members, describe, members_of

@@ -25,7 +25,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_addresses
 from raftnet.input.jsontext import read_json
 from raftnet.input.paths import read_path
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.security import SECRET_VARIABLE
 from raftnet.server.configfile import read_founder, read_object

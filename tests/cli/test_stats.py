@@ -52,14 +52,16 @@ def answer(node: FakeNode, *limits: Limit) -> None:
 
 
 class BehindTest(CommandLineCase):
-    def test_messages_behind_their_group_are_counted_with_their_bytes(self):
+    def test_a_terminal_and_json_show_it_but_the_piped_tables_keep_their_columns(self):
         answer(self.leader)
         self.run_words("enqueue", "x")
         self.assertNotIn("BEHIND", self.run_on_terminal("stats")[1])
         self.run_words("enqueue", "--group", "g", "a", "b", "c", "d")
         self.assertRegex(self.run_on_terminal("stats")[1],
                          r"BEHIND +ALL BYTES\ndefault +2 +2 .* 3 +5\n\(total\) .* 3 +5\n")
-        self.assertRegex(self.run_words("stats")[1], r"BEHIND +ALL BYTES\ndefault +2 +2 .* 3 +5\n")
+        released, _, added = self.run_words("stats")[1].rpartition("\n\n")
+        self.assertNotIn("BEHIND", released)
+        self.assertRegex(added, r"^QUEUE +BEHIND +ALL BYTES\ndefault +3 +5\n")
         self.assertEqual(json.loads(self.run_words("stats", "--json")[1])["queues"][0]["behind"], 3)
 
 
@@ -80,11 +82,10 @@ class StatsTest(CommandLineCase):
         age = ["1", "min", "30", "s"]
         self.assertEqual(lines[:11], [
             ["QUEUE", "READY", "BYTES", "LEASED", "DELAYED", "WAITING", "DEAD", "LETTERS",
-             "OLDEST", "BEHIND", "ALL", "BYTES"],
-            ['"c', 'd"', "5", "5", "0", "0", "0", "0", *age, "0", "5"],
-            ["e", "4", "4", "0", "0", "0", "0", *age, "0", "4"],
-            ["b", "3", "3", "0", "0", "0", "0", *age, "0", "3"],
-            ["(5", "in", "all)", "14", "14", "0", "0", "0", "0", "14"], [],
+             "OLDEST"],
+            ['"c', 'd"', "5", "5", "0", "0", "0", "0", *age],
+            ["e", "4", "4", "0", "0", "0", "0", *age], ["b", "3", "3", "0", "0", "0", "0", *age],
+            ["(5", "in", "all)", "14", "14", "0", "0", "0"], [],
             ["QUEUE", "ENQUEUED", "DELIVERED", "ACKNOWLEDGED", "RETURNED", "DEAD-LETTERED",
              "DROPPED"],
             ['"c', 'd"', "5", "0", "0", "0", "0", "0"], ["e", "4", "0", "0", "0", "0", "0"],

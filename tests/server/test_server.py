@@ -15,6 +15,7 @@ from raftnet.wire import commands, requests
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from raftnet.wire.operations import STATE_VERSION
+from tests.lasting.measures import peak_bytes, rss_bytes
 from tests.support import forks, timelimits
 from tests.support.steadyleader import STEADY_LEADER
 from tools.processes import LocalCluster, NodeProcess, free_ports, wait_until
@@ -211,6 +212,7 @@ class TestHostileClients(ServerCase):
 
     def test_one_that_never_reads_while_others_go_on(self):
         leader = self.cluster.leader()
+        before = rss_bytes(leader.pid)      # a fork starts with the memory of the tests
         with Client(self.cluster.addresses, timeout_s=LIMIT_S) as client:
             queue = client.queue("large")
             for _ in range(3):
@@ -229,9 +231,7 @@ class TestHostileClients(ServerCase):
                     self.assert_works()
                 timelimits.at_most("20 messages beside a client that never reads",
                                    time.monotonic() - began, 10, "s")
-            with open(f"/proc/{leader.pid}/status") as file:
-                memory = next(int(line.split()[1]) for line in file if line.startswith("VmHWM"))
-            self.assertLess(memory, 400_000)        # KiB; 2,000 answers would be 6 GB
+            self.assertLess(peak_bytes(leader.pid) - before, 300 << 20)     # not 2,000 times 3 MB
             queue.dequeue_many(3)
 
     def test_a_newer_connection_of_a_node_replaces_the_older(self):

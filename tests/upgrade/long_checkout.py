@@ -7,13 +7,16 @@ import unittest
 
 from raftnet.client import Client
 from raftnet.client.admin import shards
+from raftnet.errors import RefusedError
 from raftnet.security.credentials import read_url
+from raftnet.wire.operations import STATE_VERSION
 from tests.security.usercase import ask_web
 from tests.sharding.stores import WAIT_S, clusters_of
 from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
 from tests.upgrade import programs
 from tests.web.sqs.signing import Peer
+from tools.processes import wait_until
 
 PAGES = ("/", "/status", "/metrics", "/openapi.json", "/queues", "/shards", "/schedules",
          "/page/events")
@@ -37,6 +40,7 @@ class ReplacedCheckoutTest(unittest.TestCase):
     def test_they_keep_working(self):
         queue = self.client.queue("orders")
         queue.enqueue("0")
+        shards.move(self.client, [b"orders"], 2)    # so it is there when shard 1 has been upgraded
         programs.put_todays(self.root)
 
         for number, node in enumerate([None, *self.nodes], 1):
@@ -45,14 +49,27 @@ class ReplacedCheckoutTest(unittest.TestCase):
                 self.assertEqual(node.interrupt(WAIT_S), 0)
                 node.start().wait_ready(WAIT_S)
             self.take_snapshots()
-            self.assertEqual(shards.move(self.client, [b"orders"], 1 + number % 2), [])
-            self.assertEqual(shards.where(self.client, [b"orders"]), [1 + number % 2])
+            self.move(number)
             self.assertEqual(self.ask("/queues/orders", str(number).encode()), 201)
             if node is None:
                 self.assertIn("started the mover", "".join(each.log_text() for each in self.nodes))
                 self.use_the_web_process()
         self.assertEqual([each.text for each in queue.dequeue_many(9)], list("012345"))
         self.assertNotIn("Traceback", self.web.log_text())
+
+    def move(self, number):
+        """Move the queue to the other shard, unless only its own shard is upgraded."""
+        upgraded = self.clusters[:(number - 1) // 2]
+        for cluster in upgraded:
+            wait_until(lambda each=cluster: each.leader(WAIT_S).status().state_version
+                       == STATE_VERSION, WAIT_S, "the shard raises its state version")
+        (owner,) = shards.where(self.client, [b"orders"])
+        if owner == 1 == len(upgraded) and programs.RELEASES[-1].state_version < STATE_VERSION:
+            self.assertRaisesRegex(RefusedError, "finish the upgrade", shards.move, self.client,
+                                   [b"orders"], 2)
+        else:
+            self.assertEqual(shards.move(self.client, [b"orders"], 3 - owner), [])
+            self.assertEqual(shards.where(self.client, [b"orders"]), [3 - owner])
 
     def take_snapshots(self):
         """A node exits if its snapshot process arrives at another state than its own."""

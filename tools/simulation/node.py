@@ -145,11 +145,13 @@ class SimulatedNode:
         if self.cluster.has_tiny_pages:
             self.config = replace(self.config, paging=draw_paging(self._process_seed()))
         self._scratch = self.new_scratch()
+        # The recorded runs of the broken variants have neither a background nor a memory limit.
+        background = SimulatedBackground(f"{self.address} {self.life}", self.scheduler, self.later,
+                                         self.turn_soon)
         self.replica = Replica(self.config, store, self.start, self.scheduler.randint,
                                SilentActions(), self.connections, self._work,
                                lambda: next(applied) / 1000, self._used_bytes,
-                               SimulatedBackground(f"{self.address} {self.life}", self.scheduler,
-                                                   self.later, self.turn_soon),
+                               background if self.cluster.memory else None,
                                calendar=self.calendar, scratch=self._scratch)
         self.connections.dial_all()
         self.pump()

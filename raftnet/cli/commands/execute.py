@@ -15,7 +15,7 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.errors import MalformedError
 from raftnet.input.jsontext import read_json
 from raftnet.input.names import describe_name, is_padded
-from raftnet.input.redaction import shortened, shown
+from raftnet.input.quoting import shortened, shown
 from raftnet.report.jsonforms import outcome_object
 
 COMMANDS = Commands()

@@ -7,7 +7,7 @@ import sys
 import raftnet
 from raftnet.cli.commands import Commands, Section, argument
 from raftnet.cli.editing import completion
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 from raftnet.input.suggestions import did_you_mean
 
 COMMANDS = Commands()

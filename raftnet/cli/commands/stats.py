@@ -38,7 +38,7 @@ _MOST_PERCENT = 99      # the percentile shown for durations
 # The columns of the two queue tables, with their titles.
 _HOLDS = {"ready": "READY", "ready_bytes": "BYTES", "leased": "LEASED", "delayed": "DELAYED",
           "waiting": "WAITING", "dead_letters": "DEAD LETTERS", "oldest_ready_ms": "OLDEST"}
-_GROUPED = {BEHIND: "BEHIND", "held_bytes": "ALL BYTES"}    # last, because scripts count columns
+_GROUPED = {BEHIND: "BEHIND", "held_bytes": "ALL BYTES"}
 _HAPPENED = {"enqueued": "ENQUEUED", "delivered": "DELIVERED", "acknowledged": "ACKNOWLEDGED",
              "returned": "RETURNED", "dead_lettered": "DEAD-LETTERED", "dropped": "DROPPED"}
 # Titles and names that are shorter or plainer on a terminal.
@@ -53,7 +53,7 @@ _PLAIN = {"DEAD LETTERS": "DEAD", "ACKNOWLEDGED": "ACKED", "DEAD-LETTERED": "DEA
     "the number of waiting consumers, DEAD the number of dead letters, and OLDEST the age of the "
     "oldest ready message. If messages wait for their turn in a group, BEHIND counts them, and ALL "
     "BYTES is the size of the messages in all states. A warning appears if a limit is nearly "
-    "reached. A pipe always gets all tables and columns, with exact numbers.",
+    "reached. A pipe always gets all tables, with exact numbers.",
     argument("-n", dest="count", metavar="COUNT", type=kinds.taken_count, default=_SHOWN,
              help=f"maximum number of queues to show, or 'all' (default: {_SHOWN})"),
     argument("--sort", dest="order", metavar="COLUMN", choices=ORDERS, default=ORDERS[0],
@@ -77,12 +77,18 @@ def stats(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     if output.readable:
         output.lines(_readable_lines(found, queues, arguments))
         return DONE
-    parts = [_queue_rows(found, queues, _HOLDS | _GROUPED), _queue_rows(found, queues, _HAPPENED),
+    parts = [_queue_rows(found, queues, _HOLDS), _queue_rows(found, queues, _HAPPENED),
              _limit_rows(found), _peer_rows(found), _duration_rows(found)]
     lines = [line for rows in parts if len(rows) > 1 for line in [*columns(rows), ""]]
     output.lines([*lines, *columns([(name, _number(name, value))
                                     for name, value in found.numbers.items()])])
+    if _has_behind(found, queues):      # last, because scripts count columns and tables
+        output.lines(["", *columns(_queue_rows(found, queues, _GROUPED))])
     return DONE
+
+
+def _has_behind(found: Statistics, queues: list[QueueStatistics]) -> bool:
+    return bool(found.all_queues.get(BEHIND)) or any(queue.behind for queue in queues)
 
 
 def _ask(client: Client, arguments: argparse.Namespace) -> tuple[Statistics, list[QueueStatistics]]:
@@ -105,7 +111,7 @@ def _ask(client: Client, arguments: argparse.Namespace) -> tuple[Statistics, lis
 def _readable_lines(found: Statistics, queues: list[QueueStatistics],
                     arguments: argparse.Namespace) -> list[str | bytes]:
     """Return the output for a terminal."""
-    has_behind = found.all_queues.get(BEHIND) or any(queue.behind for queue in queues)
+    has_behind = _has_behind(found, queues)
     parts = [_queue_rows(found, queues, _HOLDS | (_GROUPED if has_behind else {}), _readable)]
     if arguments.all or arguments.order in _HAPPENED:
         parts.append(_queue_rows(found, queues, _HAPPENED, _readable))

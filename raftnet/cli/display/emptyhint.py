@@ -8,7 +8,6 @@ from raftnet.client.client import Client
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RaftnetError
 from raftnet.report.textrows import bound_option
-from raftnet.wire.queueresults import Bound
 from raftnet.wire.text.describevalues import describe_name
 
 
@@ -20,7 +19,7 @@ def say_why_empty(client: Client, arguments: argparse.Namespace, output: Output)
     text = f"no ready messages in queue {name}"
     with contextlib.suppress(RaftnetError):
         found = client.queue(arguments.queue).describe(getattr(arguments, "local", None))
-        if found.bound == Bound.MEMORY:
+        if bound_option(found.bound) == "memory":
             text = (f"memory is full, so queue {name} holds back its ready messages "
                     f"({found.ready}) until its jobs succeed; use --wait to wait for one")
         elif found.bound:

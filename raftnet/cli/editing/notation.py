@@ -12,7 +12,7 @@ import os
 import re
 from collections.abc import Container
 
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 
 _CALL_NAMES = {"queue": "enqueue"}
 _ARROWS = ("→", "->")

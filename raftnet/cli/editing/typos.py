@@ -17,7 +17,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.addresses import is_address
 from raftnet.input.names import QUOTES, describe_name, is_padded
 from raftnet.input.quantities import TIME_UNITS
-from raftnet.input.redaction import shortened, shown
+from raftnet.input.quoting import shortened, shown
 from raftnet.input.words import meant_words, names_of
 
 _QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})      # cmd.exe has only double quotes

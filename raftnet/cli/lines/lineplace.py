@@ -17,7 +17,7 @@ from typing import Self
 
 from raftnet.cli import arguments
 from raftnet.client.core.resume import LATE_S
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, SESSION_BYTES
 
 _MINUTE_S = 60

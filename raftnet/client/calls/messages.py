@@ -12,7 +12,7 @@ from raftnet.client.values.checks import U64_MAX, check_count, check_ids, short_
 from raftnet.client.values.messages import IdOutcomes, MessagePage, read_id_outcomes
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 from raftnet.wire import listings, messagecommands
 from raftnet.wire.listings import (
     ALL_EVENTS,

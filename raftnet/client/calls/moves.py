@@ -199,7 +199,7 @@ class Moves:
                 store.problems[number] = error.problem or str(error)
             store.need([number])
         ours, theirs = store.shards[source], store.shards[target]
-        if ours.leader.state_version != theirs.leader.state_version:
+        if ours.leader.state_version > theirs.leader.state_version:
             raise refusal(f"shards {source} and {target} have different state versions: finish the "
                           "upgrade of all nodes first")
         if ours.view.map.version < store.map.version:       # it may not know the target

@@ -17,7 +17,8 @@ from raftnet.client.core.endpoint import SECRET_VARIABLE, Endpoint
 from raftnet.client.values.checks import milliseconds, short_text
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, RaftnetError, RefusedError, StateRefusedError
-from raftnet.input.redaction import hide_tokens, shown
+from raftnet.input.quoting import shown
+from raftnet.input.redaction import hide_tokens
 from raftnet.security.credentials import format_url
 from raftnet.wire import tokens
 from raftnet.wire.auth import Grant, Role

@@ -1,8 +1,7 @@
 """Transactions as commands, and their results as values. client/transactions.py has the forms."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
-from itertools import islice
 
 from raftnet.client.values.checks import (U64_MAX, bounded_count, bounded_milliseconds,
                                           check_ids, check_receipt_count, check_request_bytes,
@@ -17,8 +16,8 @@ from raftnet.client.values.settings import normalized, setting_values
 from raftnet.client.values.statuses import check_status
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
-from raftnet.input.jsontext import shown_json
-from raftnet.input.redaction import shortened, shown
+from raftnet.input.jsonquoting import field_names, shown_json
+from raftnet.input.quoting import shown
 from raftnet.wire import (commands, jobs, kvcommands, messagecommands, queuecommands, queueresults,
                           transactions)
 from raftnet.wire.commands import Status
@@ -77,11 +76,6 @@ class JsonObject(dict):
 def check_twice(value: dict) -> None:
     if isinstance(value, JsonObject) and value.twice is not None:
         raise MalformedError(f"{shown_json(value.twice)} appears twice in the same object")
-
-
-def field_names(names: Iterable[object]) -> str:
-    """Return the first few of these names, for an error."""
-    return shortened(", ".join(map(shown, sorted(islice(names, 100), key=str))), 200)
 
 
 def decode_outcomes(payload: bytes, readers: list[Reader]) -> list:

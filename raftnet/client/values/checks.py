@@ -10,7 +10,7 @@ from raftnet.client.values.statuses import LIMIT_MEANING
 from raftnet.client.values.times import FORMS, Time, to_seconds
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 from raftnet.wire import requests
 from raftnet.wire.commands import Status
 

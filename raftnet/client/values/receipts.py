@@ -20,7 +20,7 @@ from raftnet.client.values.messages import Message
 from raftnet.client.values.statuses import is_too_old
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, RaftnetError
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 from raftnet.wire import queueresults
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome

@@ -9,10 +9,10 @@ from typing import Any
 
 from raftnet.client.values.checks import U64_MAX, milliseconds, queue_name
 from raftnet.errors import MalformedError
-from raftnet.input.jsontext import shown_json
+from raftnet.input.jsonquoting import shown_json
 from raftnet.input.quantities import read_size
+from raftnet.input.quoting import shown
 from raftnet.input.rates import DAY_S, read_rate
-from raftnet.input.redaction import shown
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
 
 NAMES = {

@@ -4,7 +4,7 @@ from datetime import timedelta
 
 from raftnet.errors import MalformedError
 from raftnet.input.quantities import read_time
-from raftnet.input.redaction import shown
+from raftnet.input.quoting import shown
 
 Time = float | str | timedelta
 FORMS = 'a non-negative number of seconds, a string such as "5m", or a timedelta'

@@ -124,7 +124,7 @@ class Admission:
         refusal = self._why_not(growth) if growth.brought else None
         if refusal is None and memory.percent >= 100:
             refusal = self._why_no_session(body)
-        if refusal is None or shards.number and shards.moved_reply(body):   # its owner may have room
+        if refusal is None or shards.number and shards.moved_reply(body):   # its owner may fit it
             if growth.others > growth.bytes and (self._pending_bytes + waiter.growth
                                                  > memory.left_bytes(memory.full_percent)):
                 self._allowances.start(self._pending_bytes)
@@ -161,7 +161,7 @@ class Admission:
     def _why_not(self, growth: Growth) -> _Refusal | None:
         """Return the refusal of a request that brings data, or None if it fits."""
         memory, needed = self._memory, growth.bytes
-        if growth.is_exchange:
+        if growth.is_exchange():
             needed = growth.net_bytes
             left = memory.left_bytes(self._lowest_percent + self._config.exchange_percent)
         elif memory.refusal:

@@ -331,7 +331,7 @@ class Memory:
                 "fewer messages at once or to fewer subscribers, or restart the nodes with a "
                 "higher --memory")
         return ErrorCode.FULL, self.refusal or (
-            f"{text}, which is more than is free ({worst.text}): send less at once, {_ADVICE}")
+            f"memory is full for this size ({worst.text}): {text}; send less at once, {_ADVICE}")
 
     # --- what follows
 

@@ -51,6 +51,7 @@ _RECEIPT_BYTES = 16
 _LENGTH_BYTES = 4
 _u32 = Struct(">I").unpack_from
 _options = Struct(">BQQI").unpack_from      # priority, delay, time to live, count
+_ENQUEUE, _SEND = int(Operation.ENQUEUE), int(Operation.SEND)
 _ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
 _EMPTY = Queue()
 _Head = tuple[bytes, int, int, int, bool, int]
@@ -60,12 +61,12 @@ class Growth:
     """The estimate for some commands. `links` allows for commands that are admitted but not applied
     yet: any queue may get a time to live, and so many more subscribers."""
 
-    __slots__ = ("_acknowledged", "_executor", "_forwarded", "_freed", "_made", "brought", "bytes",
-                 "changes_links", "largest", "links", "others", "taken", "targets")
-
     def __init__(self, executor: Executor, links: int = 0) -> None:
         self._executor = executor
         self._made: set[object] = set()     # the queues and containers that are counted already
+        self._acks: list[bytes] = []        # decoded only if somebody asks what is removed
+        # Messages, their size and their extra memory, by topic, priority and being special.
+        self._published: dict[tuple[bytes, int, bool], tuple[int, int, int]] = {}
         self.links = links
         self.changes_links = False
         self.bytes = self._freed = 0        # of memory, for the data
@@ -76,47 +77,55 @@ class Growth:
         self.largest = 0                    # the size of the largest command that brings any
         self.targets: dict[bytes, Queue] = {}       # the queues that get messages
 
-    @property
     def is_exchange(self) -> bool:
-        """Whether the commands remove about as much data as they bring."""
+        """Return whether the commands remove about as much data as they bring."""
+        while self._acks:
+            with suppress(MalformedError):
+                for _, delivery in queuecommands.decode_ack(self._acks.pop()):
+                    self._end_lease(delivery)
         return self.brought <= self.taken + (_SPARE_BYTES if self.taken else 0)
 
     @property
     def net_bytes(self) -> int:
-        """The memory for the data, without what is certain to be freed. An acknowledged body makes
-        room only for a plain message, because that is paged if the other was."""
+        """The memory for an exchange, without what is certain to be freed. An acknowledged body
+        makes room only for a plain message, because that is paged if the other was."""
         return self.bytes - self._freed - min(self._acknowledged, self._forwarded)
 
     def add_request(self, body: bytes) -> None:
         """Count the commands of a REQUEST, and its session."""
         _, first, acknowledged, count = REQUEST.unpack_from(body)
         self.others += SESSION_BYTES if first == 1 else _EVENT_BYTES * (acknowledged + 1 < first)
-        if count == 1 or not self._add_alike(body):
-            with suppress(MalformedError):
-                for command in commands.split_commands(body, REQUEST_HEAD_BYTES):
-                    self.add(command)
+        try:
+            if count > 1 and self._add_alike(body):
+                return
+        except (MalformedError, LookupError, error):
+            pass        # the other commands may still be valid
+        with suppress(MalformedError):
+            for command in commands.split_commands(body, REQUEST_HEAD_BYTES):
+                self.add(command)
+        for (name, priority, _), (count, size, extra) in self._published.items():
+            self._deliver(name, count, size, priority, -(-extra // max(count, 1)))
 
     def add(self, command: bytes) -> None:
         """Count a command without its length. A list inside a list is never executed."""
-        before = self.brought, self.taken
+        before, acks = (self.brought, self.taken), len(self._acks)
         try:
             is_list = command[0] in LISTS
             for piece in transactions.decode_list(command)[1] if is_list else (command,):
                 _BY_OPERATION[piece[0]](self, piece)
         except (MalformedError, LookupError, error):
             self.brought, self.taken = before
+            del self._acks[acks:]
 
     def _add_alike(self, body: bytes) -> bool:
         """Count a stream's request at once: enqueues that differ only in their messages."""
-        start, size = REQUEST_HEAD_BYTES + _LENGTH_BYTES, len(body) - REQUEST_HEAD_BYTES
-        if size <= _LENGTH_BYTES or body[start] not in _ENQUEUES:
+        start = REQUEST_HEAD_BYTES + _LENGTH_BYTES
+        if body[start] not in _ENQUEUES:
             return False
+        size = len(body) - REQUEST_HEAD_BYTES
         each = _LENGTH_BYTES + _u32(body, REQUEST_HEAD_BYTES)[0]
         command = body[start:REQUEST_HEAD_BYTES + each]
-        try:
-            decoded = _decode_head(command)
-        except (MalformedError, LookupError, error):
-            return False
+        decoded = _decode_head(command)
         times, fixed = size // each, _LENGTH_BYTES + decoded[-1]
         if size % each or len({*iter_unpack(f"{fixed}s{each - fixed}x",
                                             body[REQUEST_HEAD_BYTES:])}) > 1:
@@ -125,8 +134,9 @@ class Growth:
             if not all(map(body.startswith, repeat(command[:decoded[-1]]), starts)):
                 return False
             times = len(starts)
-        self._enqueue_alike(decoded, times, size - _LENGTH_BYTES * times)
-        return True
+        if times > 1:
+            self._enqueue_alike(decoded, times, size - _LENGTH_BYTES * times)
+        return times > 1
 
     def _bring(self, command: bytes, size: int, memory: int) -> None:
         self.brought += size
@@ -158,8 +168,16 @@ class Growth:
 
     def _enqueue_alike(self, head: _Head, times: int, size: int) -> None:
         name, count, priority, each, has_ids, _ = head
-        count = min(count * times, size // _LENGTH_BYTES)
-        self._deliver(name, count, size, priority, each)
+        count *= times
+        if count > size // _LENGTH_BYTES:
+            raise MalformedError("the count does not fit")
+        if times == 1 and self._executor.queues.by_name.get(name, _EMPTY).subscribers:
+            # Summed up first, so that the work is not that of all commands for all subscribers.
+            key = name, min(priority, self._executor.config.priorities), each > 0
+            before = self._published.get(key, (0, 0, 0))
+            self._published[key] = before[0] + count, before[1] + size, before[2] + count * each
+        else:
+            self._deliver(name, count, size, priority, each)
         if has_ids:
             self.bytes += count * _KEY_BYTES + self._once((name, "ids"), _INDEX_BYTES)
         if size > self.largest * times:
@@ -168,7 +186,7 @@ class Growth:
     def _deliver(self, name: bytes, count: int, size: int, priority: int, each: int) -> None:
         """Count messages of `size` bytes in all, which need `each` bytes more than plain ones."""
         config = self._executor.config
-        queue = self._queue(name)
+        queue = self._executor.queues.by_name.get(name) or self._queue(name)
         names, links = queue.subscribers, self.links and min(self.links, config.subscribers_max)
         own = size + count * PLAIN_BYTES        # a subscriber has its own copy of a small body
         if names or links:
@@ -242,8 +260,7 @@ class Growth:
         self.others += len(command) // 8 * _EVENT_BYTES + _INDEX_BYTES
 
     def _acknowledge(self, command: bytes) -> None:
-        for _, delivery in queuecommands.decode_ack(command):
-            self._end_lease(delivery)
+        self._acks.append(command)
 
     def _end_lease(self, delivery: int) -> bool:
         """Count the memory that a message had before its lease, and return whether it is a job."""
@@ -313,11 +330,12 @@ class Growth:
 def _decode_head(command: bytes) -> _Head:
     """Return an enqueue's queue, count and priority, the extra memory of each message, whether any
     has a deduplication id, and the size of the fields that say all that."""
-    name, offset = take_name(command)
-    if command[0] == Operation.ENQUEUE:
+    offset = 2 + command[1]
+    name = command[2:offset]
+    if command[0] == _ENQUEUE:
         return name, _u32(command, offset)[0], 0, 0, False, offset + _LENGTH_BYTES
     each = 0
-    if command[0] == Operation.SEND:
+    if command[0] == _SEND:
         group, offset = take_text(command, offset)
         offset += 8
         each = ((_GROUP_BYTES + 2 * len(group) if group else 0)

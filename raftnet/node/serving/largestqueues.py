@@ -10,7 +10,8 @@ from operator import itemgetter
 
 from raftnet.config import PagingConfig
 from raftnet.machine.contents.queue import Queue
-from raftnet.wire.statistics import LARGEST, LARGEST_COLUMNS, LARGEST_NAMED, Table
+from raftnet.wire.largest import LARGEST, LARGEST_COLUMNS, LARGEST_NAMED
+from raftnet.wire.statistics import Table
 
 # Bytes for any message, more for one that is not plain, and for a deduplication id.
 _MEMORY_PLAIN, _MEMORY_SPECIAL, _MEMORY_ID = 110, 350, 250

@@ -9,7 +9,7 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.settings import normalized, setting_value
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError
-from raftnet.input.jsontext import shown_json
+from raftnet.input.jsonquoting import shown_json
 from raftnet.report.jsonforms import (
     description_object,
     listed_object,

@@ -22,6 +22,7 @@ from raftnet.wire.text import describeresults as results
 from raftnet.wire.text.describevalues import (MESSAGES_SHOWN, describe_bytes, describe_list,
                                               describe_name, describe_rights, describe_settings,
                                               describe_tags, describe_time)
+from raftnet.wire.text.throttle import describe_throttle
 from raftnet.wire.transactions import U64_MAX, KeyCondition, QueueCondition, TransactCondition
 
 _WITH_TEXT = (Status.LIMIT, Status.FULL, Status.IN_USE, Status.MOVED)   # their payload is text
@@ -356,7 +357,9 @@ _TEXTS = {
     Operation.CHUNK: _Texts(shard_texts.chunk, shard_texts.next_chunk),
     Operation.DROP: _Texts(shard_texts.drop, results.in_hex),
     Operation.TOKEN_COPY: _Texts(shard_texts.token_copy, results.in_hex),
-    Operation.THROTTLE: _Texts(message_texts.throttle, results.in_hex),
+    # By name, because a running program of an earlier release may still import this file.
+    **{operation: _Texts(describe_throttle, results.in_hex) for operation in Operation
+       if operation.name == "THROTTLE"},
 }
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (

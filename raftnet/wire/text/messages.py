@@ -1,5 +1,5 @@
-"""The one-line texts for cancelling, promoting, listing and throttling messages. describe.py
-selects them by operation, and states the rules."""
+"""The one-line texts for cancelling, promoting and listing messages. describe.py selects them by
+operation, and states the rules."""
 
 from raftnet.wire import listings, messagecommands
 from raftnet.wire.listings import ALL_EVENTS, ALL_STATES, WHOLE_BODY, Position, State
@@ -9,7 +9,6 @@ from raftnet.wire.text.describevalues import (
     describe_name,
     describe_option,
 )
-from raftnet.wire.throttle import decode_throttle
 
 
 def ids(command: bytes) -> str:
@@ -56,10 +55,3 @@ def _position(title: str, position: Position) -> str:
         return ""
     return (f" {title} {State(position.state).name.lower()} {position.number} {position.place}"
             + describe_option("group", position.group))
-
-
-def throttle(command: bytes) -> str:
-    """Return the arguments of a THROTTLE."""
-    found = decode_throttle(command)
-    return (f"spare {found.spare} few {found.few} queues {found.queues} replies {found.reply_bytes}"
-            if found.few else "off")

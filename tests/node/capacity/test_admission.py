@@ -85,7 +85,7 @@ class FittingTest(AdmissionCase):
         self.execute(*SUBSCRIBE)
         for lines, code, text in (
                 (1_000, ErrorCode.TOO_LARGE, "about 5. MB .* of 100 MB never .* fewer messages"),
-                (700, ErrorCode.FULL, r"about 3. MB .* \(60 MB in use, limit 100 MB on")):
+                (700, ErrorCode.FULL, r"^memory is full .*\(60 MB in use, .* about 3. MB")):
             answer = self.request(*stream(lines))
             self.assert_error(answer, code)
             self.assertRegex(requests.decode_error(answer[1])[2], text)

@@ -3,6 +3,7 @@
 import random
 import tracemalloc
 import unittest
+from unittest import mock
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.machine import Machine
@@ -184,10 +185,18 @@ class EstimateTest(unittest.TestCase):
             for last in (b"a", b"topic"):
                 pieces = [commands.encode_enqueue(b"a", [bytes(size)]) for size in sizes]
                 pieces.append(commands.encode_enqueue(last, [bytes(9)]))
-                growth = Growth(self.machine.executor)
-                for piece in pieces:
-                    growth.add(piece[4:])
-                self.assertEqual(self.estimate(*pieces)[0], growth.bytes)
+                unlike = commands.encode_size(b"a")
+                self.assertEqual(self.estimate(*pieces)[0],
+                                 self.estimate(unlike, *pieces)[0] - len(unlike[4:]))
+
+    def test_the_subscribers_are_visited_once_for_all_commands(self):
+        pieces = [jobs.encode_send(jobs.Send(b"topic", [b"m"], group=b"%d" % number))
+                  for number in range(100)]
+        with mock.patch.object(Growth, "_deliver", autospec=True,
+                               side_effect=Growth._deliver) as deliver:
+            estimate, _ = self.estimate(*pieces)
+        self.assertEqual(deliver.call_count, 1)
+        self.assertGreater(estimate, 100 * 3 * 500)
 
     def test_no_request_grows_more_than_the_gateway_assumes_from_its_size(self):
         self.apply(*[topics.encode_subscribe(b"%d" % number, b"t") for number in range(100)])

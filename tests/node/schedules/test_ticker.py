@@ -344,7 +344,8 @@ class TestStuckSchedules(TickerCase):
         self.schedule(b"* * * * *", names=[b"good"])
         self.addCleanup(gc.enable)
         gc.disable()
-        gc.collect()
+        while gc.collect():     # finalizers of earlier tests may leave further garbage
+            pass
         self.jump(60)
         self.wait(11)
         self.assertEqual(gc.collect(), 0)

@@ -1,0 +1,24 @@
+"""Names and values of users' JSON, as an error quotes them."""
+
+import json
+from collections import Counter
+from collections.abc import Iterable
+from itertools import islice
+
+from raftnet.input.quoting import shortened, shown
+
+
+def field_names(names: Iterable[object]) -> str:
+    """Return the first few of these names, for an error."""
+    return shortened(", ".join(map(shown, sorted(islice(names, 100), key=str))), 200)
+
+
+def repeated_name(pairs: list[tuple[str, object]]) -> str:
+    """Return the first name that occurs more than once. There must be one."""
+    counts = Counter([name for name, _ in pairs])
+    return next(name for name, count in counts.items() if count > 1)
+
+
+def shown_json(value: object) -> str:
+    """Return the start of a name or value as JSON, for an error."""
+    return shortened(json.dumps(value, ensure_ascii=False))
