@@ -59,6 +59,7 @@ class Admission:
         self._waiting: dict[object, deque[_Request]] = {}
         self._waiting_bytes = 0
         self._since_ms: dict[object, int] = {}
+        self._unfinished: dict[object, tuple[bytes, Growth]] = {}   # estimates that take turns
         gateway.gate, gateway.spare_bytes = self, 0
         memory.on_change = self._forget_measurement
 
@@ -109,7 +110,13 @@ class Admission:
         if self._waiting and self.holds(waiter, body):
             return None
         growth = self._estimate()
-        growth.add_request(body)
+        if self._unfinished and (begun := self._unfinished.pop(_key_of(waiter), None)):
+            growth = begun[1] if begun[0] is body else growth
+        if not growth.add_request(body):
+            self._unfinished[_key_of(waiter)] = body, growth
+            self._since_ms.setdefault(_key_of(waiter), self._state.now_ms)
+            self._let_wait(waiter, body)
+            return None
         waiter.growth = growth.bytes + growth.others
         if waiter.growth >= self._gateway.spare_bytes and not self._has_room(waiter, body, growth):
             return None
@@ -129,16 +136,18 @@ class Admission:
                                                  > memory.left_bytes(memory.full_percent)):
                 self._allowances.start(self._pending_bytes)
             return True
-        key = _key_of(waiter)
-        if refusal is _WAIT and state.now_ms < (self._since_ms.setdefault(key, state.now_ms)
-                                                + _WAIT_MS_MAX):
-            self._waiting[key] = deque()
-            self._grant(0, self._pending_bytes)
-            state.due_ms = min(state.due_ms, state.now_ms + _MEASURE_MS)
-            self.holds(waiter, body)
+        if refusal is _WAIT and state.now_ms < _WAIT_MS_MAX + self._since_ms.setdefault(
+                _key_of(waiter), state.now_ms):
+            self._let_wait(waiter, body)
         else:
             self._gateway.refuse(waiter.client, waiter.request_id, *refusal)
         return False
+
+    def _let_wait(self, waiter: Waiter, body: bytes) -> None:
+        self._waiting[_key_of(waiter)] = deque()
+        self._grant(0, self._pending_bytes)
+        self._state.due_ms = 0
+        self.holds(waiter, body)
 
     def holds(self, waiter: Waiter, body: bytes) -> bool:
         """Let a request wait if an earlier one of its session does, and return whether it does."""
@@ -209,7 +218,9 @@ class Admission:
     @property
     def due_ms(self) -> int | None:
         """When `tick` must be called for the requests that wait."""
-        return self._state.now_ms + _MEASURE_MS if self._waiting else None
+        if not self._waiting:
+            return None
+        return self._state.now_ms + (0 if self._unfinished else _MEASURE_MS)
 
     @property
     def is_busy(self) -> bool:
@@ -228,8 +239,12 @@ class Admission:
             self._measure()
             for key in sorted(self._waiting, key=self._since_ms.__getitem__):
                 self._try_again(key)
+        else:
+            for key in [key for key in self._waiting if key in self._unfinished]:
+                self._try_again(key)
         if not self._waiting:
             self._since_ms.clear()
+            self._unfinished.clear()
 
     def _try_again(self, key: object) -> None:
         requests = self._waiting.pop(key)
@@ -249,7 +264,7 @@ class Admission:
             for client, request_id, _ in requests:
                 self._gateway.refuse(client, request_id, ErrorCode.NOT_LEADER,
                                      "this node is no longer the leader", leader)
-        self._waiting, self._since_ms, self._linking = {}, {}, []
+        self._waiting, self._since_ms, self._unfinished, self._linking = {}, {}, {}, []
         self._waiting_bytes = self._lowest_percent = self._links = 0
         self._allowances.close()
         self._forget_measurement()

@@ -47,6 +47,7 @@ _RECORD_FACTOR = 8      # of its encoded size; the same for the messages of a pa
 
 _ITEM_BYTES = 16        # of a command, for a message or a key, beside their own bytes
 _SPARE_BYTES = 256      # an exchange may bring so much more: a name, a longer number
+_SLICE_COMMANDS = 2_000     # take about 5 ms
 _RECEIPT_BYTES = 16
 _LENGTH_BYTES = 4
 _u32 = Struct(">I").unpack_from
@@ -63,6 +64,7 @@ class Growth:
 
     def __init__(self, executor: Executor, links: int = 0) -> None:
         self._executor = executor
+        self._offset, self._counted = REQUEST_HEAD_BYTES, 0     # of the next command; in this turn
         self._made: set[object] = set()     # the queues and containers that are counted already
         self._acks: list[bytes] = []        # decoded only if somebody asks what is removed
         # Messages, their size and their extra memory, by topic, priority and being special.
@@ -91,28 +93,41 @@ class Growth:
         makes room only for a plain message, because that is paged if the other was."""
         return self.bytes - self._freed - min(self._acknowledged, self._forwarded)
 
-    def add_request(self, body: bytes) -> None:
-        """Count the commands of a REQUEST, and its session."""
-        _, first, acknowledged, count = REQUEST.unpack_from(body)
-        self.others += SESSION_BYTES if first == 1 else _EVENT_BYTES * (acknowledged + 1 < first)
-        try:
-            if count > 1 and self._add_alike(body):
-                return
-        except (MalformedError, LookupError, error):
-            pass        # the other commands may still be valid
-        with suppress(MalformedError):
-            for command in commands.split_commands(body, REQUEST_HEAD_BYTES):
-                self.add(command)
+    def add_request(self, body: bytes) -> bool:
+        """Count the commands of a REQUEST, and its session. False: there are too many for one turn
+        of the loop, so call this again with the same body."""
+        offset, end = self._offset, len(body)
+        if offset == REQUEST_HEAD_BYTES:
+            _, first, acknowledged, count = REQUEST.unpack_from(body)
+            self.others += (SESSION_BYTES if first == 1
+                            else _EVENT_BYTES * (acknowledged + 1 < first))
+            try:
+                if count > 1 and self._add_alike(body):
+                    return True
+            except (MalformedError, LookupError, error):
+                pass        # the other commands may still be valid
+        self._counted = 0
+        while offset + _LENGTH_BYTES < end:
+            if self._counted >= _SLICE_COMMANDS:
+                self._offset = offset
+                return False
+            start = offset + _LENGTH_BYTES
+            offset = start + _u32(body, offset)[0]
+            self.add(body[start:offset])
         for (name, priority, _), (count, size, extra) in self._published.items():
             self._deliver(name, count, size, priority, -(-extra // max(count, 1)))
+        return True
 
     def add(self, command: bytes) -> None:
         """Count a command without its length. A list inside a list is never executed."""
         before, acks = (self.brought, self.taken), len(self._acks)
+        self._counted += 1
         try:
-            is_list = command[0] in LISTS
-            for piece in transactions.decode_list(command)[1] if is_list else (command,):
-                _BY_OPERATION[piece[0]](self, piece)
+            pieces = transactions.decode_list(command)[1] if command[0] in LISTS else [command]
+            if len(pieces) <= self._executor.config.execute_operations_max:
+                self._counted += len(pieces) - 1
+                for piece in pieces:
+                    _BY_OPERATION[piece[0]](self, piece)
         except (MalformedError, LookupError, error):
             self.brought, self.taken = before
             del self._acks[acks:]

@@ -186,6 +186,12 @@ class WaitingTest(AdmissionCase):
         self.assertLess(order.index(clients[3]), order.index(clients[1]))
         self.assertEqual(len(self.leader.state.machine.executor.leases.by_delivery), 800)
 
+    def test_a_request_of_very_many_commands_is_estimated_in_several_turns(self):
+        sizes = [commands.encode_size(b"q")] * 9_000
+        clients = [self.send(*sizes), self.send(*stream(1)), self.send(*sizes, *stream(700))]
+        self.assertEqual(self.leader.replica.gateway.pending, 0)
+        self.assertEqual(self.outcomes(*clients), ["done", "done", ErrorCode.FULL])
+
     def test_it_gets_busy_if_nothing_is_applied_for_two_seconds(self):
         self.leader.disk_slow = True
         self.send(*stream(400))

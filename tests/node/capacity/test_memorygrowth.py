@@ -141,7 +141,8 @@ class EstimateTest(unittest.TestCase):
     def estimate(self, *pieces):
         growth = Growth(self.machine.executor)
         body = requests.encode_request(b"s" * 16, self.sequence, self.sequence - 1, list(pieces))
-        growth.add_request(body)
+        while not growth.add_request(body):
+            pass
         return growth.bytes + growth.others, body
 
     def apply(self, *pieces):
