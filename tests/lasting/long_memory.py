@@ -203,7 +203,7 @@ def run_load(stack, name, has_ulimit, level_s):
         ending = repeat(run, load.steps(run), load.fills, level_s)
     finally:
         peak = peak_of(cluster)
-    assert peak >= _FULL_PERCENT / 100 or not load.fills or "needs about" in ending, (peak, ending)
+    assert peak >= _FULL_PERCENT / 100 or not load.fills or "this size" in ending, (peak, ending)
     operate(cluster)
     assert run.client.snapshot(run.node.address)
     peak = peak_of(cluster)

@@ -172,7 +172,8 @@ class TestCannotStart(NodeCase):
                 "node.py", f"import sys; sys.path[0] = {ROOT!r}\n"
                 "from raftnet.server import command, server\n"
                 "server.Replica = lambda *_: bytes(1 << 62)\ncommand.main()")):
-            self.assert_ends(1, "out of memory", self.address, "--data", self.data)
+            self.assert_ends(1, "out of memory; all acknowledged data is safe. To start the node",
+                             self.address, "--data", self.data)
 
     def test_address_in_use(self):
         self.node(self.address, "--data", self.data)

@@ -3,7 +3,7 @@
 Once a second, the queues get credits (machine/operations/throttle.py) for half of the memory that
 is left below the limit. When none is left, each still gets a few, so that it continues by itself
 when its jobs succeed again. If these jobs fail too, the interval doubles with each further percent
-of the limit, so a failure that lasts for a year adds about 15 %.
+of the limit, so a failure that lasts for a year adds about a fifth.
 
 The throttle also limits stored replies, which could otherwise fill a small node by themselves.
 """
