@@ -37,7 +37,7 @@ from tests.lasting.memoryloads import LOADS
 from tests.lasting.talk import Talk, request
 from tests.support import launch
 from tests.support.steadyleader import STEADY_LEADER
-from tools.processes import LocalCluster
+from tools.processes import LocalCluster, wait_until
 
 LIMIT = 128 << 20
 PEAK_MAX = 1.25
@@ -175,6 +175,9 @@ def empty(run):
     for token in client.tokens():
         run.do(tokens.encode_token_delete(token.name))
     assert (client.queues(), client.schedules(), client.tokens()) == ([], [], [])
+    sessions = next(each.used for each in client.statistics().limits if each.name == "sessions_max")
+    if sessions < 1_000:        # a crowd of them stays for ten minutes
+        wait_until(lambda: run.percent() < 80, _WAIT_S, "memory is no longer full")
 
 
 def operate(cluster):

@@ -50,6 +50,8 @@ class Allowances:
     def _is_needed(self) -> bool:
         """Whether memory is full, or stored replies have half of their share."""
         machine, most = self._state.machine, self._reply_bytes
+        if not (machine.executor.queues.by_name or machine.sessions.by_id):
+            return False        # a new node that has written an entry could not join a cluster
         return self._memory.is_full or (most < machine.executor.config.kept_reply_bytes_max
                                         and most < 2 * machine.sessions.kept_bytes)
 
@@ -69,7 +71,7 @@ class Allowances:
         """Turn the throttle on or off, or give new credits if any were used."""
         state, memory = self._state, self._memory
         throttle = state.machine.executor.throttle
-        if not self._is_needed and pending_bytes <= memory.left_bytes(memory.full_percent):
+        if not self._is_needed and pending_bytes <= max(0, memory.left_bytes(memory.full_percent)):
             if throttle.is_on:
                 self._send(Allowance())
         elif throttle.left.reply_bytes != self._reply_bytes or throttle.credits and (

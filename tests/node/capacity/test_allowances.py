@@ -77,12 +77,18 @@ class AllowanceTest(MemoryCase):
         self.nodes.run_until(lambda: self.nodes.settled() and not self.is_on)
 
 
-class StoredRepliesTest(MemoryCase):
+class OneNodeTest(MemoryCase):
 
     limit = 36_000_000
     addresses = MemoryCase.addresses[:1]
 
-    def test_they_get_a_quarter_of_a_small_limit(self):
+    def test_an_unused_node_writes_nothing_however_full_it_is(self):
+        last_index = self.leader.state.raft.log.last_index
+        self.use(100)
+        self.look()
+        self.assertEqual(self.leader.state.raft.log.last_index, last_index)
+
+    def test_stored_replies_get_a_quarter_of_a_small_limit(self):
         for number in range(8):
             self.execute(commands.encode_enqueue(b"images", [bytes(500_000)] * 3))
             _, reply = self.nodes.answer_to(self.leader, Kind.REQUEST, requests.encode_request(
