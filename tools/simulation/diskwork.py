@@ -18,6 +18,7 @@ _COPY_BYTES_MAX = 8_000         # of a step of a compaction; real ones copy a Mi
 _MAKING_MS_MAX = 3_000
 _FAILS_PERCENT = 6              # of the snapshots are not made ...
 _DIES_PERCENT = 6               # ... or their process dies in the midst of it
+_FAILURES_IN_A_ROW_MAX = 3      # more could outlast the time that a cluster has to settle
 _OPERATIONS_MAX = 6             # of the disk: within so many a crash comes,
 _SWITCH_OPERATIONS_MAX = 36     # or so many where files take the place of others
 
@@ -43,6 +44,7 @@ class DiskWork:
         self._steps = False             # the event under way is only a compaction's
         self._failed = False            # an operation did: nothing more is done in this life
         self._order: SnapshotOrder | None = None    # being made
+        self._failures = 0              # snapshots that failed in a row
         self._given: list[Job] = []     # in the turn under way
         self._ordered: SnapshotOrder | None = None      # likewise
 
@@ -175,10 +177,10 @@ class DiskWork:
         """The other process makes it now."""
         node = self._node
         chance = node.cluster.chosen.randrange(100)
-        reason = ""
-        if chance < _FAILS_PERCENT:
+        reason, may_fail = "", self._failures < _FAILURES_IN_A_ROW_MAX
+        if may_fail and chance < _FAILS_PERCENT:
             reason = "simulated"
-        elif chance < _FAILS_PERCENT + _DIES_PERCENT:
+        elif may_fail and chance < _FAILS_PERCENT + _DIES_PERCENT:
             self._make_a_part(order)
             reason = "its process died"
         else:
@@ -192,7 +194,7 @@ class DiskWork:
                 return
             except StorageError as error:
                 reason = str(error)
-        self._order = None
+        self._order, self._failures = None, self._failures + 1 if reason else 0
         node.guard(lambda: self._made(order, reason))
 
     def _run_process(self, order: SnapshotOrder) -> None:
