@@ -266,7 +266,8 @@ class Replica:
         raft, now_ms = state.raft, state.now_ms
         is_free = not state.machine.is_lent      # else the background ends the wait
         if self._owes_answers or self.gateway.later or self.questions.can_go_on or is_free and (
-                self.reads.cut_short or self.watches.cut_short or self.gateway.held):
+                self.reads.cut_short and self.reads.beside is None
+                or self.watches.cut_short or self.gateway.held):
             return now_ms
         if raft is None:
             return self.lifecycle.next_deadline_ms() or now_ms + JOIN_RETRY_MS

@@ -204,7 +204,7 @@ class Reads:
         """Answer the reads whose index is applied; called once a turn. Up to a number of bytes: a
         small question may have a large answer, and thousands of them may come at once."""
         self.cut_short = self.beside is not None
-        if not self.to_answer:
+        if self.cut_short or not self.to_answer:    # `beside` may still read a replaced machine
             return
         machine, clock = self._state.machine, self._clock
         applied = machine.applied_index

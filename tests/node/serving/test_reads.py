@@ -108,6 +108,23 @@ class BoundedTest(unittest.TestCase):
                               in self.nodes.answers if client == "long"]
         self.assertEqual((status, len(commands.decode_messages(payload))), (0, 1_000))
 
+    def test_reads_wait_for_a_long_one_on_a_machine_that_a_snapshot_replaced(self):
+        self.nodes.config.gateway.apply_work_max = 10_000
+        state = self.node.state
+        background = state.background = Later()
+        self.ask(commands.encode_peek(b"q", 1_000), "first")
+        self.nodes.run_until(lambda: state.machine.is_lent)
+        state.machine.is_lent = False       # as in a newly installed machine
+        self.ask(commands.encode_peek(b"q", 1_000), "second")
+        for _ in range(5):
+            self.nodes.step()
+            self.assertGreater(self.node.replica.next_deadline_ms(), state.now_ms)
+        for count in (1, 2):
+            background.do()
+            self.nodes.step()
+            self.assertEqual([answer[0] for answer in self.nodes.answers],
+                             ["first", "second"][:count])
+
     def test_thousands_who_ask_for_the_status(self):
         with mock.patch.object(self.reads, "status", wraps=self.reads.status) as status:
             for _ in range(1_000):
