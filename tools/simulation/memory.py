@@ -24,7 +24,7 @@ class SimulatedMemory:
         chosen = random.Random(f"memory {seed}")        # the other draws stay as they are
         self.is_short = chosen.randrange(100) < _SHORT_PERCENT
         self._level_ms = chosen.choice((300, 2_000, 8_000))
-        self._limit = chosen.choice((100, 200, 4_000)) * KIB
+        self._limit = chosen.choice((128, 200, 4_000)) * KIB     # a worker's first request fits
         self.counts: Counter[str] = Counter()       # refusals, and entries under the throttle
         if self.is_short:
             config.memory.limit_bytes = self._limit
