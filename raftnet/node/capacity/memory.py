@@ -228,13 +228,16 @@ class Memory:
         state = self._state
         raft = state.raft
         assert raft is not None, "it leads"
-        others = {state.address_of(node_id): node_id for node_id in raft.membership.voters
-                  if node_id != state.node_id}
+        others = dict.fromkeys(state.address_of(node_id) for node_id in raft.membership.voters
+                               if node_id != state.node_id)
+        # A node that lost its data shares its address with its former, silent self.
+        heard = {state.address_of(node_id) for node_id, progress in raft.progress.items()
+                 if progress.heard_within(raft.timeout_of(node_id), raft.now_ms)}
         for address in [each for each in self._told if each not in others]:
             del self._told[address], self._used_then[address]
         self._disks = {address: use for address, use in self._disks.items() if address in others}
-        for address, node_id in others.items():
-            is_heard = raft.progress[node_id].heard_within(raft.timeout_of(node_id), raft.now_ms)
+        for address in others:
+            is_heard = address in heard
             if not is_heard or address in self._older:
                 self._disks.pop(address, None)
             if address not in self._older and (is_heard or self.is_new_leader):

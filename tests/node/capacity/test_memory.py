@@ -1,6 +1,8 @@
 """Nodes with little memory: what would make queues and keys hold more is refused, and all else goes
 on."""
 
+from unittest import mock
+
 from raftnet.config import Config, MemoryConfig
 from raftnet.errors import ErrorCode
 from raftnet.wire import (
@@ -217,6 +219,23 @@ class LimitTest(MemoryCase):
         self.nodes.kill(small.begin.address)
         self.use(10, self.leader)
         self.assert_refuses(True)
+
+    def test_a_full_voter_that_lost_its_data_is_asked_again(self):
+        lost = self.others[0]
+        self.use(95, lost)
+        self.assert_refuses(True)
+        self.nodes.kill(lost.begin.address)
+        for _ in range(100):
+            self.nodes.step()
+        self.nodes.down.discard(lost.begin.address)
+        lost.memory_bytes = LIMIT // 10
+        lost.wipe()
+        # Its former self stays a voter until the new one has replaced it.
+        raft = self.leader.state.raft
+        with mock.patch("raftnet.raft.changes.maintain"):
+            self.nodes.run_until(lambda: len(raft.membership.members) == 4)
+            self.look()
+            self.assert_refuses(False)
 
     def test_a_new_leader_knows(self):
         self.use(95)
