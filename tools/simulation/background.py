@@ -25,12 +25,14 @@ class SimulatedBackground:
         self._later = later
         self._turn_soon = turn_soon
         self._free_ms = 0           # when all that was given is done
+        self._deferred = 0          # tasks whose work is not done yet, which later work must follow
 
     def run(self, work: Callable[[], object]) -> Task:
         """Do this after all that was given before."""
         task, now_ms = Task(), self._scheduler.now_ms
         self._free_ms = max(now_ms, self._free_ms) + self._chosen.randint(0, _MS_MAX)
-        at_once = self._chosen.random() < 0.5
+        at_once = self._chosen.random() < 0.5 and not self._deferred
+        self._deferred += not at_once
 
         def attempt() -> None:
             try:
@@ -42,6 +44,7 @@ class SimulatedBackground:
 
         def end() -> None:
             if not at_once:
+                self._deferred -= 1
                 attempt()
             task.done = True
             self._turn_soon()
