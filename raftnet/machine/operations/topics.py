@@ -7,6 +7,8 @@ Those of a small one are separate, as in a snapshot, or a node would need more m
 """
 
 import marshal
+from collections.abc import Iterator
+from itertools import compress, repeat
 from typing import TYPE_CHECKING
 
 from raftnet.machine.containers.sortedset import SortedSet
@@ -102,22 +104,22 @@ class Topics:
         if copies > executor.copies:
             return executor.text(LIMIT, b"copies_per_request_max")
         executor.copies -= copies
-        large = [message for message in messages if len(message) >= SHARED_BYTES_MIN]
-        shared = executor.enqueues.bodies_of(name, large, options)
+        bodies = self._bodies(name, topic, messages, options)
         queues = [(each, executor.queues.make(each)) for each in topic.subscribers]
         for subscriber in topic.subscribers:
             executor.touched(subscriber)
         # Only a maximum can refuse a copy, so most topics need no journal.
         if executor.journal is not None or not any(
                 queue.settings.has_maximum for _, queue in queues if queue.settings is not None):
-            return self._copy(queues, messages, shared, options)
+            return self._copy(queues, messages, bodies, options)
         counters = transactions.begin(executor)
-        outcome = self._copy(queues, messages, shared, options, is_alone=True)
+        outcome = self._copy(queues, messages, bodies, options, is_alone=True)
         transactions.end(executor, counters, undo=not isinstance(outcome, int))
         return outcome
 
-    def _copy(self, queues: list[tuple[bytes, Queue]], messages: list[bytes], shared: list[Body],
-              options: Options, is_alone: bool = False) -> Result | int:
+    def _copy(self, queues: list[tuple[bytes, Queue]], messages: list[bytes],
+              bodies: Iterator[list[Body]], options: Options,
+              is_alone: bool = False) -> Result | int:
         executor, first_id = self._executor, 0
         enqueues = executor.enqueues
         for name, queue in queues:
@@ -128,19 +130,25 @@ class Topics:
                     return (executor.text(FULL, b"%b of subscriber %b" % (maximum, name))
                             if status == FULL else refusal)
             first_id = first_id or executor.next_message_id
-            enqueues.add(name, queue, self._bodies_for(name, messages, shared, options), options)
+            enqueues.add(name, queue, next(bodies), options)
         return first_id
 
-    def _bodies_for(self, name: bytes, messages: list[bytes], shared: list[Body],
-                    options: Options) -> list[Body]:
-        """Return the bodies for one subscriber: the shared large ones, and new small ones."""
-        if len(shared) == len(messages):
-            return shared
-        small = [each for each in messages if len(each) < SHARED_BYTES_MIN] if shared else messages
-        # This copies many small objects several times as fast as a loop.
-        own = self._executor.enqueues.bodies_of(name, marshal.loads(marshal.dumps(small, 2)),
-                                                options)
-        if not shared:
-            return own
-        sources = iter(own), iter(shared)
-        return [next(sources[len(each) >= SHARED_BYTES_MIN]) for each in messages]
+    def _bodies(self, name: bytes, topic: Queue, messages: list[bytes],
+                options: Options) -> Iterator[list[Body]]:
+        """Return the bodies for each subscriber in turn: shared large ones, and new small ones."""
+        bodies_of = self._executor.enqueues.bodies_of
+        small = [each for each in messages if len(each) < SHARED_BYTES_MIN]
+        if not small:
+            return repeat(bodies_of(name, messages, options))
+        # This copies small objects several times as fast as a loop.
+        copies = map(marshal.loads, repeat(marshal.dumps(small, 2)))
+        if len(small) == len(messages) and not self._executor.pager.is_paging:
+            return copies
+        is_large = [len(each) >= SHARED_BYTES_MIN for each in messages]
+        shared = bodies_of(name, list(compress(messages, is_large)), options)
+
+        def merge(subscriber: bytes, own: list[bytes]) -> list[Body]:
+            sources = iter(bodies_of(subscriber, own, options)), iter(shared)
+            return [next(sources[each]) for each in is_large]
+
+        return map(merge, topic.subscribers, copies)
