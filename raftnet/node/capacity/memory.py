@@ -8,7 +8,7 @@ small writes can use a reserve (memoryreserve.py).
 
 A voter that is behind or unreachable must have memory for the leader's state, so that is compared
 with the limit that the voter last reported. A node that installs a snapshot holds two states for a
-moment, and repeats its previous report.
+moment, and repeats its previous report. A leader never does, because it goes on admitting requests.
 
 A disk counts as full when it has just enough room for the next snapshot of each voter on it
 (snapshots/footprint.py). A voter that is unreachable, or cannot write at all, does not count: the
@@ -217,7 +217,8 @@ class Memory:
             self._state.raft.log.trim_memory(self.smallest_limit // _ENTRIES_DIVISOR)
 
     def _see(self, returns_memory: bool = False) -> None:
-        if self._measure is None or self._used and self._snapshots.is_busy:
+        if self._measure is None or (self._used and self._snapshots.is_busy
+                                     and not self._state.serving_term):
             return
         near_bytes = self.smallest_limit * self._config.warn_percent // 100
         self._used = self._measure(0 if returns_memory else near_bytes)

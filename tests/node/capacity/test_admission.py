@@ -1,5 +1,7 @@
 """The leader admits a request only if it fits beside all that it has admitted before."""
 
+from unittest import mock
+
 from raftnet.errors import ErrorCode
 from raftnet.wire import (
     commands,
@@ -69,6 +71,12 @@ class FittingTest(AdmissionCase):
         outcomes = self.outcomes(*[self.send(*stream(100)) for _ in range(20)])
         self.assertEqual(outcomes, ["done"] * 6 + [ErrorCode.FULL] + [ErrorCode.OUT_OF_ORDER] * 13)
         self.assertEqual(self.held(), 6 * 100 * 100)
+
+    def test_a_leader_measures_while_it_verifies_its_snapshot(self):
+        self.execute(*SUBSCRIBE)
+        with mock.patch.object(type(self.leader.replica.snapshots), "is_busy", True):
+            outcomes = [self.outcomes(self.send(*stream(300)))[0] for _ in range(3)]
+        self.assertEqual(outcomes, ["done", "done", ErrorCode.FULL])
 
     def test_subscriptions_count_before_they_are_applied(self):
         large = commands.encode_enqueue(b"sales", [b"x"] * 800)
