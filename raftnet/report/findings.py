@@ -157,6 +157,18 @@ def short_memory(now: ClusterView, before: ClusterView | None) -> Iterator[Findi
                           advice, False, address)
 
 
+def refusals_in_note(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Report full memory or a nearly full disk from the leader's status, because a token with a
+    prefix may not read the figures."""
+    if now.leader is None or now.server in now.look.statistics or now.server in now.look.memory:
+        return
+    for note in now.leader.note.split("; "):
+        text, _, advice = note.rpartition(": ")
+        if "enqueues and puts are refused" in text:
+            yield Finding("memory_full" if text.startswith("memory") else "disk_nearly_full", text,
+                          advice.capitalize())
+
+
 def limits(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """What is nearly used up. At a limit something is refused: that is wrong, unless it has passed
     a look later."""
@@ -380,5 +392,6 @@ def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                           "Remove it from the server list", False, address)
 
 
-RULES = (full_disks, short_disk, short_memory, limits, heal, unheard, installs, stuck_change,
-         target_not_reached, learners, behind, slow_nodes, outsiders, tolerance, unanswered)
+RULES = (full_disks, short_disk, short_memory, refusals_in_note, limits, heal, unheard, installs,
+         stuck_change, target_not_reached, learners, behind, slow_nodes, outsiders, tolerance,
+         unanswered)

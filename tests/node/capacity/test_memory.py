@@ -5,6 +5,8 @@ from unittest import mock
 
 from raftnet.config import Config, MemoryConfig
 from raftnet.errors import ErrorCode
+from raftnet.report.clusterview import Look
+from raftnet.report.why import explain
 from raftnet.wire import (
     commands,
     jobs,
@@ -253,6 +255,14 @@ class LimitTest(MemoryCase):
                     note = node.replica.reads.status().note
                     self.assertIn(expected, note)
                     self.assertEqual("--memory" in note, bool(expected), note)
+
+    def test_why_finds_full_memory_in_the_status_alone_as_for_a_token_with_a_prefix(self):
+        for percent, expected in ((80, []), (95, ["memory_full"])):
+            self.use(percent)
+            told = {node.state.address: node.replica.reads.status() for node in self.founded}
+            found = [each for each in explain(Look(list(told), told)) if each.wrong]
+            self.assertEqual([each.kind for each in found], expected)
+        self.assertRegex(found[0].line, r"^memory is full \(950 MB .* refused.*\. Consume or ")
 
     def test_it_is_looked_at_more_often_where_it_could_be_full_soon(self):
         waits = []

@@ -190,12 +190,12 @@ class DiskTest(FootprintCase):
         self.assert_error(answer, ErrorCode.FULL)
         return requests.decode_error(answer[1])[2]
 
-    def finding(self) -> tuple[str, str]:
+    def finding(self, has_prefix: bool = False) -> tuple[str, str]:
         """Return the kind and the address of the finding of `why` about disk space."""
         told = {node.state.address: node.replica for node in self.all}
         look = Look(list(told), {address: each.reads.status() for address, each in told.items()},
                     statistics={address: each.figures.statistics([])
-                                for address, each in told.items()})
+                                for address, each in told.items() if not has_prefix})
         return next(((each.kind, each.address) for each in explain(look) if "disk" in each.kind),
                     ("", ""))
 
@@ -210,6 +210,7 @@ class DiskTest(FootprintCase):
         self.execute(LARGE)
         self.free(0.99, small)
         self.assertEqual(self.finding(), ("disk_nearly_full", address))
+        self.assertEqual(self.finding(has_prefix=True), ("disk_nearly_full", None))
         self.assertRegex(self.assert_full(), f"^the disk of {address} is nearly full "
                          r"\(0 MB free, a snapshot needs 0 MB\): consume")
         for node in (self.leader, small):
