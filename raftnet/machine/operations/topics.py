@@ -8,7 +8,7 @@ Those of a small one are separate, as in a snapshot, or a node would need more m
 
 import marshal
 from collections.abc import Iterator
-from itertools import compress, repeat
+from itertools import repeat
 from typing import TYPE_CHECKING
 
 from raftnet.machine.containers.sortedset import SortedSet
@@ -26,7 +26,7 @@ from raftnet.machine.operations.handlers import (
     handles,
 )
 from raftnet.machine.operations.pairlisting import prepare_page
-from raftnet.machine.paging.page import SHARED_BYTES_MIN, Body
+from raftnet.machine.paging.page import SHARED_BYTES_MIN, Body, PagedBody
 from raftnet.wire import topics
 from raftnet.wire.operations import Operation
 from raftnet.wire.pages import Cursor, encode_pair
@@ -104,7 +104,7 @@ class Topics:
         if copies > executor.copies:
             return executor.text(LIMIT, b"copies_per_request_max")
         executor.copies -= copies
-        bodies = self._bodies(name, topic, messages, options)
+        bodies = self._bodies(name, messages, options)
         queues = [(each, executor.queues.make(each)) for each in topic.subscribers]
         for subscriber in topic.subscribers:
             executor.touched(subscriber)
@@ -133,22 +133,18 @@ class Topics:
             enqueues.add(name, queue, next(bodies), options)
         return first_id
 
-    def _bodies(self, name: bytes, topic: Queue, messages: list[bytes],
-                options: Options) -> Iterator[list[Body]]:
+    def _bodies(self, name: bytes, messages: list[bytes], options: Options) -> Iterator[list[Body]]:
         """Return the bodies for each subscriber in turn: shared large ones, and new small ones."""
-        bodies_of = self._executor.enqueues.bodies_of
-        small = [each for each in messages if len(each) < SHARED_BYTES_MIN]
-        if not small:
-            return repeat(bodies_of(name, messages, options))
-        # This copies small objects several times as fast as a loop.
-        copies = map(marshal.loads, repeat(marshal.dumps(small, 2)))
-        if len(small) == len(messages) and not self._executor.pager.is_paging:
-            return copies
-        is_large = [len(each) >= SHARED_BYTES_MIN for each in messages]
-        shared = bodies_of(name, list(compress(messages, is_large)), options)
+        bodies = self._executor.enqueues.bodies_of(name, messages, options)
+        largest = max(map(len, messages))
+        if largest < SHARED_BYTES_MIN and not self._executor.pager.pages_size(largest):
+            return map(marshal.loads, repeat(marshal.dumps(messages, 2)))    # faster than a loop
+        if min(map(len, messages)) >= SHARED_BYTES_MIN:
+            return repeat(bodies)
+        return ([body if len(message) >= SHARED_BYTES_MIN else _separate(body)
+                 for message, body in zip(messages, each, strict=True)] for each in repeat(bodies))
 
-        def merge(subscriber: bytes, own: list[bytes]) -> list[Body]:
-            sources = iter(bodies_of(subscriber, own, options)), iter(shared)
-            return [next(sources[each]) for each in is_large]
 
-        return map(merge, topic.subscribers, copies)
+def _separate(body: Body) -> Body:
+    """Return an equal body that is another object."""
+    return body[:1] + body[1:] if isinstance(body, bytes) else PagedBody(body.page, body.number)

@@ -241,6 +241,20 @@ class TopicTest(PagingCase):
                 for name in names:
                     self.assertEqual(self.dequeue(400, name), bodies(400))
 
+    def test_small_copies_are_written_once_but_have_their_own_references(self):
+        self.begin(body_bytes_min=128)
+        self.fill_share()
+        self.subscribe(b"a")
+        self.subscribe(b"b")
+        messages = [b"%*d" % (size, 1_000 * size + number)
+                    for number in range(50) for size in (127, 128, 255)]
+        self.put(*messages, queue=b"t")
+        self.assertEqual(b"".join(self.scratch.written).count(messages[1]), 1)
+        queues = self.machine.executor.queues.by_name
+        held = [body for name in (b"a", b"b") for body in queues[name].messages]
+        self.assertEqual(len(set(map(id, held))), 2 * len(messages))
+        self.assertEqual([self.dequeue(150, name) for name in (b"a", b"b")], [messages] * 2)
+
 
 class ReadTest(PagingCase):
 
