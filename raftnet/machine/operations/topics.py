@@ -135,10 +135,10 @@ class Topics:
 
     def _bodies(self, name: bytes, messages: list[bytes], options: Options) -> Iterator[list[Body]]:
         """Return the bodies for each subscriber in turn: shared large ones, and new small ones."""
-        bodies = self._executor.enqueues.bodies_of(name, messages, options)
         largest = max(map(len, messages))
         if largest < SHARED_BYTES_MIN and not self._executor.pager.pages_size(largest):
             return map(marshal.loads, repeat(marshal.dumps(messages, 2)))    # faster than a loop
+        bodies = self._executor.enqueues.bodies_of(name, messages, options)
         if min(map(len, messages)) >= SHARED_BYTES_MIN:
             return repeat(bodies)
         return ([body if len(message) >= SHARED_BYTES_MIN else _separate(body)
