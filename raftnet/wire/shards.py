@@ -1,11 +1,10 @@
-"""The map of a sharded store, and the commands that change it (protocol.md, Shards).
+"""The map of a sharded store, and the commands SHARDS and MAP (protocol.md, Shards).
 
 As in commands.py, an encoder returns a command with its length and a decoder takes it without.
 Decoders raise MalformedError. A set of slots is an integer with one bit for each slot.
 """
 
 from collections.abc import Iterable
-from enum import IntEnum
 from itertools import groupby
 from struct import Struct
 from typing import NamedTuple
@@ -21,7 +20,6 @@ SHARDS_MAX = 255
 CHUNK_BYTES = 512 * 1024
 ALL_SLOTS = (1 << SLOTS) - 1
 SET_BYTES = SLOTS // 8
-INSTALLED = 0xFFFF_FFFF     # the result of a CHUNK, in the place of the next chunk's number
 EPOCH_MAX = 0xFFFF_FFFF
 
 _MAP = Struct(">16sQB")             # store id, version, shards
@@ -30,10 +28,7 @@ _RUN = Struct(">HBI")               # so many slots in a row have this owner and
 _LABEL = Struct(">16sBBQQQI")       # store id, source, target, entry, time, size, checksum
 _ROW = Struct(">HI")                # slot, epoch
 _VIEW = Struct(">QBQI")             # time, number, since, token serial
-_PACK = Struct(">BHQ")              # target, count, limit
-_PACKED = Struct(">QH")             # size, obstacles
-_OBSTACLE = Struct(">BQ")           # reason, size
-_U8, _U16, _U32 = Struct(">B"), Struct(">H"), Struct(">I")
+_U8, _U16 = Struct(">B"), Struct(">H")
 
 
 def set_of(slots: Iterable[int]) -> int:
@@ -134,32 +129,6 @@ class View(NamedTuple):
         return self.map.owner_of(slot) == self.number and not self.is_restored
 
 
-class Reason(IntEnum):
-    """Why PACK left slots behind. Part of the protocol: never renumber."""
-
-    PARCEL = 1          # the source still has a parcel
-    OLD_LEASE = 2       # the queue has a lease from before the cluster was sharded
-    LINK = 3            # the queue is linked with another, whose slot would not go along
-    SIZE = 4            # the slots exceed the limit
-
-
-class Obstacle(NamedTuple):
-    """One reason for leaving a slot behind, and a name in that slot."""
-
-    reason: Reason
-    name: bytes = b""
-    other: bytes = b""      # LINK: the other queue
-    size: int = 0           # SIZE: the estimate
-
-
-class Packed(NamedTuple):
-    """The result of PACK."""
-
-    slots: int              # the set that was packed; 0: nothing was changed
-    size: int               # of the parcel
-    obstacles: list[Obstacle]
-
-
 # --- the parts of commands and results
 
 
@@ -202,17 +171,6 @@ def _take_rows(layout: Struct, data: bytes, offset: int) -> tuple[list[tuple], i
     if count > SLOTS or end > len(data):
         raise MalformedError("a list of slots is too long, or cut short")
     return list(layout.iter_unpack(data[start:end])), end
-
-
-def _encode_set(slots: int) -> bytes:
-    return b"".join(map(_U16.pack, (slots.bit_count(), *slots_in(slots))))
-
-
-def _take_set(data: bytes, offset: int) -> tuple[int, int]:
-    rows, offset = _take_rows(_U16, data, offset)
-    if any(slot >= SLOTS for (slot,) in rows):
-        raise MalformedError(f"a slot is a number from 0 to {SLOTS - 1}")
-    return set_of(slot for (slot,) in rows), offset
 
 
 def encode_label(label: Label) -> bytes:
@@ -278,90 +236,3 @@ def decode_map_command(command: bytes) -> tuple[int, ShardMap, bool]:
     if not 1 <= number <= len(shard_map.shards):
         raise MalformedError("MAP: the receiver is not in the list of shards")
     return number, shard_map, resumes
-
-
-# --- PACK, PARCEL, CHUNK and DROP
-
-
-def encode_pack(slots: int, target: int, count: int, limit: int) -> bytes:
-    """Return a PACK of the shard's own slots in the set: of all or none of them, or else of up to
-    `count`. `limit` is the largest estimated size."""
-    return fields.encode_command(Operation.PACK, _encode_set(slots),
-                                 _PACK.pack(target, count, limit))
-
-
-def decode_pack(command: bytes) -> tuple[int, int, int, int]:
-    """Return the arguments of `encode_pack`."""
-    slots, offset = _take_set(command, 1)
-    target, count, limit = fields.take_rest(_PACK, command, offset)
-    return slots, target, count, limit
-
-
-def encode_packed(packed: Packed) -> bytes:
-    """Return the result of a PACK."""
-    return _encode_set(packed.slots) + _PACKED.pack(packed.size, len(packed.obstacles)) + b"".join(
-        _OBSTACLE.pack(reason, size) + fields.encode_text(name) + fields.encode_text(other)
-        for reason, name, other, size in packed.obstacles)
-
-
-def decode_packed(payload: bytes) -> Packed:
-    """Return the result of a PACK."""
-    slots, offset = _take_set(payload, 0)
-    (size, count), offset = fields.take(_PACKED, payload, offset)
-    obstacles = []
-    for _ in range(count):
-        (reason, estimate), offset = fields.take(_OBSTACLE, payload, offset)
-        name, offset = fields.take_text(payload, offset)
-        other, offset = fields.take_text(payload, offset)
-        if not min(Reason) <= reason <= max(Reason):
-            raise MalformedError(f"PACK: unknown reason {reason}")
-        obstacles.append(Obstacle(Reason(reason), name, other, estimate))
-    fields.check_end(payload, offset)
-    return Packed(slots, size, obstacles)
-
-
-def encode_parcel(entry: int, number: int) -> bytes:
-    """Return a PARCEL, which reads one chunk of the parcel whose label has this entry. Its status
-    is EMPTY if there is no such chunk."""
-    return fields.encode_command(Operation.PARCEL, entry.to_bytes(8), _U32.pack(number))
-
-
-def decode_parcel(command: bytes) -> tuple[int, int]:
-    """Return the arguments of `encode_parcel`."""
-    return int.from_bytes(command[1:9]), fields.take_rest(_U32, command, 9)[0]
-
-
-def encode_chunk(label: Label, number: int, data: bytes) -> bytes:
-    """Return a CHUNK. Its result is the number of the chunk to send next, or INSTALLED."""
-    return fields.encode_command(Operation.CHUNK, encode_label(label), _U32.pack(number), data)
-
-
-def decode_chunk(command: bytes) -> tuple[Label, int, bytes]:
-    """Return the arguments of `encode_chunk`."""
-    label, offset = take_label(command, 1)
-    (number,), offset = fields.take(_U32, command, offset)
-    if not 0 < len(command) - offset == min(CHUNK_BYTES, label.size - number * CHUNK_BYTES):
-        raise MalformedError("CHUNK: the size does not match the label")
-    return label, number, command[offset:]
-
-
-def encode_chunk_result(number: int) -> bytes:
-    """Return the result of a CHUNK."""
-    return _U32.pack(number)
-
-
-def decode_chunk_result(payload: bytes) -> int:
-    """Return the result of a CHUNK."""
-    return fields.take_rest(_U32, payload, 0)[0]
-
-
-def encode_drop(label: Label) -> bytes:
-    """Return a DROP. Its status is EMPTY if the shard has no parcel with this label."""
-    return fields.encode_command(Operation.DROP, encode_label(label))
-
-
-def decode_drop(command: bytes) -> Label:
-    """Return the label."""
-    label, offset = take_label(command, 1)
-    fields.check_end(command, offset)
-    return label

@@ -23,6 +23,7 @@ from raftnet.wire import (
     kvcommands,
     listings,
     messagecommands,
+    moves,
     queuecommands,
     requests,
     schedules,
@@ -293,10 +294,10 @@ class SlowRequestsTest(unittest.TestCase):
                          for n in range(MOVE_BYTES // 44))}.items():
             self.start(pieces, shard=1)
             self.measure("shard move", f"PACK of {detail}",
-                         [shards.encode_pack(everything, 2, 0, MOVE_BYTES)])
+                         [moves.encode_pack(everything, 2, 0, MOVE_BYTES)])
             parcel = self.machine.shards.parcel
             assert parcel is not None
-            *first, last = map(shards.encode_chunk, [parcel.label] * len(parcel.chunks), count(),
+            *first, last = map(moves.encode_chunk, [parcel.label] * len(parcel.chunks), count(),
                                parcel.chunks)
             self.start(first, shard=2)
             self.measure("shard move", f"last CHUNK of {detail}", [last])
@@ -306,7 +307,7 @@ class SlowRequestsTest(unittest.TestCase):
                                              for n in range(1_000)])
                     for first in range(0, 1_000_000, 1_000)), shard=1)
         self.measure("shard move", "PACK of one slot, among 1,000,000 keys",
-                     [shards.encode_pack(shards.set_of(range(SLOTS)), 2, 1, MOVE_BYTES)])
+                     [moves.encode_pack(shards.set_of(range(SLOTS)), 2, 1, MOVE_BYTES)])
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ from raftnet.machine.sharding.survey import Survey
 from raftnet.machine.sharding.table import Parcel, Shards
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
-from raftnet.wire import requests, shards
+from raftnet.wire import moves, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.shards import ShardMap
@@ -47,9 +47,9 @@ def _drops_early(real):
             except StopIteration as end:
                 return end.value
             if type(request) is Command and request.command[4] == Operation.CHUNK:
-                label, number, _ = shards.decode_chunk(request.command[4:])
+                label, number, _ = moves.decode_chunk(request.command[4:])
                 if number == label.chunks - 1:
-                    yield request._replace(command=shards.encode_drop(label),
+                    yield request._replace(command=moves.encode_drop(label),
                                            read=lambda *_: None, nodes=router.routes.home)
             found = yield request
     return deliver

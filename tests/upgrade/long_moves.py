@@ -8,7 +8,7 @@ import tempfile
 import unittest
 
 from raftnet.localcluster.shards import form_store
-from raftnet.wire import shards
+from raftnet.wire import moves, shards
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.slots import slot_of
@@ -36,8 +36,8 @@ class UnfinishedMoveTest(StoreCase):
         self.target.kill()
         with contextlib.closing(Talk(self.source.addresses[0])) as talk:
             ((status, payload),) = results(talk.ask([request(
-                shards.encode_pack(shards.set_of([slot_of(b"mail")]), 2, 0, 1 << 30))]))
-        self.assertEqual((status, shards.decode_packed(payload).obstacles), (Status.OK, []))
+                moves.encode_pack(shards.set_of([slot_of(b"mail")]), 2, 0, 1 << 30))]))
+        self.assertEqual((status, moves.decode_packed(payload).obstacles), (Status.OK, []))
         self.source.kill()
 
     def finish(self, upgraded, other):

@@ -22,7 +22,7 @@ from raftnet.client.admin import shards as store
 from raftnet.client.calls.steps import Command, read
 from raftnet.localcluster.webprocess import WebProcess
 from raftnet.security.generating import create_secret
-from raftnet.wire import shards
+from raftnet.wire import moves, shards
 from raftnet.wire.slots import slot_of
 from tests.upgrade.storing import ANSWER_S, DAY_S, LEASE_S, Making, _fields, _plain
 from tests.web.sqs.signing import Peer
@@ -218,17 +218,17 @@ class MakingVersion4(Making):
             self.said["store"] = said | {"tokens": tokens}
         target.kill()
         with Client(source.endpoint) as client:
-            client._perform(Command(shards.encode_pack(
+            client._perform(Command(moves.encode_pack(
                 shards.set_of([slot_of(MOVING.encode())]), 2, 0, 2**24), lambda *_: None))
             label = client._perform(read(
                 shards.encode_shards(), lambda _, payload: shards.decode_view(payload))).parcel
-            chunk = client._perform(read(shards.encode_parcel(label.entry, 0),
+            chunk = client._perform(read(moves.encode_parcel(label.entry, 0),
                                          lambda _, payload: payload))
         assert label.chunks == 2
         self.store(source, "shard-1", "shard-1-snapshot")
         source.kill()
         with Client(target.start().endpoint) as client:
-            client._perform(Command(shards.encode_chunk(label, 0, chunk), lambda *_: None))
+            client._perform(Command(moves.encode_chunk(label, 0, chunk), lambda *_: None))
         self.store(target, "shard-2", "shard-2-snapshot")
         self.end()
 

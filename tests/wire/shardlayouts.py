@@ -1,17 +1,9 @@
 """The program's readers and writers for the layouts of sharding."""
 
 from raftnet.machine.snapshot.sections import SectionNumber
-from raftnet.wire import shards, tokens
-from raftnet.wire.shards import (
-    Label,
-    Obstacle,
-    Packed,
-    Shard,
-    ShardMap,
-    View,
-    set_of,
-    slots_in,
-)
+from raftnet.wire import moves, shards, tokens
+from raftnet.wire.moves import Obstacle, Packed
+from raftnet.wire.shards import Label, Shard, ShardMap, View, set_of, slots_in
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import of_command, of_tuple
 from tests.wire.statelayouts import of_item
@@ -50,12 +42,12 @@ def _map_again(store_id, version, listed, runs):
 
 
 def _pack_values(command):
-    slots, *rest = shards.decode_pack(command)
+    slots, *rest = moves.decode_pack(command)
     return slots_in(slots), *rest
 
 
 def _packed_values(payload):
-    slots, *rest = shards.decode_packed(payload)
+    slots, *rest = moves.decode_packed(payload)
     return slots_in(slots), *rest
 
 
@@ -89,24 +81,24 @@ SHARD_LAYOUTS = {
         lambda *row: shards.encode_label(_A_LABEL[1]._replace(rows=(row,)))[-len(_MOVED):],
         "slot epoch"),
     ("PACK",): of_command(
-        _pack_values, lambda slots, *rest: shards.encode_pack(set_of(slots), *rest),
+        _pack_values, lambda slots, *rest: moves.encode_pack(set_of(slots), *rest),
         "slots target wanted limit", ("slot_count",), slot_count=2, slots=[5, 900]),
     ("PACK result",): of_tuple(
-        _packed_values, lambda slots, *rest: shards.encode_packed(Packed(set_of(slots), *rest)),
+        _packed_values, lambda slots, *rest: moves.encode_packed(Packed(set_of(slots), *rest)),
         "slots size obstacles", ("slot_count", "obstacle_count"), slot_count=2, slots=[5, 900],
         obstacle_count=1, obstacles=(_OBSTACLE, [Obstacle(*(
             _OBSTACLE_VALUES[name] for name in ("reason", "name", "other", "estimate")))])),
     ("Obstacle",): of_tuple(
-        lambda data: shards.decode_packed(_NO_SLOTS + data).obstacles[0],
-        lambda *obstacle: shards.encode_packed(Packed(0, 0, [obstacle]))[len(_NO_SLOTS):],
+        lambda data: moves.decode_packed(_NO_SLOTS + data).obstacles[0],
+        lambda *obstacle: moves.encode_packed(Packed(0, 0, [obstacle]))[len(_NO_SLOTS):],
         "reason name other estimate", reason=3),
-    ("PARCEL",): of_command(shards.decode_parcel, shards.encode_parcel, "entry chunk"),
+    ("PARCEL",): of_command(moves.decode_parcel, moves.encode_parcel, "entry chunk"),
     ("PARCEL result",): of_tuple(lambda data: (data,), bytes, "data", data=b"abc"),
-    ("CHUNK",): of_command(shards.decode_chunk, shards.encode_chunk, "label chunk data",
+    ("CHUNK",): of_command(moves.decode_chunk, moves.encode_chunk, "label chunk data",
                            label=_A_LABEL, chunk=0, data=b"abc"),
-    ("CHUNK result",): of_tuple(lambda data: (shards.decode_chunk_result(data),),
-                                shards.encode_chunk_result, "next"),
-    ("DROP",): of_command(lambda command: (shards.decode_drop(command),), shards.encode_drop,
+    ("CHUNK result",): of_tuple(lambda data: (moves.decode_chunk_result(data),),
+                                moves.encode_chunk_result, "next"),
+    ("DROP",): of_command(lambda command: (moves.decode_drop(command),), moves.encode_drop,
                           "label", label=_A_LABEL),
     ("TOKEN_COPY",): of_command(
         tokens.decode_token_copy, tokens.encode_token_copy, "serial revoked tokens",

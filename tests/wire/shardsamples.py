@@ -1,6 +1,6 @@
 """A valid command for each operation of sharding."""
 
-from raftnet.wire import shards, tokens
+from raftnet.wire import moves, shards, tokens
 from raftnet.wire.operations import Operation
 from raftnet.wire.shards import Label, Shard, ShardMap
 
@@ -10,10 +10,10 @@ LABEL = Label(b"s" * 16, 2, 1, 40, 1_000, 3, 0, ((5, 1), (6, 1), (9, 2)))
 SHARD_COMMANDS = {
     Operation.SHARDS: shards.encode_shards(),
     Operation.MAP: shards.encode_map_command(1, TWO_SHARDS),
-    Operation.PACK: shards.encode_pack(shards.set_of([5, 6, 9]), 2, 0, 1_000),
-    Operation.PARCEL: shards.encode_parcel(40, 0),
-    Operation.CHUNK: shards.encode_chunk(LABEL, 0, b"abc"),
-    Operation.DROP: shards.encode_drop(LABEL),
+    Operation.PACK: moves.encode_pack(shards.set_of([5, 6, 9]), 2, 0, 1_000),
+    Operation.PARCEL: moves.encode_parcel(40, 0),
+    Operation.CHUNK: moves.encode_chunk(LABEL, 0, b"abc"),
+    Operation.DROP: moves.encode_drop(LABEL),
     Operation.TOKEN_COPY: tokens.encode_token_copy(
         2, [1 << 32], [tokens.TokenRow("shop", 2 << 32, 2, b"shop/", 0)]),
 }

@@ -32,8 +32,8 @@ from raftnet.raft.entry import HEADER_BYTES as ENTRY_HEADER_BYTES
 from raftnet.raft.membership import QuorumRule, decode_membership, quorum
 from raftnet.storage import metafile, records, snapshot
 from raftnet.wire import (address, auth, commands, durations, frames, jobs, joining, kvcommands,
-                          listings, messagecommands, pages, queuecommands, queueresults, requests,
-                          schedules, shards, snapshots, statistics, tokens, topics, transactions,
+                          listings, messagecommands, moves, pages, queuecommands, queueresults,
+                          requests, schedules, snapshots, statistics, tokens, topics, transactions,
                           watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
@@ -64,7 +64,7 @@ NUMBERS = {
     ("Settings",): queuecommands.Setting.__members__,
     ("Overflow",): queuecommands.Overflow.__members__,
     ("Reasons",): queueresults.Reason.__members__,
-    ("Reasons for staying",): shards.Reason.__members__,
+    ("Reasons for staying",): moves.Reason.__members__,
     ("Kinds of conditions",): kvcommands.ConditionKind.__members__,
     ("Subjects",): transactions.Subject.__members__,
     ("Watch targets",): watches.WatchWhat.__members__,

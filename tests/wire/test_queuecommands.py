@@ -6,7 +6,7 @@ import struct
 import unittest
 
 from raftnet.errors import MalformedError
-from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands, pages,
+from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands, moves, pages,
                           queuecommands, queueresults, schedules, shards, tokens, topics,
                           transactions)
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
@@ -43,11 +43,11 @@ COMMANDS = [
     (listings.encode_waiters(b"q", 9), commands.decode_peek, (b"q", 9)),
     (shards.encode_shards(), commands.decode_nothing, None),
     (SHARD_COMMANDS[Operation.MAP], shards.decode_map_command, (1, TWO_SHARDS, False)),
-    (shards.encode_pack(1 | 1 << 1023, 255, 7, U64), shards.decode_pack,
+    (moves.encode_pack(1 | 1 << 1023, 255, 7, U64), moves.decode_pack,
      (1 | 1 << 1023, 255, 7, U64)),
-    (shards.encode_parcel(U64, 3), shards.decode_parcel, (U64, 3)),
-    (SHARD_COMMANDS[Operation.CHUNK], shards.decode_chunk, (LABEL, 0, b"abc")),
-    (SHARD_COMMANDS[Operation.DROP], shards.decode_drop, LABEL),
+    (moves.encode_parcel(U64, 3), moves.decode_parcel, (U64, 3)),
+    (SHARD_COMMANDS[Operation.CHUNK], moves.decode_chunk, (LABEL, 0, b"abc")),
+    (SHARD_COMMANDS[Operation.DROP], moves.decode_drop, LABEL),
     (tokens.encode_token_copy(2, [U64], []), tokens.decode_token_copy, (2, [U64], [])),
     (jobs.encode_send(SEND), jobs.decode_send, SEND),
     (jobs.encode_ack_with((1, U64), b"no", True), jobs.decode_ack_with, ((1, U64), b"no", True)),
@@ -128,7 +128,7 @@ ROW = listings.encode_row(INSPECTED[0], (7, listings.State.LEASED, 8, 9, 10, 11,
 COUNTS = listings.Counts(1, 2, 3, 4, U64)
 WAITERS = [listings.Waiter(LONGEST, 3, U64), listings.Waiter(b"", 1, 0)]
 VIEW = shards.View(U64, 2, 5, 6, True, False, TWO_SHARDS.with_rows([(5, 2, 9)]), LABEL)
-PACKED = shards.Packed(6, U64, [shards.Obstacle(shards.Reason.LINK, LONGEST, b"t", 4)])
+PACKED = moves.Packed(6, U64, [moves.Obstacle(moves.Reason.LINK, LONGEST, b"t", 4)])
 RESULTS = [
     (tokens.encode_token_put_result(U64), tokens.decode_token_put_result, U64),
     (pages.encode_page(True, [tokens.encode_row(TOKEN)]), tokens.decode_tokens_result,
@@ -168,8 +168,8 @@ RESULTS = [
      (9, COUNTS, POSITION, INSPECTED[:1])),
     (listings.encode_waiters_result(5, WAITERS), listings.decode_waiters_result, (5, WAITERS)),
     (shards.encode_view(VIEW), shards.decode_view, VIEW),
-    (shards.encode_packed(PACKED), shards.decode_packed, PACKED),
-    (shards.encode_chunk_result(7), shards.decode_chunk_result, 7),
+    (moves.encode_packed(PACKED), moves.decode_packed, PACKED),
+    (moves.encode_chunk_result(7), moves.decode_chunk_result, 7),
 ]
 # Results that end with bytes of any number: the head is checked, a tail is a part of them.
 OPEN_RESULTS = [

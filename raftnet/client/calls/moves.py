@@ -13,18 +13,11 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.errors import NoAnswerError
 from raftnet.input.shellwords import name_words
-from raftnet.wire import memory, shards
+from raftnet.wire import memory, moves
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
-from raftnet.wire.shards import (
-    ALL_SLOTS,
-    INSTALLED,
-    Obstacle,
-    Packed,
-    Reason,
-    View,
-    set_of,
-)
+from raftnet.wire.moves import INSTALLED, Obstacle, Packed, Reason
+from raftnet.wire.shards import ALL_SLOTS, View, set_of
 from raftnet.wire.slots import SLOTS, slot_of
 from raftnet.wire.text.describevalues import describe_name, readable_size
 
@@ -44,14 +37,14 @@ def deliver(router: Router) -> Steps[bool]:
     target, number = router.routes.nodes_of(label.target), 0
     while number != INSTALLED:
         data = yield from store.ask(home, read(
-            shards.encode_parcel(label.entry, number),
+            moves.encode_parcel(label.entry, number),
             lambda status, payload: payload if status == Status.OK else None))
         if data is None:        # another mover has finished
             return True
         number = yield from store.ask(target, Command(
-            shards.encode_chunk(label, number, data),
-            lambda _, payload: shards.decode_chunk_result(payload)))
-    yield from store.ask(home, Command(shards.encode_drop(label), lambda *_: None))
+            moves.encode_chunk(label, number, data),
+            lambda _, payload: moves.decode_chunk_result(payload)))
+    yield from store.ask(home, Command(moves.encode_drop(label), lambda *_: None))
     return True
 
 
@@ -172,8 +165,8 @@ class Moves:
             self._limit = yield from self._check(nodes, source, target)
             began = clock()
             packed = yield from store.ask(nodes, Command(
-                shards.encode_pack(slots, target, count, self._limit),
-                lambda _, payload: shards.decode_packed(payload)))
+                moves.encode_pack(slots, target, count, self._limit),
+                lambda _, payload: moves.decode_packed(payload)))
             if packed.slots:
                 yield from self._wait_until_delivered(source, "the move continues", packed.slots)
                 self._on_move(Move(source, target, packed.slots, packed.size, clock() - began))

@@ -14,7 +14,6 @@ from raftnet.machine.contents import eventcounts
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.operations.handlers import (
     EMPTY,
-    IN_USE,
     LIMIT,
     OK,
     UNKNOWN,
@@ -22,28 +21,19 @@ from raftnet.machine.operations.handlers import (
     Result,
     handles,
 )
-from raftnet.machine.sharding import times, transfer
+from raftnet.machine.sharding import maps, times, transfer
 from raftnet.machine.sharding.survey import Contents, Survey
-from raftnet.machine.sharding.table import RESTORED_TEXT, Parcel, holds_names
+from raftnet.machine.sharding.table import RESTORED_TEXT, Parcel
 from raftnet.machine.snapshot.pieces import PieceLoader, encode_state
-from raftnet.wire import fields, shards
+from raftnet.wire import fields, moves, shards
+from raftnet.wire.moves import INSTALLED, Obstacle, Packed, Reason
 from raftnet.wire.operations import Operation
-from raftnet.wire.shards import (
-    CHUNK_BYTES,
-    EPOCH_MAX,
-    INSTALLED,
-    Label,
-    Obstacle,
-    Packed,
-    Reason,
-    ShardMap,
-)
-from raftnet.wire.slots import COUNTER_MASK, SLOTS, first_delivery
+from raftnet.wire.shards import CHUNK_BYTES, EPOCH_MAX, Label
+from raftnet.wire.slots import COUNTER_MASK, first_delivery
 
 _NO_LIMIT = 1 << 64
 _PARCELS_SINCE = Operation.PACK.row.since   # the target may be upgraded during a move
 _COUNTER_MAX = COUNTER_MASK - (1 << 40)     # leaves room to continue counting
-_OTHER_SHARD = b"this cluster is a different shard, or belongs to a different store"
 
 
 class ShardOperations:
@@ -54,19 +44,19 @@ class ShardOperations:
 
     @handles(Operation.MAP)
     def _prepare_map(self, command: bytes) -> Prepared:
-        return OK, (self._perform, _map, shards.decode_map_command(command))
+        return OK, (self._perform, maps.follow, shards.decode_map_command(command))
 
     @handles(Operation.PACK)
     def _prepare_pack(self, command: bytes) -> Prepared:
-        return OK, (self._perform, _pack, shards.decode_pack(command))
+        return OK, (self._perform, _pack, moves.decode_pack(command))
 
     @handles(Operation.CHUNK)
     def _prepare_chunk(self, command: bytes) -> Prepared:
-        return OK, (self._perform, _chunk, shards.decode_chunk(command))
+        return OK, (self._perform, _chunk, moves.decode_chunk(command))
 
     @handles(Operation.DROP)
     def _prepare_drop(self, command: bytes) -> Prepared:
-        return OK, (self._perform, _drop, (shards.decode_drop(command),))
+        return OK, (self._perform, _drop, (moves.decode_drop(command),))
 
     def _perform(self, execute: Callable[..., Result], arguments: tuple) -> Result:
         machine, executor = self._machine, self._machine.executor
@@ -75,54 +65,9 @@ class ShardOperations:
         if not executor.is_alone:
             return executor.text(LIMIT, b"a change of shards is alone in its request, and not in a "
                                         b"slot session")
-        if machine.shards.is_restored and execute is not _map:
+        if machine.shards.is_restored and execute is not maps.follow:
             return LIMIT, RESTORED_TEXT.encode()
         return execute(machine, *arguments)
-
-
-def _map(machine: MachineState, number: int, given: ShardMap, resumes: bool) -> Result:
-    table = machine.shards
-    if not table.number:
-        return _join(machine, number, given)
-    if (number, given.store_id) != (table.number, table.map.store_id):
-        return LIMIT, _OTHER_SHARD
-    if given.version > table.map.version and len(given.shards) < len(table.map.shards):
-        return LIMIT, b"the list of shards cannot become shorter"
-    merged = table.map.merged(given, number)
-    if resumes and table.is_restored:
-        if max(given.owners) > len(merged.shards):
-            return LIMIT, b"the owner of a slot is not in the list of shards"
-        merged = merged._replace(owners=given.owners, epochs=given.epochs)
-        lost = table.owned & ~merged.slots_of(number)
-        if lost:
-            _discard(machine, lost)
-            transfer.cut_links(machine, lost)
-        table.is_restored = False
-    table.set_map(number, merged)
-    table.incoming = {source: parcel for source, parcel in table.incoming.items()
-                      if table.is_new(parcel.label)}
-    return OK, b""
-
-
-def _join(machine: MachineState, number: int, given: ShardMap) -> Result:
-    """Make an unsharded cluster shard 1 with every slot, or another shard without any."""
-    executor, table = machine.executor, machine.shards
-    first = given._replace(owners=b"\1" * SLOTS, epochs=(0,) * SLOTS)
-    if number > 1:
-        if holds_names(executor):
-            return IN_USE, b"the cluster holds queues, keys or schedules"
-        _discard(machine, table.owned)          # the sessions of earlier streams
-        executor.tokens.clear()
-        table.received_index = executor.index   # the indexes of watches change
-    table.set_map(number, first.merged(given, number))
-    table.since_ms = machine.time_ms
-    return OK, b""
-
-
-def _discard(machine: MachineState, slots: int) -> None:
-    contents = Survey(machine, slots).contents(slots)
-    transfer.release(machine, contents)
-    transfer.remove(machine, contents)
 
 
 def _pack(machine: MachineState, slots: int, target: int, count: int, limit: int) -> Result:
@@ -131,7 +76,7 @@ def _pack(machine: MachineState, slots: int, target: int, count: int, limit: int
     if not 1 <= target <= len(listed) or target == table.number or listed[target - 1].is_removed:
         return LIMIT, b"the target is not another shard of this store"
     if table.parcel is not None:
-        return OK, shards.encode_packed(Packed(0, 0, [Obstacle(Reason.PARCEL)]))
+        return OK, moves.encode_packed(Packed(0, 0, [Obstacle(Reason.PARCEL)]))
     slots &= table.owned
     if any(table.map.epochs[slot] == EPOCH_MAX for slot in shards.slots_in(slots)):
         return LIMIT, b"the epochs of a slot are used up"
@@ -141,7 +86,7 @@ def _pack(machine: MachineState, slots: int, target: int, count: int, limit: int
     elif obstacles := survey.obstacles(slots, limit):
         slots = 0
     size = _make_parcel(machine, survey.contents(slots), target) if slots else 0
-    return OK, shards.encode_packed(Packed(slots, size, obstacles))
+    return OK, moves.encode_packed(Packed(slots, size, obstacles))
 
 
 def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
@@ -163,22 +108,22 @@ def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
 
 def _chunk(machine: MachineState, label: Label, number: int, data: bytes) -> Result:
     table = machine.shards
-    if (label.target, label.store_id) != (table.number, table.map.store_id):
-        return LIMIT, _OTHER_SHARD
+    if refusal := table.why_refused(label):
+        return LIMIT, refusal
     if not table.is_new(label):
-        return OK, shards.encode_chunk_result(INSTALLED)
+        return OK, moves.encode_chunk_result(INSTALLED)
     parcel = table.incoming.get(label.source)
     chunks = parcel.chunks if parcel is not None and parcel.label == label else []
     if number == len(chunks):
         chunks.append(data)
         table.incoming[label.source] = Parcel(label, chunks)
     if len(chunks) < label.chunks:
-        return OK, shards.encode_chunk_result(len(chunks))
+        return OK, moves.encode_chunk_result(len(chunks))
     try:
         _install(machine, table.incoming.pop(label.source))
     except MalformedError:
         return LIMIT, b"the parcel is damaged, or has a newer state version"
-    return OK, shards.encode_chunk_result(INSTALLED)
+    return OK, moves.encode_chunk_result(INSTALLED)
 
 
 def _install(machine: MachineState, parcel: Parcel) -> None:

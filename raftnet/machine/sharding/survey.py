@@ -11,8 +11,9 @@ from zlib import crc32
 from raftnet.machine.contents.kv import Item
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machinestate import MachineState
+from raftnet.wire.moves import Obstacle, Reason
 from raftnet.wire.pages import Cursor
-from raftnet.wire.shards import Obstacle, Reason, set_of, slots_in
+from raftnet.wire.shards import set_of, slots_in
 from raftnet.wire.slots import COUNTER_MASK, SLOTS, slot_of, slot_of_session
 
 # Estimated bytes in a parcel, beside those of names and bodies.

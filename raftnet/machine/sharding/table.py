@@ -17,7 +17,7 @@ from raftnet.machine.operations.handlers import (
     Result,
     handles,
 )
-from raftnet.wire import commands, requests, shards
+from raftnet.wire import commands, moves, requests, shards
 from raftnet.wire.operations import Operation
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 from raftnet.wire.shards import ALL_SLOTS, Label, ShardMap, View
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
 _UPGRADE = "upgrade raftnet on this client, which then follows moves unless it reads with --local"
+OTHER_SHARD = b"this cluster is a different shard, or belongs to a different store"
 RESTORED_TEXT = ("this shard was restored from a backup, and serves nothing until you run "
                  "`raftnet shards sync` with its address")
 
@@ -76,6 +77,11 @@ class Shards:
     def owns(self, name: bytes) -> bool:
         """Return whether the queue or key is served here."""
         return not self.number or self.is_here[slot_of(name)] == 1
+
+    def why_refused(self, label: Label) -> bytes:
+        """Return why this shard takes no chunk of the parcel, or b"" if it does."""
+        is_mine = (label.target, label.store_id) == (self.number, self.map.store_id)
+        return b"" if is_mine else OTHER_SHARD
 
     def is_new(self, label: Label) -> bool:
         """Return whether a parcel for this shard has yet to be installed."""
@@ -166,7 +172,7 @@ class ShardReads:
 
     @handles(Operation.PARCEL)
     def _prepare_parcel(self, command: bytes) -> Prepared:
-        return OK, (self._chunk, *shards.decode_parcel(command))
+        return OK, (self._chunk, *moves.decode_parcel(command))
 
     def _chunk(self, entry: int, number: int) -> Result:
         parcel = self._executor.shards.parcel

@@ -3,7 +3,7 @@ operation, and states the rules."""
 
 from itertools import groupby
 
-from raftnet.wire import shards, tokens
+from raftnet.wire import moves, shards, tokens
 from raftnet.wire.shards import Label, ShardMap
 from raftnet.wire.text.describeresults import describe_token
 from raftnet.wire.text.describevalues import describe_list, describe_name
@@ -49,14 +49,14 @@ def map_command(command: bytes) -> str:
 
 def pack(command: bytes) -> str:
     """Return the arguments of a PACK."""
-    slots, target, count, limit = shards.decode_pack(command)
+    slots, target, count, limit = moves.decode_pack(command)
     return (f"{f'up to {count} of ' if count else ''}slots {describe_slots(slots)} for shard "
             f"{target} limit {limit}")
 
 
 def packed(payload: bytes) -> str:
     """Return the result of a PACK."""
-    slots, size, obstacles = shards.decode_packed(payload)
+    slots, size, obstacles = moves.decode_packed(payload)
     left = describe_list((f"{each.reason.name} {describe_name(each.name)}" for each in obstacles),
                          len(obstacles))
     return (f"slots {describe_slots(slots)} {size} bytes"
@@ -65,25 +65,25 @@ def packed(payload: bytes) -> str:
 
 def parcel(command: bytes) -> str:
     """Return the arguments of a PARCEL."""
-    entry, number = shards.decode_parcel(command)
+    entry, number = moves.decode_parcel(command)
     return f"{entry} chunk {number}"
 
 
 def chunk(command: bytes) -> str:
     """Return the arguments of a CHUNK."""
-    label, number, _ = shards.decode_chunk(command)
+    label, number, _ = moves.decode_chunk(command)
     return f"{number + 1} of {label.chunks} of {describe_label(label)}"
 
 
 def next_chunk(payload: bytes) -> str:
     """Return the result of a CHUNK."""
-    number = shards.decode_chunk_result(payload)
-    return "installed" if number == shards.INSTALLED else f"has {number} chunks"
+    number = moves.decode_chunk_result(payload)
+    return "installed" if number == moves.INSTALLED else f"has {number} chunks"
 
 
 def drop(command: bytes) -> str:
     """Return the arguments of a DROP."""
-    return describe_label(shards.decode_drop(command))
+    return describe_label(moves.decode_drop(command))
 
 
 def token_copy(command: bytes) -> str:

@@ -4,11 +4,12 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.state import StateLoader, encode_state
 from raftnet.raft.entry import EntryKind, encode_entry
-from raftnet.wire import commands, requests, shards
+from raftnet.wire import commands, moves, requests, shards
 from raftnet.wire.commands import Status
+from raftnet.wire.moves import INSTALLED
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.requests import NO_SESSION
-from raftnet.wire.shards import INSTALLED, Shard, ShardMap
+from raftnet.wire.shards import Shard, ShardMap
 from raftnet.wire.slots import slot_of
 
 THREE_SHARDS = ShardMap(b"s" * 16, 1, tuple(
@@ -56,12 +57,12 @@ def join(machine, number):
 
 def pack(source, names, target, count=0, limit=NO_LIMIT):
     slots = shards.set_of(map(slot_of, names))
-    return shards.decode_packed(payload_of(source, shards.encode_pack(slots, target, count, limit)))
+    return moves.decode_packed(payload_of(source, moves.encode_pack(slots, target, count, limit)))
 
 
 def send_chunk(parcel, target, number=0):
-    return shards.decode_chunk_result(payload_of(
-        target, shards.encode_chunk(parcel.label, number, parcel.chunks[number])))
+    return moves.decode_chunk_result(payload_of(
+        target, moves.encode_chunk(parcel.label, number, parcel.chunks[number])))
 
 
 def deliver(source, target):
@@ -69,7 +70,7 @@ def deliver(source, target):
     parcel, number = source.shards.parcel, 0
     while number != INSTALLED:
         number = send_chunk(parcel, target, number)
-    payload_of(source, shards.encode_drop(parcel.label))
+    payload_of(source, moves.encode_drop(parcel.label))
     return parcel
 
 

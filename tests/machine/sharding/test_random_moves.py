@@ -20,9 +20,9 @@ from raftnet.wire import (
     transactions,
 )
 from raftnet.wire.commands import Status
+from raftnet.wire.moves import INSTALLED, Reason
 from raftnet.wire.operations import LISTS, Operation
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
-from raftnet.wire.shards import INSTALLED, Reason
 from raftnet.wire.slots import (
     EVERY_SLOT,
     slot_of,

@@ -11,6 +11,7 @@ from raftnet.machine.snapshot.state import encode_state
 from raftnet.wire import (
     commands,
     kvcommands,
+    moves,
     queuecommands,
     queueresults,
     shards,
@@ -18,7 +19,8 @@ from raftnet.wire import (
     topics,
 )
 from raftnet.wire.commands import Status
-from raftnet.wire.shards import CHUNK_BYTES, INSTALLED, Reason
+from raftnet.wire.moves import INSTALLED, Reason
+from raftnet.wire.shards import CHUNK_BYTES
 from raftnet.wire.slots import slot_of, slot_session
 from tests.machine.driver import contents_of
 from tests.machine.sharding.shardcase import (
@@ -137,7 +139,7 @@ class ChunkTest(ShardsCase):
         pack(self.one, [b"q"], 2)
         self.assertEqual(send_chunk(old, self.two), INSTALLED)
         self.assertFalse(self.two.shards.owns(b"q"))
-        self.assertEqual(do(self.one, shards.encode_drop(old.label))[0], Status.EMPTY)
+        self.assertEqual(do(self.one, moves.encode_drop(old.label))[0], Status.EMPTY)
         deliver(self.one, self.two)
         self.assertEqual(bodies_of(self.two, b"q"), [b"m"])
 
@@ -160,7 +162,7 @@ class ChunkTest(ShardsCase):
         for _ in range(count := runs(100, 3_000)):
             at, target = chance.randrange(len(data)), new_shard(2, 50)
             changed = data[:at] + bytes((data[at] ^ 1 << chance.randrange(8),)) + data[at + 1:]
-            status, _ = do(target, shards.encode_chunk(label._replace(checksum=crc32(changed)), 0,
+            status, _ = do(target, moves.encode_chunk(label._replace(checksum=crc32(changed)), 0,
                                                        changed))
             refused += status == Status.LIMIT
             self.assertEqual(target.shards.owns(b"q"), status == Status.OK)

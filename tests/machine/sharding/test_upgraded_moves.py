@@ -2,7 +2,7 @@
 
 import unittest
 
-from raftnet.wire import commands, queuecommands, shards
+from raftnet.wire import commands, moves, queuecommands
 from raftnet.wire.commands import Status
 from raftnet.wire.queuecommands import Setting
 from tests.machine.sharding.shardcase import (
@@ -41,7 +41,7 @@ class UpgradedMoveTest(unittest.TestCase):
     def test_a_newer_parcel_waits_until_the_target_is_upgraded(self):
         source, target = self.packed(5, 4)
         parcel = source.shards.parcel
-        self.assertEqual(do(target, shards.encode_chunk(parcel.label, 0, parcel.chunks[0]))[0],
+        self.assertEqual(do(target, moves.encode_chunk(parcel.label, 0, parcel.chunks[0]))[0],
                          Status.LIMIT)
         target.state_version = 5
         self.assert_arrives(source, target, 10)

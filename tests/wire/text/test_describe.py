@@ -6,9 +6,9 @@ import unittest
 
 from raftnet.input.quantities import read_size, read_time
 from raftnet.report.textrows import description_rows, setting_rows
-from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands, pages,
-                          queuecommands, queueresults, requests, schedules, shards, tokens,
-                          topics, transactions)
+from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands, moves, pages,
+                          queuecommands, queueresults, requests, schedules, shards, tokens, topics,
+                          transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.text.describe import describe_batch, describe_command, describe_result
@@ -205,10 +205,10 @@ class DescribeTest(unittest.TestCase):
             (Status.OK, shards.encode_view(shards.View(9, 2, 1, 0, True, False, TWO_SHARDS, LABEL)),
              Operation.SHARDS, "OK restored shard 2, map version 1 1: 1024 slots at a:1 2: 0 slots "
              "at b:1,c:1, parcel 40 from shard 2 to 1, 3 bytes, slots 5-6 9"),
-            (Status.OK, shards.encode_packed(shards.Packed(6, 80, [
-                shards.Obstacle(shards.Reason.LINK, b"q", b"t")])),
+            (Status.OK, moves.encode_packed(moves.Packed(6, 80, [
+                moves.Obstacle(moves.Reason.LINK, b"q", b"t")])),
              Operation.PACK, "OK slots 1-2 80 bytes obstacles LINK q"),
-            (Status.OK, shards.encode_chunk_result(2), Operation.CHUNK, "OK has 2 chunks"),
+            (Status.OK, moves.encode_chunk_result(2), Operation.CHUNK, "OK has 2 chunks"),
             (Status.FULL, b"messages_max", None, 'FULL "messages_max"'),
             (Status.OK, queueresults.encode_enqueue_with_result([5, 6], [0, 1]),
              Operation.ENQUEUE_WITH, "OK ids 5 6 (duplicate)"),

@@ -17,6 +17,7 @@ from raftnet.machine.machine import Machine
 from raftnet.machine.sharding import operations
 from raftnet.machine.snapshot import shardsection
 from raftnet.raft.entry import Entry
+from raftnet.wire import moves as wiremoves
 from raftnet.wire import shards as wire
 from raftnet.wire.shards import ALL_SLOTS, slots_in
 from tools.simulation.cluster import Profile, SimulatedCluster
@@ -135,7 +136,7 @@ class SimulatedStore:
             for module in (routing, moves, routes):
                 stack.enter_context(patch.object(module, "clock",
                                                  lambda: self.scheduler.now_ms / 1000))
-            for module in (wire, operations, shardsection):
+            for module in (wire, wiremoves, operations, shardsection):
                 stack.enter_context(patch.object(module, "CHUNK_BYTES", chunk_bytes))
             yield
 

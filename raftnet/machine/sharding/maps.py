@@ -1,0 +1,55 @@
+"""MAP: the command that makes a cluster a shard, or gives it a newer map (protocol.md, Shards)."""
+
+from raftnet.machine.machinestate import MachineState
+from raftnet.machine.operations.handlers import IN_USE, LIMIT, OK, Result
+from raftnet.machine.sharding import transfer
+from raftnet.machine.sharding.survey import Survey
+from raftnet.machine.sharding.table import OTHER_SHARD, holds_names
+from raftnet.wire.shards import ShardMap
+from raftnet.wire.slots import SLOTS
+
+
+def follow(machine: MachineState, number: int, given: ShardMap, resumes: bool) -> Result:
+    """Apply a MAP."""
+    table = machine.shards
+    if not table.number:
+        return _join(machine, number, given)
+    if (number, given.store_id) != (table.number, table.map.store_id):
+        return LIMIT, OTHER_SHARD
+    if given.version > table.map.version and len(given.shards) < len(table.map.shards):
+        return LIMIT, b"the list of shards cannot become shorter"
+    merged = table.map.merged(given, number)
+    if resumes and table.is_restored:
+        if max(given.owners) > len(merged.shards):
+            return LIMIT, b"the owner of a slot is not in the list of shards"
+        merged = merged._replace(owners=given.owners, epochs=given.epochs)
+        lost = table.owned & ~merged.slots_of(number)
+        if lost:
+            _discard(machine, lost)
+            transfer.cut_links(machine, lost)
+        table.is_restored = False
+    table.set_map(number, merged)
+    table.incoming = {source: parcel for source, parcel in table.incoming.items()
+                      if table.is_new(parcel.label)}
+    return OK, b""
+
+
+def _join(machine: MachineState, number: int, given: ShardMap) -> Result:
+    """Make an unsharded cluster shard 1 with every slot, or another shard without any."""
+    executor, table = machine.executor, machine.shards
+    first = given._replace(owners=b"\1" * SLOTS, epochs=(0,) * SLOTS)
+    if number > 1:
+        if holds_names(executor):
+            return IN_USE, b"the cluster holds queues, keys or schedules"
+        _discard(machine, table.owned)          # the sessions of earlier streams
+        executor.tokens.clear()
+        table.received_index = executor.index   # the indexes of watches change
+    table.set_map(number, first.merged(given, number))
+    table.since_ms = machine.time_ms
+    return OK, b""
+
+
+def _discard(machine: MachineState, slots: int) -> None:
+    contents = Survey(machine, slots).contents(slots)
+    transfer.release(machine, contents)
+    transfer.remove(machine, contents)
