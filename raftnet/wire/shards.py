@@ -21,6 +21,7 @@ CHUNK_BYTES = 512 * 1024
 ALL_SLOTS = (1 << SLOTS) - 1
 SET_BYTES = SLOTS // 8
 EPOCH_MAX = 0xFFFF_FFFF
+LOST_ID = b"\xff" * 16      # listed as the cluster id of a shard that was given up
 
 _MAP = Struct(">16sQB")             # store id, version, shards
 _SHARD = Struct(">16sB")            # cluster id, is removed
@@ -48,19 +49,38 @@ class Shard(NamedTuple):
     addresses: tuple[str, ...]
     is_removed: bool = False
 
+    @property
+    def is_lost(self) -> bool:
+        """Whether it was given up. Clients of earlier releases see only that it is removed."""
+        return self.is_removed and self.cluster_id == LOST_ID
+
 
 class ShardMap(NamedTuple):
     """The shards of a store, and the owner of each slot. The default is an unsharded cluster's."""
 
     store_id: bytes = bytes(16)         # the cluster id that shard 1 had when it became a shard
-    version: int = 0                    # of `shards`; shard 1 has the master copy
+    version: int = 0                    # of `shards`; the shard `first` has the master copy
     shards: tuple[Shard, ...] = ()      # shard 1 comes first
     owners: bytes = b"\1" * SLOTS
     epochs: tuple[int, ...] = (0,) * SLOTS
 
+    @property
+    def lost(self) -> set[int]:
+        """The numbers of the shards that were given up."""
+        return {number for number, shard in enumerate(self.shards, 1) if shard.is_lost}
+
+    @property
+    def first(self) -> int:
+        """The shard with the master copy of the list and the tokens: shard 1, or if that is lost,
+        the lowest one that is not removed."""
+        if not self.shards or not self.shards[0].is_lost:
+            return 1
+        return next((number for number, shard in enumerate(self.shards, 1)
+                     if not shard.is_removed), 1)
+
     def owner_of(self, slot: int) -> int:
         """Return the number of the shard that owns a real slot or FIRST_SHARD."""
-        return 1 if slot == FIRST_SHARD else self.owners[slot]
+        return self.first if slot == FIRST_SHARD else self.owners[slot]
 
     def slots_of(self, number: int) -> int:
         """Return the set of slots whose rows name this shard."""
@@ -87,6 +107,14 @@ class ShardMap(NamedTuple):
             for slot, (owner, epoch) in enumerate(zip(other.owners, other.epochs, strict=True))
             if epoch > self.epochs[slot] and owner <= len(newer.shards)
             and receiver not in (owner, self.owners[slot]))
+
+    def learned(self, view: "View") -> "ShardMap":
+        """Return a client's map after it has read this view. A lost shard may still be running, so
+        its view is ignored, and the news of a loss replaces all rows that may have come from it."""
+        lost = self.lost
+        if view.number in lost:
+            return self
+        return view.map if view.map.lost > lost else self.merged(view.map)
 
 
 class Label(NamedTuple):
