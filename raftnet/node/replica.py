@@ -72,8 +72,9 @@ class Replica:
         self.watches = Watches(config.gateway, state.machine, self.gateway, links.backlog)
         self.access = ConnectionRights(state, self.gateway, self.watches)
         self.snapshots = Snapshots(state, self.gateway)
-        self.reads = Reads(state, self.gateway, self.watches, self.snapshots, self.access, clock)
         self.memory = Memory(state, self.watches, self.snapshots, measure)
+        self.reads = Reads(state, self.gateway, self.watches, self.snapshots, self.memory,
+                           self.access, clock)
         self.admission = Admission(state, self.gateway, self.memory)
         self.figures = Figures(state, self.gateway, self.watches, self.reads, self.memory,
                                ask_server)

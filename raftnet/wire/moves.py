@@ -1,9 +1,10 @@
-"""PACK, PARCEL, CHUNK and DROP: the commands that move slots (protocol.md, Moves).
+"""SIZES, PACK, PARCEL, CHUNK and DROP: the commands that move slots (protocol.md, Moves).
 
 As in commands.py, an encoder returns a command with its length and a decoder takes it without.
 Decoders raise MalformedError. A set of slots is an integer with one bit for each slot.
 """
 
+from collections.abc import Iterable
 from enum import IntEnum
 from struct import Struct
 from typing import NamedTuple
@@ -13,6 +14,7 @@ from raftnet.wire import fields
 from raftnet.wire.operations import Operation
 from raftnet.wire.shards import (
     CHUNK_BYTES,
+    SET_BYTES,
     Label,
     encode_label,
     set_of,
@@ -26,6 +28,8 @@ INSTALLED = 0xFFFF_FFFF     # the result of a CHUNK, in the place of the next ch
 _PACK = Struct(">BHQ")              # target, count, limit
 _PACKED = Struct(">QH")             # size, obstacles
 _OBSTACLE = Struct(">BQ")           # reason, size
+_ROOM, _TOTALS = Struct(">QQQ"), Struct(">5I")
+_SLOT = Struct(">HHQQ")             # slot, group, size, objects
 _U16, _U32 = Struct(">H"), Struct(">I")
 
 
@@ -55,6 +59,56 @@ class Packed(NamedTuple):
     obstacles: list[Obstacle]
 
 
+class Totals(NamedTuple):
+    """Counts of the items of which a shard may hold only a limited number."""
+
+    keys: int = 0
+    settings: int = 0
+    dedup_ids: int = 0
+    schedules: int = 0
+    subscriptions: int = 0
+
+
+class Load(NamedTuple):
+    """What moving some items takes."""
+
+    size: int = 0           # in a parcel, at most
+    objects: int = 0        # bytes of memory, in addition to the data
+    totals: Totals = Totals()
+
+
+def sum_of(loads: Iterable[Load]) -> Load:
+    """Return the load of all these together."""
+    sizes, objects, totals = zip(Load(), *loads, strict=True)
+    return Load(sum(sizes), sum(objects), Totals._make(map(sum, zip(*totals, strict=True))))
+
+
+class SlotLoad(NamedTuple):
+    """A slot that holds anything, or is linked."""
+
+    slot: int
+    group: int              # the lowest of the slots that can only move together with it
+    load: Load
+    name: bytes             # of its largest item
+    old_lease: bytes        # a queue with a lease from before the cluster was sharded, or empty
+
+
+class Room(NamedTuple):
+    """The bytes that every voter of a shard has for a move."""
+
+    parcel: int = 0         # the largest parcel that it can make
+    memory: int = 0         # below its warning level
+    disk: int = 0           # the largest parcel that leaves its disk below the warning level
+
+
+class Sizes(NamedTuple):
+    """The result of SIZES."""
+
+    room: Room
+    left: Totals            # how many more it may hold
+    slots: list[SlotLoad]
+
+
 def _encode_set(slots: int) -> bytes:
     return b"".join(map(_U16.pack, (slots.bit_count(), *slots_in(slots))))
 
@@ -70,6 +124,50 @@ def _take_set(data: bytes, offset: int) -> tuple[int, int]:
     return set_of(slot for (slot,) in rows), offset
 
 
+def encode_sizes(slots: int) -> bytes:
+    """Return a SIZES, which reads the shard's room and the loads of its own slots in the set."""
+    return fields.encode_command(Operation.SIZES, fields.encode_text(
+        slots.to_bytes(SET_BYTES).lstrip(b"\0")))
+
+
+def decode_sizes(command: bytes) -> int:
+    """Return the set of slots."""
+    slots, offset = fields.take_text(command, 1)
+    fields.check_end(command, offset)
+    if len(slots) > SET_BYTES:
+        raise MalformedError(f"a slot is a number from 0 to {SLOTS - 1}")
+    return int.from_bytes(slots)
+
+
+def encode_sizes_result(sizes: Sizes) -> bytes:
+    """Return the result of a SIZES."""
+    return b"".join((
+        _ROOM.pack(*sizes.room), _TOTALS.pack(*sizes.left), _U16.pack(len(sizes.slots)),
+        *(_SLOT.pack(slot, group, *load[:2]) + _TOTALS.pack(*load.totals) + fields.encode_text(name)
+          + fields.encode_text(old_lease) for slot, group, load, name, old_lease in sizes.slots)))
+
+
+def with_room(payload: bytes, room: Room) -> bytes:
+    """Return the result of a SIZES with this room, which is no part of the replicated state."""
+    return _ROOM.pack(*room) + payload[_ROOM.size:]
+
+
+def decode_sizes_result(payload: bytes) -> Sizes:
+    """Return the result of a SIZES."""
+    room, offset = fields.take(_ROOM, payload, 0)
+    left, offset = fields.take(_TOTALS, payload, offset)
+    (count,), offset = fields.take(_U16, payload, offset)
+    slots = []
+    for _ in range(count):
+        (slot, group, size, objects), offset = fields.take(_SLOT, payload, offset)
+        totals, offset = fields.take(_TOTALS, payload, offset)
+        name, offset = fields.take_text(payload, offset)
+        old_lease, offset = fields.take_text(payload, offset)
+        slots.append(SlotLoad(slot, group, Load(size, objects, Totals(*totals)), name, old_lease))
+    fields.check_end(payload, offset)
+    return Sizes(Room(*room), Totals(*left), slots)
+
+
 def encode_pack(slots: int, target: int, count: int, limit: int) -> bytes:
     """Return a PACK of the shard's own slots in the set: of all or none of them, or else of up to
     `count`. `limit` is the largest estimated size."""
@@ -82,6 +180,14 @@ def decode_pack(command: bytes) -> tuple[int, int, int, int]:
     slots, offset = _take_set(command, 1)
     target, count, limit = fields.take_rest(_PACK, command, offset)
     return slots, target, count, limit
+
+
+def limited(commands: bytes, limit: int) -> bytes:
+    """Return the commands of a request. If they are a single valid PACK, the only case in which a
+    PACK is executed, its limit is at most `limit` now."""
+    if int.from_bytes(commands[:4]) != len(commands) - 4 or commands[4] != Operation.PACK:
+        return commands
+    return commands[:-8] + min(int.from_bytes(commands[-8:]), limit).to_bytes(8)
 
 
 def encode_packed(packed: Packed) -> bytes:

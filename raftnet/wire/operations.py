@@ -68,6 +68,7 @@ class Memory(Enum):
     PLANS = auto()      # stores a schedule, and frees the one that it replaces
     LINKS = auto()      # stores a subscription if it is new
     CONFIGURES = auto()     # stores settings, and their queue if it is new
+    PACKS = auto()      # stores a parcel, up to the limit that ends the command
     RECORDS = auto()    # stores or returns a few times its size, such as a token; never refused
 
 
@@ -223,7 +224,7 @@ class Operation(IntEnum):
                  served_by=ServedBy.ANY)
     MAP = Row(50, 4, "shards sync", Cost(Per.STATE), Memory.RECORDS, Rule(Role.ADMIN),
               served_by=ServedBy.ANY)
-    PACK = Row(51, 4, "shards move", Cost(Per.STATE), Memory.READS, Rule(Role.ADMIN),
+    PACK = Row(51, 4, "shards move", Cost(Per.STATE), Memory.PACKS, Rule(Role.ADMIN),
                served_by=ServedBy.ANY)
     PARCEL = Row(52, 4, "parcel", Cost(Per.COMMAND), Memory.READS, Rule(Role.ROOT), reads=True,
                  served_by=ServedBy.ANY)
@@ -235,6 +236,8 @@ class Operation(IntEnum):
                      served_by=ServedBy.ANY, relieves=True)
     THROTTLE = Row(56, 5, "throttle", Cost(Per.COMMAND), Memory.NONE, Rule(Role.ROOT), hidden=True,
                    served_by=ServedBy.ANY)
+    SIZES = Row(57, 5, "sizes", Cost(Per.STATE), Memory.READS, Rule(Role.ADMIN), reads=True,
+                served_by=ServedBy.ANY)
 
 
 ROWS = tuple(operation.row for operation in Operation)

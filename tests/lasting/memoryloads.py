@@ -419,7 +419,7 @@ def removals_of_jobs(run):
 # --- shards
 
 
-@load(Op.MAP, Op.PACK, Op.CHUNK, Op.DROP, Op.TOKEN_COPY, fills=False, shards=2)
+@load(Op.MAP, Op.SIZES, Op.PACK, Op.CHUNK, Op.DROP, Op.TOKEN_COPY, fills=False, shards=2)
 def moves(run):
     """Queues move to shard 1 with the default options."""
     for number in count():

@@ -2,7 +2,7 @@
 
 from raftnet.machine.snapshot.sections import SectionNumber
 from raftnet.wire import moves, shards, tokens
-from raftnet.wire.moves import Obstacle, Packed
+from raftnet.wire.moves import Load, Obstacle, Packed, Room, Sizes, SlotLoad, Totals
 from raftnet.wire.shards import Label, Shard, ShardMap, View, set_of, slots_in
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import of_command, of_tuple
@@ -27,6 +27,10 @@ _LABEL_GIVEN = {"source": 1, "target": 2, "size": 3, "row_count": 1, "rows": (_M
 _LABEL, _LABEL_VALUES = _filled("Label", **_LABEL_GIVEN)
 _A_LABEL = _LABEL, Label(*(_LABEL_VALUES[name] for name in Label._fields))
 _OBSTACLE, _OBSTACLE_VALUES = _filled("Obstacle", reason=3)
+_TOTALS, _TOTALS_VALUES = _filled("Totals")
+_A_TOTALS = _TOTALS, Totals(**_TOTALS_VALUES)
+_SLOT, _SLOT_VALUES = _filled("Slot size", totals=_A_TOTALS)
+_ONE_ROW = bytes(44) + b"\0\1"      # the result of a SIZES, up to its only slot
 _NO_SLOTS = bytes(10) + b"\0\1"     # the result of a PACK, up to its only obstacle
 
 
@@ -49,6 +53,16 @@ def _pack_values(command):
 def _packed_values(payload):
     slots, *rest = moves.decode_packed(payload)
     return slots_in(slots), *rest
+
+
+def _sizes_values(payload):
+    room, left, rows = moves.decode_sizes_result(payload)
+    return *room, left, [(*row[:2], *row.load, *row[3:]) for row in rows]
+
+
+def _sizes_again(parcel, memory, disk, left, rows):
+    return moves.encode_sizes_result(Sizes(Room(parcel, memory, disk), left, [
+        SlotLoad(*row[:2], Load(*row[2:5]), *row[5:]) for row in rows]))
 
 
 def _shard_values(machine):
@@ -80,6 +94,21 @@ SHARD_LAYOUTS = {
         lambda data: shards.take_label(_LABEL[:-len(_MOVED)] + data, 0)[0].rows[0],
         lambda *row: shards.encode_label(_A_LABEL[1]._replace(rows=(row,)))[-len(_MOVED):],
         "slot epoch"),
+    ("SIZES",): of_command(lambda command: moves.decode_sizes(command).to_bytes(2),
+                           lambda slots: moves.encode_sizes(int.from_bytes(slots)), "slots",
+                           slots=b"\1\2"),
+    ("SIZES result",): of_tuple(
+        _sizes_values, _sizes_again, "parcel_room memory_room disk_room left slots",
+        ("slot_count",), left=_A_TOTALS, slot_count=1,
+        slots=(_SLOT, [tuple(_SLOT_VALUES.values())])),
+    ("Slot size",): of_tuple(
+        lambda data: _sizes_values(_ONE_ROW + data)[4][0],
+        lambda *row: _sizes_again(0, 0, 0, Totals(), [row])[len(_ONE_ROW):],
+        "slot group size objects totals name old_lease", totals=_A_TOTALS),
+    ("Totals",): of_tuple(
+        lambda data: moves.decode_sizes_result(bytes(24) + data + bytes(2)).left,
+        lambda *totals: _sizes_again(0, 0, 0, Totals(*totals), [])[24:-2],
+        " ".join(Totals._fields)),
     ("PACK",): of_command(
         _pack_values, lambda slots, *rest: moves.encode_pack(set_of(slots), *rest),
         "slots target wanted limit", ("slot_count",), slot_count=2, slots=[5, 900]),

@@ -15,7 +15,7 @@ from raftnet.wire.queueresults import (Description, Event, Inspected, Leased, Le
                                        Outcome)
 from raftnet.wire.throttle import Allowance, decode_throttle, encode_throttle
 from raftnet.wire.transactions import KeyCondition, LeasedCondition, QueueCondition
-from tests.wire.shardsamples import LABEL, SHARD_COMMANDS, TWO_SHARDS
+from tests.wire.shardsamples import LABEL, SHARD_COMMANDS, SIZES, TWO_SHARDS
 
 U64 = 2 ** 64 - 1
 LONGEST = bytes(range(255))
@@ -45,6 +45,7 @@ COMMANDS = [
     (SHARD_COMMANDS[Operation.MAP], shards.decode_map_command, (1, TWO_SHARDS, False)),
     (moves.encode_pack(1 | 1 << 1023, 255, 7, U64), moves.decode_pack,
      (1 | 1 << 1023, 255, 7, U64)),
+    (moves.encode_sizes(1 | 1 << 1023), moves.decode_sizes, 1 | 1 << 1023),
     (moves.encode_parcel(U64, 3), moves.decode_parcel, (U64, 3)),
     (SHARD_COMMANDS[Operation.CHUNK], moves.decode_chunk, (LABEL, 0, b"abc")),
     (SHARD_COMMANDS[Operation.DROP], moves.decode_drop, LABEL),
@@ -169,6 +170,7 @@ RESULTS = [
     (listings.encode_waiters_result(5, WAITERS), listings.decode_waiters_result, (5, WAITERS)),
     (shards.encode_view(VIEW), shards.decode_view, VIEW),
     (moves.encode_packed(PACKED), moves.decode_packed, PACKED),
+    (moves.encode_sizes_result(SIZES), moves.decode_sizes_result, SIZES),
     (moves.encode_chunk_result(7), moves.decode_chunk_result, 7),
 ]
 # Results that end with bytes of any number: the head is checked, a tail is a part of them.

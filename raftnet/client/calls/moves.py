@@ -1,30 +1,37 @@
 """Moves: the commands that start them, and the steps of the mover that completes them.
 
-A command only checks the target, sends PACK and waits. From PACK on, the move continues without it.
+A command only checks that a move fits (moveroom.py), sends PACK and waits. From PACK on, the move
+continues without it. A shard below state version 5 cannot report its sizes, so its slots count as
+empty until a PACK says that one is too large.
 """
 
 from collections.abc import Callable
 from typing import NamedTuple
 
+from raftnet.client.calls import moveplans, moveroom
+from raftnet.client.calls.moveplans import Group, Plan
+from raftnet.client.calls.moveroom import Problem, Rank, Space
 from raftnet.client.calls.routing import Router
-from raftnet.client.calls.steps import Command, Question, Steps, read
+from raftnet.client.calls.steps import Command, Question, Steps, pause, read
 from raftnet.client.calls.store import NOT_SHARDED, Store, refusal
 from raftnet.client.core.clocks import clock
-from raftnet.client.core.nodes import Nodes
 from raftnet.errors import NoAnswerError
 from raftnet.input.shellwords import name_words
-from raftnet.wire import memory, moves
+from raftnet.wire import moves
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
-from raftnet.wire.moves import INSTALLED, Obstacle, Packed, Reason
+from raftnet.wire.moves import INSTALLED, Load, Obstacle, Packed, Reason, Sizes, sum_of
+from raftnet.wire.operations import Operation
 from raftnet.wire.shards import ALL_SLOTS, View, set_of
-from raftnet.wire.slots import SLOTS, slot_of
-from raftnet.wire.text.describevalues import describe_name, readable_size
+from raftnet.wire.slots import FIRST_SHARD, slot_of
+from raftnet.wire.text.describevalues import describe_name
 
 MAX_SIZE = 16 * 1024 * 1024     # of one move, unless --max-size says otherwise
-MEMORY_DIVISOR = 5              # a parcel needs several times its size while it is installed
-LEASE_PAUSE_S = 1.0             # between two PACKs, each of which scans all names
+RETRY_S = 1.0                   # between two attempts, each of which scans all names
+SETTLE_S = 2.0                  # after a move, until all voters have reported its effect
 _POLL_S = 0.02
+_GROWTH_DIVISOR = 4             # a parcel of several groups leaves room for this much growth
+_LINKED = "a subscription or a dead-letter setting"
 
 
 def deliver(router: Router) -> Steps[bool]:
@@ -65,8 +72,12 @@ class Moves:
         self._store = store
         self._router = store.router
         self._max_size = max_size
-        self._limit = max_size      # of the last PACK
         self._on_move = on_move
+        self._gives_up = clock() + self._router.timeout_s   # unless something moves until then
+        self._settled = 0.0                     # SETTLE_S after the last move
+        self._disk_left: dict[int, int] = {}    # by target, as expected until then
+        self._stuck: dict[tuple[int, int], Problem] = {}    # by a group's slots and its target
+        self._full: set[int] = set()            # targets that had no room for several groups
 
     def move(self, names: list[bytes], target: int) -> Steps[None]:
         """Move the slots of these names. That needs only their owners and the target."""
@@ -83,14 +94,30 @@ class Moves:
             _, view = yield from router.locate(slot, router.routes.owner_of(slot))
             slots = view.map.slots_of(view.number) & left
             if view.number != target:
-                packed = yield from self._pack(view.number, target, slots, 0)
-                if packed.obstacles:
-                    raise refusal(self._why_not(packed.obstacles[0], names, target))
-                slots = packed.slots
+                slots = yield from self._move_together(view.number, target, slots, names)
             left &= ~slots
 
+    def _move_together(self, source: int, target: int, slots: int,
+                       names: list[bytes]) -> Steps[int]:
+        """Try to move the slots in one parcel, and return those that have moved."""
+        space = yield from self._space(source, target)
+        group = moveplans.group_of(slots, source, (yield from self._sizes(source, slots)).slots)
+        space = yield from self._settled_for(group, space)
+        if problem := space.problem(group):
+            raise refusal(moveroom.text_of([problem]))
+        packed = yield from self._pack(space, group, 0)
+        for obstacle in packed.obstacles:
+            if obstacle.reason == Reason.LINK:
+                raise refusal(f"{_link_text(obstacle)}: raftnet shards move "
+                              + name_words([*names, obstacle.other], f"--to {target}"))
+            if obstacle.reason == Reason.SIZE and not self._is_measured(source):
+                raise refusal(moveroom.text_of([_problem_of(obstacle, space)]))
+        if packed.obstacles:
+            yield from self._wait_for(packed.obstacles[0])
+        return packed.slots
+
     def rebalance(self) -> Steps[None]:
-        """Give all shards the same number of slots, with as few moves as possible."""
+        """Give all shards the same number of slots, and about the same amount of data."""
         store = self._store
         yield from store.look()
         store.need(store.map.in_use())
@@ -100,9 +127,9 @@ class Moves:
         """Deal a shard's slots to the others, and take it off the list."""
         store = self._store
         yield from store.look()
-        if number == 1:
-            raise refusal("shard 1 cannot be removed, because it has the master copy of the list "
-                          "of shards and of the tokens")
+        if number == store.map.owner_of(FIRST_SHARD):
+            raise refusal(f"shard {number} cannot be removed, because it has the master copy of "
+                          "the list of shards and of the tokens")
         if not 1 <= number <= len(store.map.shards):
             raise refusal(f"there is no shard {number}: `raftnet shards` lists the shards")
         store.need(each for each in store.map.in_use()
@@ -115,79 +142,139 @@ class Moves:
         yield from store.sync()
         yield from self._deal(number)       # another command may have packed for it meanwhile
 
-    def _deal(self, leaving: int | None) -> Steps[None]:
-        """Move slots from the shards with too many, or only from `leaving`, to those with too few.
-        Raises RefusedError if too few of them can go."""
-        store = self._store
-        for number in list(store.shards):
-            yield from self._wait_until_delivered(number, "nothing was moved")
-        stuck: dict[int, list[Obstacle]] = {}
-        while True:
-            surplus = self._surplus(leaving)
-            sources = [number for number, count in surplus.items()
-                       if count > 0 and number not in stuck and leaving in (None, number)]
-            if not sources:
-                break
-            source, target = sources[0], min(surplus, key=surplus.__getitem__)
-            packed = yield from self._pack(source, target, ALL_SLOTS,
-                                           min(surplus[source], -surplus[target]))
-            if not packed.slots and packed.obstacles:
-                stuck[source] = packed.obstacles
-        if stuck:
-            raise refusal("; ".join(
-                f"{surplus[number]} more slots should leave shard {number}, but "
-                + ", ".join(map(self._obstacle_text, obstacles))
-                for number, obstacles in stuck.items())
-                + ": move linked names together with `raftnet shards move`, and large ones with a "
-                  "higher --max-size")
+    # --- many moves
 
-    def _surplus(self, leaving: int | None) -> dict[int, int]:
-        """Return how many slots each shard has above its share."""
-        shard_map = self._store.map
-        counts = {number: shard_map.owners.count(number) for number in self._store.map.in_use()}
-        staying = sorted((number for number in counts if number != leaving
-                          and not shard_map.shards[number - 1].is_removed),
-                         key=lambda number: -counts[number])
-        share, extra = divmod(SLOTS, len(staying))
-        for place, number in enumerate(staying):
-            counts[number] -= share + (place < extra)
-        return counts
+    def _deal(self, leaving: int | None) -> Steps[None]:
+        """Plan and move until `leaving` is empty, or else until all shards are even. Raises
+        RefusedError if slots that should move cannot."""
+        store, is_done = self._store, False
+        parcels: dict[int, int] = {}
+
+        def may_move(group: Group, target: int) -> bool:
+            return (target not in self._full and (group.slots, target) not in self._stuck
+                    and not group.old_lease
+                    and group.load.size <= min(self._max_size, parcels[group.owner]))
+
+        while True:
+            groups = yield from self._groups(leaving, parcels)
+            staying = [number for number in store.map.in_use()
+                       if number != leaving and not store.map.shards[number - 1].is_removed]
+            shares_data = leaving is None and all(map(self._is_measured, parcels))
+            # The data keeps changing, so it is evened out only once.
+            planned = moveplans.plan(groups, staying, leaving, may_move,
+                                     shares_data and not is_done)
+            if planned:
+                is_done = yield from self._carry_out(planned)
+                continue
+            wanted = moveplans.plan(groups, staying, leaving, lambda *_: True, shares_data)
+            blocked = {group: to for group, to in wanted.items() if not may_move(group, to)}
+            if blocked:
+                yield from self._refuse_or_wait(blocked)
+                is_done = False
+                continue
+            surplus = moveplans.surplus_of(groups, staying)
+            if leaving is None and (linked := [group for group in groups
+                                               if surplus[group.owner] > 0]):
+                raise refusal(moveroom.text_of([
+                    Problem(Rank.LINK, group, "more slots are linked than another shard lacks",
+                            f"remove {_LINKED} between them") for group in linked]))
+            return
+
+    def _groups(self, leaving: int | None, parcels: dict[int, int]) -> Steps[list[Group]]:
+        """Return the groups of all slots, with the loads of those that may move. Notes the largest
+        parcel that each of their shards can make."""
+        store, groups = self._store, []
+        for number in list(store.shards):
+            yield from self._wait_until_delivered(number, "nothing more was moved")
+        shard_map = store.map
+        for number in sorted(set(shard_map.owners)):
+            slots, sizes = shard_map.slots_of(number), None
+            if leaving in (None, number):
+                sizes = yield from self._sizes(number, slots)
+                parcels[number] = sizes.room.parcel
+            groups += moveplans.groups_of(slots, number, sizes.slots if sizes else [])
+        return groups
+
+    def _carry_out(self, planned: Plan) -> Steps[bool]:
+        """Make the moves, most data first. False: something has stayed, so plan again."""
+        routes: dict[tuple[int, int], list[Group]] = {}
+        for group, target in planned.items():
+            routes.setdefault((group.owner, target), []).append(group)
+        for (source, target), groups in sorted(
+                routes.items(), key=lambda route: -sum(group.load.size for group in route[1])):
+            stuck_before = len(self._stuck)
+            while groups and target not in self._full:
+                space = yield from self._settled_for(groups[0],
+                                                     (yield from self._space(source, target)))
+                if problem := space.problem(groups[0]):
+                    self._note(problem, target)
+                    del groups[0]
+                elif not (yield from self._send(space, _take_parcel(groups, space))):
+                    return False
+            if len(self._stuck) > stuck_before:
+                return False
+        return True
+
+    def _send(self, space: Space, group: Group) -> Steps[bool]:
+        """Move these slots, and return whether all have moved."""
+        is_measured = self._is_measured(space.source)
+        packed = yield from self._pack(space, group, 0 if is_measured else group.slots.bit_count())
+        stuck_before = len(self._stuck)
+        for obstacle in packed.obstacles:
+            if not is_measured and obstacle.reason != Reason.PARCEL:
+                self._note(_problem_of(obstacle, space), space.target)
+        if packed.obstacles and not packed.slots and len(self._stuck) == stuck_before:
+            yield from self._wait_for(packed.obstacles[0])
+        return packed.slots == group.slots
+
+    def _note(self, problem: Problem, target: int) -> None:
+        """Leave a group out of the next plans. A target without room for several groups gets
+        nothing more, or else it would get all the empty slots."""
+        self._stuck[problem.group.slots, target] = problem
+        if sum(to == target and each.rank == Rank.TARGET
+               for (_, to), each in self._stuck.items()) >= moveroom.NAMED_MAX:
+            self._full.add(target)
+
+    def _refuse_or_wait(self, blocked: Plan) -> Steps[None]:
+        """Raise the error about these moves, unless another attempt may succeed."""
+        problems, spaces = [], {}
+        for group, target in blocked.items():
+            if (route := (group.owner, target)) not in spaces:
+                spaces[route] = yield from self._space(*route)
+            problem = self._stuck.get((group.slots, target)) or spaces[route].problem(group)
+            if problem or group.old_lease:
+                problems.append(problem or _problem_of(
+                    Obstacle(Reason.OLD_LEASE, group.old_lease), spaces[route]))
+        problems = problems or list(self._stuck.values())
+        leases = [each.group.name for each in problems if each.rank == Rank.LEASE]
+        if len(problems) > len(leases):
+            raise refusal(moveroom.text_of(problems))
+        self._stuck = {key: each for key, each in self._stuck.items() if each.rank != Rank.LEASE}
+        yield from self._wait_for(Obstacle(Reason.OLD_LEASE, leases[0]) if leases
+                                  else Obstacle(Reason.SIZE))
 
     # --- one move
 
-    def _pack(self, source: int, target: int, slots: int, count: int) -> Steps[Packed]:
-        """Move slots, and wait until the target has them. Waits for an earlier parcel and for
-        leases from before the cluster was sharded; returns any other obstacles."""
-        store, router = self._store, self._router
-        nodes, gives_up = router.routes.nodes_of(source), clock() + router.timeout_s
-        while True:
-            yield from self._wait_until_delivered(source, "nothing more was moved")
-            self._limit = yield from self._check(nodes, source, target)
-            began = clock()
-            packed = yield from store.ask(nodes, Command(
-                moves.encode_pack(slots, target, count, self._limit),
-                lambda _, payload: moves.decode_packed(payload)))
-            if packed.slots:
-                yield from self._wait_until_delivered(source, "the move continues", packed.slots)
-                self._on_move(Move(source, target, packed.slots, packed.size, clock() - began))
-                return packed._replace(obstacles=[])
-            passing = [each for each in packed.obstacles
-                       if each.reason in (Reason.PARCEL, Reason.OLD_LEASE)]
-            lasting = [each for each in packed.obstacles if each not in passing]
-            if not passing or lasting and not count:
-                yield from store.view(nodes)
-                return packed._replace(obstacles=lasting)
-            router.restart(gives_up - clock())
-            yield from router.wait(self._obstacle_text(passing[0]) + "; run this again later",
-                                   LEASE_PAUSE_S if passing[0].name else _POLL_S)
+    def _is_measured(self, number: int) -> bool:
+        return self._store.shards[number].leader.state_version >= Operation.SIZES.row.since
 
-    def _check(self, nodes: Nodes, source: int, target: int) -> Steps[int]:
-        """Return the limit for a PACK. Raises an error unless the target can install it, because
-        there is no undo."""
+    def _sizes(self, number: int, slots: int = 0) -> Steps[Sizes]:
+        self._store.need([number])
+        shard = self._store.shards[number]
+        return self._store.ask(shard.nodes, read(
+            moves.encode_sizes(slots), lambda _, payload: moves.decode_sizes_result(payload)
+        ) if self._is_measured(number) else Question(
+            Kind.MEMORY, b"", Kind.MEMORY_REPLY,
+            lambda _, body: moveroom.sizes_from_memory(body, shard.leader.disk_full)))
+
+    def _space(self, source: int, target: int) -> Steps[Space]:
+        """Wait for an earlier parcel, and return the limits for the next one. Raises an error
+        unless the target can install it, because there is no undo."""
         store = self._store
-        for number, each in ((source, nodes), (target, self._router.routes.nodes_of(target))):
+        yield from self._wait_until_delivered(source, "nothing more was moved")
+        for number in (source, target):
             try:
-                store.shards[number] = yield from store.state(each)
+                store.shards[number] = yield from store.state(self._router.routes.nodes_of(number))
             except NoAnswerError as error:
                 store.problems[number] = error.problem or str(error)
             store.need([number])
@@ -197,10 +284,47 @@ class Moves:
                           "upgrade of all nodes first")
         if ours.view.map.version < store.map.version:       # it may not know the target
             yield from store.send_map(source)
-        use = yield from store.ask(theirs.nodes, Question(
-            Kind.MEMORY, b"", Kind.MEMORY_REPLY, lambda _, body: memory.decode_memory_reply(body)))
-        free = max(use.limit - use.used, 0) // MEMORY_DIVISOR
-        return min(self._max_size, free) if use.limit else self._max_size
+        parcel = (yield from self._sizes(source)).room.parcel
+        room, left, _ = yield from self._sizes(target)
+        if clock() < self._settled:
+            room = room._replace(disk=min(room.disk, self._disk_left.get(target, room.disk)))
+        return Space(source, target, self._max_size, parcel, room, left)
+
+    def _settled_for(self, group: Group, space: Space) -> Steps[Space]:
+        """If the group does not fit, look again when the last move no longer distorts the room."""
+        if space.problem(group) and (left_s := self._settled - clock()) > 0:
+            yield pause(left_s)
+            self._settled = 0.0
+            return (yield from self._space(space.source, space.target))
+        return space
+
+    def _pack(self, space: Space, group: Group, count: int) -> Steps[Packed]:
+        """Send a PACK, and wait until the target has the slots."""
+        store, (source, target, *_), began = self._store, space, clock()
+        nodes = self._router.routes.nodes_of(source)
+        packed: Packed = yield from store.ask(nodes, Command(
+            moves.encode_pack(group.slots, target, count, space.limit(group.load)),
+            lambda _, payload: moves.decode_packed(payload)))
+        if packed.slots:
+            yield from self._wait_until_delivered(source, "the move continues", packed.slots)
+            self._on_move(Move(source, target, packed.slots, packed.size, clock() - began))
+            self._gives_up, self._settled = clock() + self._router.timeout_s, clock() + SETTLE_S
+            self._disk_left[target] = max(space.room.disk - packed.size, 0)
+        else:
+            yield from store.view(nodes)
+        return packed
+
+    def _wait_for(self, obstacle: Obstacle) -> Steps[None]:
+        """Pause before another attempt. Raises NoAnswerError if nothing has moved for too long."""
+        text = ("another move from the same shard is in progress"
+                if obstacle.reason == Reason.PARCEL else
+                f"{describe_name(obstacle.name)} has a lease from before the cluster was sharded"
+                if obstacle.reason == Reason.OLD_LEASE else
+                _link_text(obstacle) if obstacle.reason == Reason.LINK else
+                "the slots grow, or the free memory shrinks, too fast for a move")
+        self._router.restart(self._gives_up - clock())
+        return self._router.wait(f"{text}; run this again later",
+                                 _POLL_S if obstacle.reason == Reason.PARCEL else RETRY_S)
 
     def _wait_until_delivered(self, number: int, outcome: str,
                               slots: int = ALL_SLOTS) -> Steps[View]:
@@ -218,25 +342,29 @@ class Moves:
             raise NoAnswerError(f"timed out while waiting for shard {number} "
                                 f"({error.problem or error}); {outcome}", True) from None
 
-    # --- obstacles
 
-    def _obstacle_text(self, obstacle: Obstacle) -> str:
-        reason, name, other, size = obstacle
-        if reason == Reason.PARCEL:
-            return "another move from the same shard is in progress"
-        if reason == Reason.OLD_LEASE:
-            return f"{describe_name(name)} has a lease from before the cluster was sharded"
-        if reason == Reason.LINK:
-            return (f"{describe_name(name)} is linked with {describe_name(other)} by a "
-                    "subscription or a dead-letter setting")
-        return (f"{describe_name(name)} and its neighbours hold about {readable_size(size)}, and "
-                f"the limit is {readable_size(self._limit)}")
+def _take_parcel(groups: list[Group], space: Space) -> Group:
+    """Remove the first group and as many of the next as fit with it, and return them as one."""
+    taken = groups.pop(0)
+    while groups:
+        size, objects, totals = load = sum_of((taken.load, groups[0].load))
+        if load != taken.load and space.problem(taken._replace(load=Load(
+                size + size // _GROWTH_DIVISOR, objects + objects // _GROWTH_DIVISOR, totals))):
+            break
+        taken = taken._replace(slots=taken.slots | groups.pop(0).slots, load=load)
+    return taken
 
-    def _why_not(self, obstacle: Obstacle, names: list[bytes], target: int) -> str:
-        if obstacle.reason == Reason.LINK:
-            advice = f"raftnet shards move {name_words([*names, obstacle.other], f'--to {target}')}"
-        elif self._limit < self._max_size:
-            advice = f"that is a fifth of shard {target}'s free memory, so choose another shard"
-        else:
-            advice = "raise --max-size, which makes the pause longer"
-        return f"{self._obstacle_text(obstacle)}: {advice}"
+
+def _link_text(obstacle: Obstacle) -> str:
+    return (f"{describe_name(obstacle.name)} is linked with {describe_name(obstacle.other)} by "
+            + _LINKED)
+
+
+def _problem_of(obstacle: Obstacle, space: Space) -> Problem:
+    """Return the problem of the one slot that an obstacle names."""
+    reason, name, other, size = obstacle
+    group = Group(1 << slot_of(name), space.source, moveroom.unmeasured(size), name)
+    if reason == Reason.LINK:
+        return Problem(Rank.LINK, group, _link_text(obstacle), "raftnet shards move "
+                       + name_words([name, other], f"--to {space.target}"))
+    return space.problem(group) or Problem(Rank.LEASE, group, "of an old lease", "wait")

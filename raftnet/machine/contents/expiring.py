@@ -11,7 +11,7 @@ message that is put back after it was taken is stored as a Message again.
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from heapq import merge
 from itertools import accumulate, chain, repeat
 from typing import Any
@@ -136,6 +136,14 @@ class ExpiringSet(SortedSet):
                 run.update_earliest(expiries)
             start = part.stop
         self._count += len(places)
+
+    def shift(self, expires: Callable[[int], int], sent: Callable[[int], int],
+              expiries: Deadlines) -> None:
+        """Change the times of all compact messages."""
+        for run in self._runs:
+            run.expires = array("Q", map(expires, run.expires))
+            run.sent = array("Q", map(sent, run.sent))
+            run.update_earliest(expiries)
 
     def remove(self, place: int, expiries: Deadlines) -> bool:
         """Remove the message at that place if it is compact, and return whether it was."""

@@ -45,7 +45,13 @@ class Pager:
         self._open_bytes = 0                    # added since all open pages were last closed
         self._filled: set[bytes] = set()        # the queues that have filled a page since then
 
-    def check(self, queues: Collection[object]) -> None:
+    def expect(self, queues: Collection[object], size: int) -> None:
+        """Decide about the next `size` bytes of input as if the queues held them already."""
+        if self.store is not None:
+            self.check(queues, size)
+            self.unchecked_bytes_left += size
+
+    def check(self, queues: Collection[object], coming_bytes: int = 0) -> None:
         """Start or stop paging, depending on the bytes that the queues hold."""
         assert self.store is not None
         config = self._config
@@ -53,7 +59,7 @@ class Pager:
         self.store.cache_bytes = min(config.share_bytes,
                                      _CACHED_PER_QUEUE * config.page_bytes * (len(queues) + 1))
         held = sum(sum(map(attrgetter(name), queues)) for name in ("size_bytes", "away_bytes"))
-        self.is_paging = held > min(config.unpaged_bytes, config.share_bytes)
+        self.is_paging = held + coming_bytes > min(config.unpaged_bytes, config.share_bytes)
         if self.is_paging:
             self.has_pages = True
         else:

@@ -1,8 +1,8 @@
 """MAP, PACK, CHUNK and DROP: the commands that change a shard's map and move its slots
-(protocol.md, Moves).
+(protocol.md, Moves). Also SIZES, the read that prepares a move.
 
-Each is alone in its request, and is not in a slot session, which it could remove. A parcel is the
-snapshot of a scratch machine, with a length before each piece.
+Each command is alone in its request, and is not in a slot session, which it could remove. A parcel
+is the snapshot of a scratch machine, with a length before each piece.
 """
 
 from collections.abc import Callable, Iterator
@@ -16,12 +16,13 @@ from raftnet.machine.operations.handlers import (
     EMPTY,
     LIMIT,
     OK,
+    REPLY_FULL,
     UNKNOWN,
     Prepared,
     Result,
     handles,
 )
-from raftnet.machine.sharding import maps, times, transfer
+from raftnet.machine.sharding import loads, maps, times, transfer
 from raftnet.machine.sharding.survey import Contents, Survey
 from raftnet.machine.sharding.table import RESTORED_TEXT, Parcel
 from raftnet.machine.snapshot.pieces import PieceLoader, encode_state
@@ -37,7 +38,7 @@ _COUNTER_MAX = COUNTER_MASK - (1 << 40)     # leaves room to continue counting
 
 
 class ShardOperations:
-    """The handlers of the four commands."""
+    """The handlers of these operations."""
 
     def __init__(self, machine: MachineState) -> None:
         self._machine = machine
@@ -57,6 +58,24 @@ class ShardOperations:
     @handles(Operation.DROP)
     def _prepare_drop(self, command: bytes) -> Prepared:
         return OK, (self._perform, _drop, (moves.decode_drop(command),))
+
+    @handles(Operation.SIZES)
+    def _prepare_sizes(self, command: bytes) -> Prepared:
+        return OK, (self._sizes, moves.decode_sizes(command), None)
+
+    def _sizes(self, slots: int, _: None) -> Result:
+        machine, executor = self._machine, self._machine.executor
+        if not executor.listings:
+            return REPLY_FULL, b""
+        executor.listings -= 1
+        slots &= machine.shards.owned
+        payload = moves.encode_sizes_result(moves.Sizes(
+            moves.Room(), loads.totals_left(machine),
+            Survey(machine, slots).slot_loads() if slots else []))
+        if len(payload) > executor.room:
+            return REPLY_FULL, b""
+        executor.room -= len(payload)
+        return OK, payload
 
     def _perform(self, execute: Callable[..., Result], arguments: tuple) -> Result:
         machine, executor = self._machine, self._machine.executor
@@ -120,33 +139,40 @@ def _chunk(machine: MachineState, label: Label, number: int, data: bytes) -> Res
     if len(chunks) < label.chunks:
         return OK, moves.encode_chunk_result(len(chunks))
     try:
-        _install(machine, table.incoming.pop(label.source))
+        install(machine, table.incoming.pop(label.source), label.slots)
     except MalformedError:
         return LIMIT, b"the parcel is damaged, or has a newer state version"
     return OK, moves.encode_chunk_result(INSTALLED)
 
 
-def _install(machine: MachineState, parcel: Parcel) -> None:
-    """Add the parcel's slots. Raises MalformedError, with nothing changed."""
+def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
+    """Add these slots of the parcel, and cut their links with its other slots. Raises
+    MalformedError, with nothing changed."""
     table, label, index = machine.shards, parcel.label, machine.executor.index
     if _checksum(parcel.chunks) != label.checksum:
         raise MalformedError("the checksum does not match")
     with _scratch(machine) as scratch:
+        scratch.executor.pager = machine.executor.pager
+        scratch.executor.pager.expect(machine.executor.queues.by_name.values(), label.size)
         loader = PieceLoader(scratch)
         for piece in _pieces(parcel.chunks):
             loader.feed(piece)
         loader.finish()
         survey = Survey(scratch, label.slots)
-        contents = survey.contents(label.slots)
         if (not _PARCELS_SINCE <= scratch.state_version <= machine.state_version
                 or not _can_move(scratch) or survey.obstacles(label.slots, _NO_LIMIT)):
             raise MalformedError("no PACK has made this parcel")
+        if others := label.slots & ~slots:
+            transfer.release(scratch, survey.contents(others))
+            transfer.cut_links(scratch, others)
+            survey = Survey(scratch, slots)
+        contents = survey.contents(slots)
         times.shift(scratch, contents, machine.time_ms, index)
         transfer.copy(scratch, machine, contents)
     for name in contents.queues:
         eventcounts.begin(machine.executor.queues.by_name[name])
     table.set_map(table.number, table.map.with_rows(
-        (slot, table.number, epoch) for slot, epoch in label.rows))
+        (slot, table.number, epoch) for slot, epoch in label.rows if slots >> slot & 1))
     table.received_index = index
 
 

@@ -7,6 +7,7 @@ from array import array
 
 from raftnet.machine.containers.deadlines import Deadlines
 from raftnet.machine.contents.dedup import Dedup
+from raftnet.machine.contents.expiring import ExpiringSet
 from raftnet.machine.contents.history import pack
 from raftnet.machine.contents.leases import Lease
 from raftnet.machine.contents.message import U64_MAX, Message
@@ -63,6 +64,9 @@ class _Shift:
             expiries, queue.expiries = queue.expiries, Deadlines()
             for _, place, message in expiries:
                 queue.expiries.add((message.expires_ms, place, message))
+            for level in (queue, *(queue.levels or {}).values()):
+                if isinstance(level.special, ExpiringSet):
+                    level.special.shift(self.deadline, self.past, queue.expiries)
         if queue.dedup:
             dedup, queue.dedup = queue.dedup, Dedup()
             for dedup_id, (message_id, _) in dedup.by_id.items():

@@ -19,8 +19,8 @@ REFERENCE = 1 << 31         # a length field from here on is this plus the numbe
 
 
 class BodyWriter:
-    """The large bodies that one snapshot contains so far. With `reads_pages`, paged bodies are
-    compared by their bytes too."""
+    """The large bodies that one snapshot contains so far. With `reads_pages`, all bodies are
+    compared by a digest of their bytes, so paged ones need not stay in memory."""
 
     def __init__(self, state_version: int, reads_pages: bool = False) -> None:
         self._reads_pages = reads_pages
@@ -35,7 +35,8 @@ class BodyWriter:
         if self._shares and length >= SHARED_BYTES_MIN:
             if self._reads_pages:
                 body = bytes(body)
-            if isinstance(body, bytes):
+                reference = self._in_memory.setdefault(_digest(body), self._next)
+            elif isinstance(body, bytes):
                 reference = self._in_memory.setdefault(body, self._next)
             else:
                 references = self._paged.get(body.page)
@@ -46,6 +47,11 @@ class BodyWriter:
                 return reference, b""
             self._next += 1
         return length, body.__bytes__()     # faster than bytes()
+
+
+def _digest(body: bytes) -> bytes:
+    import hashlib  # costs the snapshot process 3 MiB, and only parcels need it
+    return hashlib.blake2b(body, digest_size=32).digest()
 
 
 class BodyReader:

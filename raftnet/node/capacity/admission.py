@@ -8,17 +8,22 @@ throttle on before they can fill the memory (allowances.py).
 
 With plenty of room, the gateway counts a small request by its size alone, as the worst request of
 that size, and asks nobody (`Gateway.spare_bytes`).
+
+Only a scan of all names could tell the size of a parcel. So a PACK is never refused: the leader
+lowers its limit to what fits, and applying it compares the size with that.
 """
 
 from collections import deque
 from collections.abc import Collection
 
 from raftnet.errors import ErrorCode
+from raftnet.machine.contents.itemmemory import SESSION_BYTES, WAIT_BYTES
 from raftnet.node.capacity.allowances import Allowances
 from raftnet.node.capacity.memory import Memory
-from raftnet.node.capacity.memorygrowth import SESSION_BYTES, WAIT_BYTES, Growth
+from raftnet.node.capacity.memorygrowth import Growth
 from raftnet.node.serving.gateway import Gateway, Waiter
 from raftnet.node.state import NodeState
+from raftnet.wire import moves
 from raftnet.wire.operations import RELIEVING
 from raftnet.wire.requests import NO_SESSION, REQUEST, REQUEST_HEAD_BYTES
 
@@ -117,6 +122,9 @@ class Admission:
             self._since_ms.setdefault(_key_of(waiter), self._state.now_ms)
             self._let_wait(waiter, body)
             return None
+        if growth.parcel_limit and (lowered := self._with_lower_limit(body)) != body:
+            self._gateway.request(waiter.client, waiter.request_id, lowered)
+            return None
         waiter.growth = growth.bytes + growth.others
         if waiter.growth >= self._gateway.spare_bytes and not self._has_room(waiter, body, growth):
             return None
@@ -124,6 +132,13 @@ class Admission:
             self._linking.append((waiter, max(growth.links - self._links, 1)))
             self._links += self._linking[-1][1]
         return growth.others
+
+    def _with_lower_limit(self, body: bytes) -> bytes:
+        """Return a request with a PACK whose parcel fits on every voter."""
+        if self._measured_ms != self._state.now_ms:
+            self._measure()
+        return body[:REQUEST_HEAD_BYTES] + moves.limited(
+            body[REQUEST_HEAD_BYTES:], self._memory.parcel_bytes(self._pending_bytes))
 
     def _has_room(self, waiter: Waiter, body: bytes, growth: Growth) -> bool:
         """Decide about a request that does not fit into the spare memory."""

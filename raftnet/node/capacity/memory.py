@@ -36,6 +36,7 @@ from raftnet.wire.memory import (
     decode_memory_reply,
     encode_memory_reply,
 )
+from raftnet.wire.moves import Room
 from raftnet.wire.statistics import NOT_KNOWN, Table
 from raftnet.wire.text.limits import (
     SHORT_DISK,
@@ -50,6 +51,8 @@ _MB = 1_000_000
 _CHANGES_DIVISOR, _ENTRIES_DIVISOR = 200, 800
 _DRAINED_ENTRIES_BYTES = 64 * 1024     # of log entries that stay cached after a drain
 _DISK_GROWTH = 4        # a byte of state uses disk space this many times faster than memory
+_PACK_FACTOR = 2        # PACK needs this many times the size of its parcel in memory
+_DISK_COPIES = 3        # of an installed parcel: in the log, in the snapshot and in pages
 # A node without data uses this much, and an eighth of its limit for caches.
 _EMPTY_BYTES, _EMPTY_DIVISOR = 32 * MIB, 8
 _ADVICE = "consume or delete messages or keys, or restart the nodes with a higher --memory"
@@ -146,6 +149,8 @@ class Memory:
         self._most_bytes = 0                        # of the state, since memory was last returned
         self._has_shrunk = False                    # since the last compaction of the log
         self._snapshot_index = 0                    # as of the last look without a compaction
+        self._disk_room = UNLIMITED_BYTES           # for a parcel, below the warning level
+        self._moves = 0, True                       # the last install, and whether no parcel waits
         self.disk_tables: list[Table] = []          # for STATISTICS, while a disk is nearly full
 
     # --- looking
@@ -221,7 +226,9 @@ class Memory:
                                      and not self._state.serving_term):
             return
         near_bytes = self.smallest_limit * self._config.warn_percent // 100
-        self._used = self._measure(0 if returns_memory else near_bytes)
+        shards, before = self._state.machine.shards, self._moves
+        self._moves = shards.received_index, shards.parcel is None      # each step frees much
+        self._used = self._measure(0 if returns_memory or self._moves != before else near_bytes)
 
     def _ask(self) -> None:
         """Ask the reachable voters, or all at the start of a term. The last answers of the others
@@ -337,6 +344,20 @@ class Memory:
         return ErrorCode.FULL, self.refusal or (
             f"memory is full for this size ({worst.text}): {text}; send less at once, {_ADVICE}")
 
+    # --- for moves
+
+    def parcel_bytes(self, pending_bytes: int = 0) -> int:
+        """Return the size of the largest parcel that the voters can make. A full node can use as
+        much as its reserve, because it has that memory back when the parcel is delivered."""
+        return max(self.left_bytes(self.full_percent) - pending_bytes,
+                   self.smallest_limit * self._config.reserve_percent // 100) // _PACK_FACTOR
+
+    def room(self) -> Room:
+        """Measure, and return the room that every voter has for moves."""
+        self.measure()
+        return Room(self.parcel_bytes(), max(self.left_bytes(self._config.warn_percent), 0),
+                    max(self._disk_room, 0))
+
     # --- what follows
 
     def _judge(self) -> None:
@@ -379,10 +400,16 @@ class Memory:
 
     def _judge_disks(self) -> None:
         state, gauge = self._state, self._disk
-        disks = self._shared_disks() or {state.address: (0, 0, 1)}      # unknown: nothing is needed
+        known = self._shared_disks()
+        disks = known or {state.address: (0, 0, 1)}     # unknown: nothing is needed
         # The limit is chosen so that full_percent is reached when `needed` equals `free`.
         uses = [_Use(needed, (needed + free) * 50 // self._config.full_percent + 1, address)
                 for address, (free, needed, _) in disks.items()]
+        # Each copy of a parcel takes free space, and as much again is needed for a snapshot.
+        self._disk_room = 0 if state.disk_full else min([
+            (use.limit * self._config.warn_percent // 100 - use.used)
+            // (_DISK_COPIES * known[use.address][2]) for use in uses if known],
+            default=UNLIMITED_BYTES)
         before = gauge.level
         address = gauge.judge(uses, bool(state.serving_term)).address
         text = short_disk_text(address, *disks[address])

@@ -15,6 +15,19 @@ from itertools import repeat
 from struct import Struct, error, iter_unpack
 
 from raftnet.errors import MalformedError
+from raftnet.machine.contents.itemmemory import (
+    EVENT_BYTES,
+    GROUP_BYTES,
+    INDEX_BYTES,
+    KEY_BYTES,
+    LEASE_BYTES,
+    PLAIN_BYTES,
+    QUEUE_BYTES,
+    RECORD_BYTES,
+    SESSION_BYTES,
+    SPECIAL_BYTES,
+    WAIT_BYTES,
+)
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
 from raftnet.machine.paging.page import SHARED_BYTES_MIN
@@ -22,6 +35,7 @@ from raftnet.wire import (
     commands,
     jobs,
     kvcommands,
+    moves,
     queuecommands,
     schedules,
     topics,
@@ -31,20 +45,7 @@ from raftnet.wire.fields import take_name, take_text
 from raftnet.wire.operations import LISTS, ROWS, Memory, Operation, select
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 
-# The memory of an item, in addition to its own bytes.
-PLAIN_BYTES = 110       # a message that waits
-SESSION_BYTES = 700
-WAIT_BYTES = 2_600      # with the queue that it may create
-_SPECIAL_BYTES = 400    # more for a message with a time to live, a delay or tags; for a dead letter
-_GROUP_BYTES = 150
-_KEY_BYTES = 400        # also of a job, a deduplication id or a subscription
-_LEASE_BYTES = 550
-_EVENT_BYTES = 200
-_QUEUE_BYTES = 2_200
-_INDEX_BYTES = 1_800    # the containers for a queue's first special message, or for a priority
-_RECORD_BYTES = 1_000   # a schedule, a token
-_RECORD_FACTOR = 8      # of its encoded size; the same for the messages of a parcel
-
+_RECORD_FACTOR = 8      # a record needs this many times its encoded size; so does a chunk
 _ITEM_BYTES = 16        # of a command, for a message or a key, beside their own bytes
 _SPARE_BYTES = 256      # an exchange may bring so much more: a name, a longer number
 _SLICE_COMMANDS = 2_000     # take about 5 ms
@@ -77,6 +78,7 @@ class Growth:
         self.others = 0                     # of memory, for leases, histories, replies and sessions
         self.brought = self.taken = 0       # bytes of users' data
         self.largest = 0                    # the size of the largest command that brings any
+        self.parcel_limit = 0               # of a PACK
         self.targets: dict[bytes, Queue] = {}       # the queues that get messages
 
     def is_exchange(self) -> bool:
@@ -100,7 +102,7 @@ class Growth:
         if offset == REQUEST_HEAD_BYTES:
             _, first, acknowledged, count = REQUEST.unpack_from(body)
             self.others += (SESSION_BYTES if first == 1
-                            else _EVENT_BYTES * (acknowledged + 1 < first))
+                            else EVENT_BYTES * (acknowledged + 1 < first))
             try:
                 if count > 1 and self._add_alike(body):
                     return True
@@ -169,7 +171,7 @@ class Growth:
         """Return a queue that a command writes to, and count it if it is new."""
         queue = self._executor.queues.by_name.get(name)
         if queue is None:
-            self.bytes += self._once(name, _QUEUE_BYTES + len(name))
+            self.bytes += self._once(name, QUEUE_BYTES + len(name))
         return queue or _EMPTY
 
     # --- by the column `memory`
@@ -194,7 +196,7 @@ class Growth:
         else:
             self._deliver(name, count, size, priority, each)
         if has_ids:
-            self.bytes += count * _KEY_BYTES + self._once((name, "ids"), _INDEX_BYTES)
+            self.bytes += count * KEY_BYTES + self._once((name, "ids"), INDEX_BYTES)
         if size > self.largest * times:
             self.largest = size // times
 
@@ -209,27 +211,27 @@ class Growth:
             self.bytes += size
         elif not each:
             self._forwarded += 2 * size
-        self.bytes += size + links * (own + count * (each or _SPECIAL_BYTES) + _QUEUE_BYTES
-                                      + _INDEX_BYTES)
+        self.bytes += size + links * (own + count * (each or SPECIAL_BYTES) + QUEUE_BYTES
+                                      + INDEX_BYTES)
         for target in names or (name,):
             queue = self._queue(target) if names else queue
             settings, more = queue.settings, each
             if not more and (links or settings is not None and settings.ttl_ms):
-                more = _SPECIAL_BYTES
+                more = SPECIAL_BYTES
             self.brought += size
             self.bytes += own + count * more
             if more and queue.by_id is None:
-                self.bytes += self._once((target, "index"), _INDEX_BYTES)
+                self.bytes += self._once((target, "index"), INDEX_BYTES)
             if priority and priority not in (queue.levels or ()):
-                self.bytes += self._once((target, priority), _INDEX_BYTES)
+                self.bytes += self._once((target, priority), INDEX_BYTES)
             if settings is not None and settings.overflow:
                 evicted = count + size // config.overflow_extra_bytes + config.overflow_extra_max
-                self.bytes += min(evicted, queue.ready() + count) * (_SPECIAL_BYTES + _EVENT_BYTES)
+                self.bytes += min(evicted, queue.ready() + count) * (SPECIAL_BYTES + EVENT_BYTES)
                 self._queue(self._executor.deliveries.dead_letters_of(target, queue))
             if queue.waiters:
                 served = len(queue.waiters) * queue.first_waiter().count
                 self.bytes += size * bool(names)        # each subscriber's reply has its own copy
-                self.others += size + min(count, served) * _LEASE_BYTES
+                self.others += size + min(count, served) * LEASE_BYTES
             self.targets[target] = queue
 
     def _tick(self, command: bytes) -> None:
@@ -237,7 +239,7 @@ class Growth:
         schedule = self._executor.schedules.by_key[tick.queue, tick.name]
         if tick.next_s:
             self._deliver(tick.queue, 1, 2 * len(schedule.message) + _ITEM_BYTES, schedule.priority,
-                          _SPECIAL_BYTES + _GROUP_BYTES + len(schedule.group))
+                          SPECIAL_BYTES + GROUP_BYTES + len(schedule.group))
 
     def _take(self, command: bytes) -> None:
         """Count a reply with messages, their leases, and the wait."""
@@ -249,7 +251,7 @@ class Growth:
             each = (queue.size_bytes + queue.away_bytes) // held + 3 * _ITEM_BYTES
             self.others += min(count * each, self._executor.result_bytes_max)
         if row.leases:
-            self.others += count * _LEASE_BYTES + (_INDEX_BYTES if queue.leased is None else 0)
+            self.others += count * LEASE_BYTES + (INDEX_BYTES if queue.leased is None else 0)
         if row.waits and not queue.ready():
             self.others += WAIT_BYTES
 
@@ -257,10 +259,14 @@ class Growth:
         """Count a reply that may be as large as any."""
         self.others += self._once("reply", self._executor.result_bytes_max)
 
+    def _pack(self, command: bytes) -> None:
+        self.parcel_limit = moves.decode_pack(command)[3]
+        self._read(command)
+
     def _give_back(self, command: bytes) -> None:
         """Count an event for each receipt, and a new dead-letter queue."""
-        self.others += (len(command) // _RECEIPT_BYTES * _EVENT_BYTES
-                        + self._once("dead letters", _QUEUE_BYTES + 2 * _INDEX_BYTES))
+        self.others += (len(command) // _RECEIPT_BYTES * EVENT_BYTES
+                        + self._once("dead letters", QUEUE_BYTES + 2 * INDEX_BYTES))
 
     def _redrive(self, command: bytes) -> None:
         name, offset = take_name(command)
@@ -268,11 +274,11 @@ class Growth:
         count = min(_u32(command, take_text(command, offset)[1])[0], queue.ready(),
                     self._executor.config.redrive_count_max)
         self.taken += count
-        self._bring(b"", count, count * (_SPECIAL_BYTES + _EVENT_BYTES + _KEY_BYTES)
-                    + _QUEUE_BYTES + _INDEX_BYTES)
+        self._bring(b"", count, count * (SPECIAL_BYTES + EVENT_BYTES + KEY_BYTES)
+                    + QUEUE_BYTES + INDEX_BYTES)
 
     def _promote(self, command: bytes) -> None:
-        self.others += len(command) // 8 * _EVENT_BYTES + _INDEX_BYTES
+        self.others += len(command) // 8 * EVENT_BYTES + INDEX_BYTES
 
     def _acknowledge(self, command: bytes) -> None:
         self._acks.append(command)
@@ -285,13 +291,13 @@ class Growth:
         message = lease.message
         self.taken += len(message.body) + _ITEM_BYTES
         self._acknowledged += 2 * (len(message.body) + len(lease.queue) + _ITEM_BYTES)
-        self._freed += PLAIN_BYTES + (_SPECIAL_BYTES if message.tags or message.events else 0)
+        self._freed += PLAIN_BYTES + (SPECIAL_BYTES if message.tags or message.events else 0)
         return bool(message.keep_ms)
 
     def _store(self, command: bytes) -> None:
         (_, delivery), result, _ = jobs.decode_ack_with(command)
         if self._end_lease(delivery):
-            self._bring(command, len(result), 2 * len(result) + _EVENT_BYTES)
+            self._bring(command, len(result), 2 * len(result) + EVENT_BYTES)
 
     def _get(self, command: bytes) -> None:
         item = self._executor.kv.by_key.get(kvcommands.decode_kv_get(command))
@@ -299,7 +305,7 @@ class Growth:
 
     def _put(self, command: bytes) -> None:
         key, _, condition, value = kvcommands.decode_kv_put(command)
-        memory = 2 * len(command) + _KEY_BYTES
+        memory = 2 * len(command) + KEY_BYTES
         self._bring(command, len(command), memory)
         if (before := self._remove(key, condition)) is not None:
             self._freed += memory - 2 * max(0, len(value) - before)
@@ -321,25 +327,25 @@ class Growth:
         before = self._executor.schedules.by_key.get((wanted.queue, wanted.name))
         if wanted.rule:
             self._bring(command, len(wanted.message) + _ITEM_BYTES,
-                        2 * len(command) + _RECORD_BYTES)
+                        2 * len(command) + RECORD_BYTES)
         if before is not None:
             self.taken += len(before.message) + _ITEM_BYTES
-            self._freed += 2 * len(before.message) + _RECORD_BYTES
+            self._freed += 2 * len(before.message) + RECORD_BYTES
 
     def _link(self, command: bytes) -> None:
         name, topic, subscribed = topics.decode_subscribe(command)
         if subscribed and name not in self._queue(topic).subscribers:
-            self._bring(command, len(command), 2 * len(command) + _KEY_BYTES)
+            self._bring(command, len(command), 2 * len(command) + KEY_BYTES)
         self.links += subscribed
         self.changes_links |= subscribed
 
     def _configure(self, command: bytes) -> None:
         is_new = self._queue(take_name(command)[0]) is _EMPTY
-        self._bring(command, len(command) * is_new, 2 * len(command) + _KEY_BYTES)
+        self._bring(command, len(command) * is_new, 2 * len(command) + KEY_BYTES)
         self.links, self.changes_links = self.links or 1, True
 
     def _record(self, command: bytes) -> None:
-        self.others += _RECORD_FACTOR * len(command) + _RECORD_BYTES
+        self.others += _RECORD_FACTOR * len(command) + RECORD_BYTES
 
 
 def _decode_head(command: bytes) -> _Head:
@@ -353,12 +359,12 @@ def _decode_head(command: bytes) -> _Head:
     if command[0] == _SEND:
         group, offset = take_text(command, offset)
         offset += 8
-        each = ((_GROUP_BYTES + 2 * len(group) if group else 0)
-                + (_KEY_BYTES + len(name) if any(command[offset - 8:offset]) else 0))
+        each = ((GROUP_BYTES + 2 * len(group) if group else 0)
+                + (KEY_BYTES + len(name) if any(command[offset - 8:offset]) else 0))
     priority, delay_ms, ttl_ms, count = _options(command, offset)
     offset += 21
     if each or delay_ms or ttl_ms:
-        each += _SPECIAL_BYTES
+        each += SPECIAL_BYTES
     has_ids = command.count(0, offset, offset + count) != count
     return name, count, priority, each, has_ids, offset + (0 if has_ids else count)
 
@@ -371,5 +377,5 @@ _BY_KIND: dict[Memory, Callable[[Growth, bytes], None]] = {
     Memory.PROMOTES: Growth._promote, Memory.ACKS: Growth._acknowledge,
     Memory.STORES: Growth._store, Memory.PUTS: Growth._put, Memory.DELETES: Growth._delete,
     Memory.PLANS: Growth._plan, Memory.LINKS: Growth._link, Memory.CONFIGURES: Growth._configure,
-    Memory.RECORDS: Growth._record}
+    Memory.RECORDS: Growth._record, Memory.PACKS: Growth._pack}
 _BY_OPERATION = {row.number: _BY_KIND[row.memory] for row in ROWS}

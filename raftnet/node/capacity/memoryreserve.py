@@ -5,7 +5,8 @@ is measured, so it grows when anything frees memory. A queue may use the reserve
 queue is smaller than the remaining part. That excludes the queue with the backlog.
 """
 
-from raftnet.node.capacity.memorygrowth import PLAIN_BYTES, Growth
+from raftnet.machine.contents.itemmemory import PLAIN_BYTES
+from raftnet.node.capacity.memorygrowth import Growth
 
 _SMALL_BYTES = 1024         # the largest command that may use the reserve
 

@@ -18,6 +18,7 @@ from raftnet.machine.sharding.table import RESTORED_TEXT
 from raftnet.node.auth.connectionrights import ConnectionRights
 from raftnet.node.auth.prefixes import read_within
 from raftnet.node.auth.rights import ForbiddenError
+from raftnet.node.capacity.memory import Memory
 from raftnet.node.logs.raftevents import timing_text
 from raftnet.node.ports import Task
 from raftnet.node.serving.gateway import Gateway
@@ -26,10 +27,10 @@ from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import NodeState
 from raftnet.raft.install import Incoming
 from raftnet.raft.membership import Member
-from raftnet.wire import listings, requests
+from raftnet.wire import listings, moves, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
-from raftnet.wire.operations import select
+from raftnet.wire.operations import Operation, select
 from raftnet.wire.requests import READ_LOCAL, READ_PARTIAL, UNKNOWN_AGE, MemberStatus, NodeStatus
 from raftnet.wire.shards import SET_BYTES
 from raftnet.wire.slots import subjects_of
@@ -42,6 +43,7 @@ _ONLY_ANSWERED = (Kind.READ, Kind.LOG, Kind.READ_SNAPSHOT)
 _READ_BYTES_MAX = 1_024         # a reading command has at most three texts and some numbers
 _OPERATION_AT = 4               # in a command, after its length
 _TIMED = select(lambda row: row.timed)
+_SIZES = int(Operation.SIZES)
 _CONTACTS_SHOWN_MAX = 5         # in a text, and in a status
 _GONE_MAX = 100                 # clients whose questions are passed over; then these are dropped
 _STATUS_MAX = 100               # made in a millisecond; the last one serves for all others
@@ -51,11 +53,13 @@ class Reads:
     """The questions under way at one node."""
 
     def __init__(self, state: NodeState, gateway: Gateway, watches: Watches,
-                 snapshots: Snapshots, access: ConnectionRights, clock: Callable[[], float]):
+                 snapshots: Snapshots, memory: Memory, access: ConnectionRights,
+                 clock: Callable[[], float]):
         self._state = state
         self._gateway = gateway
         self._watches = watches
         self._snapshots = snapshots
+        self._memory = memory
         self._access = access
         self._token = 0
         # By token: (client, request id, kind, what to read), until the round is confirmed.
@@ -296,6 +300,8 @@ class Reads:
             if command[_OPERATION_AT] in _TIMED:
                 # The time of the last entry is old if the cluster is idle.
                 payload = listings.with_time(payload, state.replicated_ms)
+            elif command[_OPERATION_AT] == _SIZES:
+                payload = moves.with_room(payload, self._memory.room())
             if is_partial:
                 payload = machine.shards.owned.to_bytes(SET_BYTES) + payload
         body = requests.encode_read_reply(machine.shards.first_index + index, status, payload)

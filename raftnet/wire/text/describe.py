@@ -360,6 +360,8 @@ _TEXTS = {
     # By name, because a running program of an earlier release may still import this file.
     **{operation: _Texts(describe_throttle, results.in_hex) for operation in Operation
        if operation.name == "THROTTLE"},
+    **{operation: _Texts(shard_texts.sizes, shard_texts.slot_loads) for operation in Operation
+       if operation.name == "SIZES"},
 }
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (

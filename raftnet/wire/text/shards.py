@@ -47,6 +47,17 @@ def map_command(command: bytes) -> str:
     return f"for shard {number} {describe_map(shard_map)}" + (" resume" if resumes else "")
 
 
+def sizes(command: bytes) -> str:
+    """Return the arguments of a SIZES."""
+    return f"of slots {describe_slots(moves.decode_sizes(command))}"
+
+
+def slot_loads(payload: bytes) -> str:
+    """Return the result of a SIZES."""
+    rows = moves.decode_sizes_result(payload).slots
+    return describe_list((f"slot {row.slot}: {row.load.size} bytes" for row in rows), len(rows))
+
+
 def pack(command: bytes) -> str:
     """Return the arguments of a PACK."""
     slots, target, count, limit = moves.decode_pack(command)

@@ -16,7 +16,7 @@ from raftnet.wire.text.describevalues import (describe_settings, readable_durati
                                               readable_size)
 from raftnet.wire.throttle import Allowance, encode_throttle
 from tests.thorough import runs
-from tests.wire.shardsamples import LABEL, SHARD_COMMANDS, TWO_SHARDS
+from tests.wire.shardsamples import LABEL, SHARD_COMMANDS, SIZES, TWO_SHARDS
 
 SESSION = b"s" * 16
 ENQUEUE = commands.encode_enqueue(b"q", [b"a", b'say "x"', "grüße".encode()])
@@ -72,6 +72,7 @@ QUEUE_CASES = [
     (SHARD_COMMANDS[Operation.SHARDS], "shards"),
     (SHARD_COMMANDS[Operation.MAP],
      "map for shard 1 version 1 1: 1024 slots at a:1 2: 0 slots at b:1,c:1"),
+    (SHARD_COMMANDS[Operation.SIZES], "sizes of slots 5-6 9"),
     (SHARD_COMMANDS[Operation.PACK], "pack slots 5-6 9 for shard 2 limit 1000"),
     (SHARD_COMMANDS[Operation.PARCEL], "parcel 40 chunk 0"),
     (SHARD_COMMANDS[Operation.CHUNK],
@@ -208,6 +209,7 @@ class DescribeTest(unittest.TestCase):
             (Status.OK, moves.encode_packed(moves.Packed(6, 80, [
                 moves.Obstacle(moves.Reason.LINK, b"q", b"t")])),
              Operation.PACK, "OK slots 1-2 80 bytes obstacles LINK q"),
+            (Status.OK, moves.encode_sizes_result(SIZES), Operation.SIZES, "OK slot 5: 900 bytes"),
             (Status.OK, moves.encode_chunk_result(2), Operation.CHUNK, "OK has 2 chunks"),
             (Status.FULL, b"messages_max", None, 'FULL "messages_max"'),
             (Status.OK, queueresults.encode_enqueue_with_result([5, 6], [0, 1]),
