@@ -6,8 +6,9 @@ a request are independent, so a stale receipt does not affect the lease. If the 
 acknowledgements are repeated in a new one, which is harmless. After MOVED, they and the lease are
 routed like single calls.
 
-While any is unconfirmed, the next call of the loop's thread or task waits for it, and so does
-closing the client. blocking/acks.py and aio/acks.py add the I/O.
+While any is unconfirmed, the next call of the loop's thread or task waits for it, unless that call
+is for another shard. So does closing the client.
+blocking/acks.py and aio/acks.py add the I/O.
 """
 
 import abc
@@ -29,7 +30,7 @@ from raftnet.wire import queuecommands, queueresults
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.requests import Reply
-from raftnet.wire.slots import slot_of
+from raftnet.wire.slots import FIRST_SHARD, slot_of, subjects_of
 
 _RECEIPT = struct.Struct(">QQ")
 _ACK_OF_ONE = queuecommands.encode_ack([(0, 0)])[:-_RECEIPT.size]       # without its receipt
@@ -81,6 +82,14 @@ class AckPipeline(abc.ABC):
         unsettled = self._client._caller.unsettled
         return (unsettled is self._owner and len(unsettled) == (unsettled is self._registered)
                 and self._forks == forks.count)
+
+    def is_apart_from(self, command: bytes) -> bool:
+        """Return whether a command, without its length, concerns only other shards. It cannot see
+        the effect of the acknowledgements, and need not wait for them."""
+        routes = self._client._routes
+        slots = [] if routes.map is None else list(map(slot_of, subjects_of(command)))
+        return bool(slots) and all(
+            slot <= FIRST_SHARD and routes.owner_of(slot) is not self._shard() for slot in slots)
 
     def add(self, message: LeasedMessage, maybe_settled: bool = False) -> None:
         """Take a finished message. `post`, `confirm` or `finish` must follow."""

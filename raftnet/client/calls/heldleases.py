@@ -29,7 +29,8 @@ class HeldLeases:
         self._held = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
         self._of_loop: dict[tuple[int, int], LeasedMessage] = {}
         self._stale: set[str] = set()       # receipts that the last extension found stale
-        self._settling: set[str] = set()    # receipts that the program was settling then
+        self._stale_before: set[str] = set()        # the same for the round before
+        self._settling: set[str] = set()    # receipts that were being settled in the last round
 
     def __len__(self) -> int:
         return len(self._held)
@@ -64,15 +65,24 @@ class HeldLeases:
 
     def extensions(self) -> list[Command[None]]:
         """Return the commands that extend all leases. Call it several times within a lease."""
+        return self.extensions_of(self.begin_round())
+
+    def begin_round(self) -> list[LeasedMessage]:
+        """Return the messages to extend now, for a caller that divides them among requests."""
         self._drop_abandoned()
-        messages, stale_before, self._stale = self.messages(), self._stale, set()
-        return [self._extension(messages[at:at + _RECEIPTS_MAX], stale_before)
+        self._stale_before, self._stale = self._stale, set()
+        return self.messages()
+
+    def extensions_of(self, messages: list[LeasedMessage]) -> list[Command[None]]:
+        """Return the commands that extend some leases of this round."""
+        return [self._extension(messages[at:at + _RECEIPTS_MAX], self._stale_before)
                 for at in range(0, len(messages), _RECEIPTS_MAX)]
 
-    def extension_failed(self, error: RaftnetError) -> None:
-        """Stop extending if the token or the cluster is gone. After other errors the next round
-        tries again. The loop's own next request raises the error."""
-        if is_shut_out(error) and (messages := self.messages()):
+    def extension_failed(self, error: RaftnetError,
+                         messages: list[LeasedMessage] | None = None) -> None:
+        """Stop extending these leases, or all, if the token or the cluster is gone. After other
+        errors the next round tries again. The loop's own next request raises the error."""
+        if is_shut_out(error) and (messages := messages or self.messages()):
             self._say(f"leases are no longer extended: {error}")
             for message in messages:
                 self.drop(message)

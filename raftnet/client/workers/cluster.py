@@ -1,6 +1,7 @@
 """Cluster: the pool's connection, on which requests are retried for as long as that can help."""
 
 import asyncio
+import contextlib
 import copy
 from collections.abc import Callable
 from typing import Any
@@ -13,15 +14,19 @@ from raftnet.client.calls.steps import Operation
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resumed
+from raftnet.client.values.checks import queue_name
 from raftnet.client.workers.combined import Combined
 from raftnet.client.workers.log import PoolLog
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
+from raftnet.wire.slots import slot_of
 
 PAUSE_S_MIN = 0.5           # back-off after a transient error; it doubles
 PAUSE_S_MAX = 30.0
 _REPEAT_S = 10.0            # requests that fail together are reported once
 _CLOSE_S = 5.0              # long enough for a failover
+_CONNECT_S = 1.0            # then an answer from any shard is enough to start
 _TRANSIENT_CODES = {ErrorCode.DISK_FULL, ErrorCode.FULL, ErrorCode.SESSION_LIMIT,
                     ErrorCode.SESSION_EXPIRED, ErrorCode.BUSY, ErrorCode.NOT_READY,
                     ErrorCode.NOT_LEADER, ErrorCode.LEADERSHIP_LOST, ErrorCode.OUT_OF_ORDER}
@@ -47,9 +52,30 @@ class Cluster:
         """The Endpoint for a new worker process, with all nodes that are known by now."""
         return self._runner.endpoint.at(self._runner.known_nodes)
 
+    @property
+    def is_sharded(self) -> bool:
+        """Whether the cluster is known to be a shard of a store."""
+        return self._runner._routes.map is not None
+
+    def shard_of(self, queue: str) -> Nodes:
+        """Return the queue's shard as far as it is known. A move can change it at any time."""
+        routes = self._runner._routes
+        return routes.home if routes.map is None else routes.owner_of(slot_of(queue_name(queue)))
+
     async def connect(self, queue: bytes) -> None:
-        """Raise RaftnetError unless the cluster answers. Later problems go to the pool's log."""
-        await self.try_once(lambda _: queues.size(queue))
+        """Raise RaftnetError unless the cluster answers, or any shard of a store. Later problems go
+        to the pool's log."""
+        asking = asyncio.create_task(self.try_once(lambda _: queues.size(queue)))
+        try:
+            while not (await asyncio.wait([asking], timeout=_CONNECT_S))[0] and not self.is_sharded:
+                pass
+            if asking.done():
+                asking.result()
+        except NoAnswerError:
+            if not self.is_sharded:
+                raise
+        finally:
+            asking.cancel()
         self._nodes.redirected = None
         self._nodes.nobody = lambda text: self._report(text.partition(" for up to ")[0])
 
@@ -88,8 +114,9 @@ class Cluster:
         resumed = self._runner._client_state.resumed        # taken before the first await
         resumed.append(Resumed.from_token(token))
         try:
-            return await self.try_once(request)
-        except (MalformedError, RefusedError):              # the outcome is no longer available
+            with contextlib.suppress(MalformedError, RefusedError):     # the outcome is unavailable
+                return await self.try_once(request)
+        finally:
             resumed.clear()
         return await self.try_once(request)
 

@@ -2,15 +2,15 @@
 
 The cluster executes them in order and independently. Unlike in a transaction, a stale receipt
 therefore undoes nothing, and consumers that already wait are served between an acknowledgement and
-the lease that follows it. Only the first command must be executed: the others get the status MOVED
-if their shard is not that of the first.
+the lease that follows it. The request goes to one shard, that of the first command by the client's
+map. A command whose names are not all on that shard gets the status MOVED.
 """
 
 import time
 from typing import NamedTuple
 
 from raftnet.client.aio.runner import AsyncRunner
-from raftnet.client.calls.steps import OPERATION_AT, Command
+from raftnet.client.calls.steps import OPERATION_AT
 from raftnet.client.core.clocks import session_clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import FRAME_COMMAND_BYTES_MAX, FRAME_COMMANDS_MAX
@@ -36,22 +36,19 @@ class Combined(NamedTuple):
     async def send(self, runner: AsyncRunner) -> list[Result]:
         """Return the result of each command. Errors and resumption are as for a single command,
         but if this call is cancelled, the leases that it has taken are left to expire."""
-        routes, first = runner._routes, self.commands[0]
+        routes = runner._routes
         if not routes.is_needed:
-            results = await self._send(runner, routes.home, self.commands)
-        else:
-            owners = [{routes.owner_of(slot_of(subject))
-                       for subject in subjects_of(command[OPERATION_AT:])}
-                      for command in self.commands]
-            results = [_MOVED] * len(owners)
-            if len(owners[0]) == 1:
-                places = [place for place, some in enumerate(owners) if some == owners[0]]
-                found = await self._send(runner, next(iter(owners[0])),
-                                         [self.commands[place] for place in places])
-                for place, result in zip(places, found, strict=True):
-                    results[place] = result
-        if results[0][0] == Status.MOVED:
-            results[0] = await runner._send(Command(first, lambda *result: result))
+            return await self._send(runner, routes.home, self.commands)
+        owners = [{routes.owner_of(slot_of(subject))
+                   for subject in subjects_of(command[OPERATION_AT:])}
+                  for command in self.commands]
+        results = [_MOVED] * len(owners)
+        if len(owners[0]) == 1:
+            places = [place for place, some in enumerate(owners) if some == owners[0]]
+            found = await self._send(runner, next(iter(owners[0])),
+                                     [self.commands[place] for place in places])
+            for place, result in zip(places, found, strict=True):
+                results[place] = result
         return results
 
     async def _send(self, runner: AsyncRunner, nodes: Nodes, commands: list[bytes]) -> list[Result]:

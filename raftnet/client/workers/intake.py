@@ -10,6 +10,9 @@ The room of jobs that are being acknowledged is refilled by leases in the same r
 (Replacement). The cluster executes the acknowledgement first, so the pool never has more leases
 than room.
 
+In a sharded store, the room of a queue that does not answer goes to the others (stalls.py). If its
+messages arrive after that, they stay even as a surplus, or a slow shard would never get its turn.
+
 A burst waits only at a queue whose limits hold ready messages back.
 """
 
@@ -32,6 +35,7 @@ from raftnet.client.values.receipts import LeasedMessage, default_consumer, read
 from raftnet.client.values.statuses import is_too_old
 from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.combined import Result
+from raftnet.client.workers.stalls import Stalls
 from raftnet.config import MachineConfig
 from raftnet.errors import RaftnetError, RefusedError
 from raftnet.wire.commands import Status
@@ -54,7 +58,7 @@ class _Source:
     # If it was found empty: how many messages the pool had finished with when it asked.
     empty_after: int | None = None
     is_held_back: bool = False      # in a burst: it gave nothing, but had ready messages
-    has_rate: bool = False          # found out since its last lease, because of a surplus
+    keeps_surplus: bool = False     # its last lease may have been overdue, or it has a rate
 
 
 @dataclass(slots=True)
@@ -68,14 +72,15 @@ class Replacement:
 
 class Intake:
     """The leased messages of a pool. The caller takes them from `ready`, and reports each one to
-    `finished` or puts it back. `spawn` starts a task, and calls `refill` when that has ended.
-    `capacity` returns how many messages the pool has room for in all."""
+    `finished` or `settled`, or puts it back. `spawn` starts a task, and calls `refill` when that
+    has ended. `capacity` returns how many messages the pool has room for in all."""
 
     def __init__(self, cluster: Cluster, queues: list[str], processes: int, lease_s: float,
                  burst: bool, spawn: Spawn, capacity: Callable[[], int],
                  warn: Callable[[str], None]) -> None:
         self.ready: deque[LeasedMessage] = deque()
         self.leases = HeldLeases(lease_s, warn)
+        self.stalls = Stalls(cluster, queues)
         self._cluster = cluster
         self._sources = {queue: _Source(queue_name(queue)) for queue in queues}     # in turn order
         self._processes = processes
@@ -86,6 +91,7 @@ class Intake:
         self._spawn = spawn
         self._find_capacity = capacity
         self._capacity = 0          # at the last refill
+        self._lent = self._lent_jobs = 0    # the room of stalled queues then, and their jobs' part
         self._held = 0              # messages that are ready, running or being settled
         self._reserved = 0          # by leases that do not wait, and by releases
         self._finished = 0
@@ -105,14 +111,23 @@ class Intake:
             source.empty_after == self._finished and not source.is_held_back and not source.requests
             for source in self._sources.values())
 
-    def finished(self, count: int = 1) -> None:
-        """Free the room of messages that have been settled."""
-        self._held -= count
-        self._finished += count
+    def finished(self) -> None:
+        """Free the room of a message whose lease was lost."""
+        self._held -= 1
+        self._finished += 1
+
+    def settled(self, queue: str) -> None:
+        """Free the room of a message that was counted in `stalls.settling`."""
+        self._held -= 1
+        self._finished += 1
+        self.stalls.settling[queue] -= 1
+        if self.stalls.quiet:
+            self.stalls.answered(queue)
 
     def recheck(self) -> None:
-        """Ask the empty queues again if jobs are running. A burst needs this: it never waits."""
-        for source in self._sources.values() if self._held else ():
+        """Ask the empty queues again if jobs are running or a queue is stalled. A burst needs
+        this: it never waits."""
+        for source in self._sources.values() if self._held or self.stalls.stalled else ():
             source.empty_after = None
 
     def stop(self) -> None:
@@ -127,16 +142,20 @@ class Intake:
     def refill(self) -> None:
         """Send lease requests until the pool would be full."""
         capacity = self._capacity = self._find_capacity()
+        reserved, self._lent_jobs = self.stalls.lent() if self.stalls.stalled else (0, 0)
+        self._lent = reserved + self._lent_jobs
         self._watch_surplus()
-        if self._burst and not self._held and not self._reserved and not self._active():
+        if self._burst and self._held + self._reserved == self._lent and not self._active():
             for source in self._sources.values():
                 if source.empty_after != self._finished:    # a job may have enqueued another
                     source.empty_after = None
-        while self._held + self._reserved < capacity and self._ask_each():
+        while self._held + self._reserved < capacity + self._lent and self._ask_each():
             pass
 
     def _active(self) -> int:
-        return sum(source.empty_after is None for source in self._sources.values())
+        stalled = self.stalls.stalled
+        return sum([source.empty_after is None and queue not in stalled
+                    for queue, source in self._sources.items()])
 
     def _waits(self, source: _Source) -> bool:
         if self._burst:
@@ -149,27 +168,35 @@ class Intake:
 
     def _ask_each(self) -> bool:
         """Give each queue one turn, and return whether any request was sent."""
-        has_asked, active = False, self._active()
+        has_asked, active, stalled = False, self._active(), self.stalls.stalled
         for queue, source in list(self._sources.items()):
             is_empty = source.empty_after is not None
             waits = self._waits(source)
             rivals = len(self._sources) if waits else active
-            room = self._capacity - self._held - self._reserved - source.awaited
-            if room <= 0 or is_empty and not waits:
+            room = self._capacity + self._lent - self._held - self._reserved - source.awaited
+            if room <= 0 or is_empty and not waits or queue in stalled:
                 continue
             lanes = self._lanes(rivals)
             if source.requests < lanes:
-                share = math.ceil(self._capacity / (rivals * lanes))
-                self._ask(source, min(room, share, _COUNT_MAX), waits)
-                self._sources[queue] = self._sources.pop(queue)
+                count = min(room, math.ceil(self._capacity / (rivals * lanes)), _COUNT_MAX)
+                self._ask(queue, count, waits)
+                if stalled and not waits and self.stalls.expect(queue):
+                    self._lent += count     # it keeps its turn, as it may have to return them
+                else:
+                    self._sources[queue] = self._sources.pop(queue)
                 has_asked = True
         return has_asked
 
-    def _ask(self, source: _Source, count: int, waits: bool) -> None:
+    def _ask(self, queue: str, count: int, waits: bool) -> None:
+        source, stalls = self._sources[queue], self.stalls
+
         def account(sign: int) -> None:
             source.requests += sign
-            source.awaited += sign * count if waits else 0
-            self._reserved += 0 if waits else sign * count
+            if waits:
+                source.awaited += sign * count
+            else:
+                self._reserved += sign * count
+                stalls.reserved[queue] += sign * count
 
         async def lease() -> None:
             finished = self._finished
@@ -183,7 +210,9 @@ class Intake:
             finally:
                 account(-1)
             source.empty_after = None if found else finished
-            source.has_rate = False
+            source.keeps_surplus = queue in stalls.stalled and stalls.stalled[queue]
+            if stalls.quiet:
+                stalls.answered(queue)
             for message in found:
                 self.leases.add(message)
             self._held += len(found)
@@ -196,15 +225,19 @@ class Intake:
 
     # --- leasing together with an acknowledgement
 
-    def replace(self, count: int) -> Replacement:
-        """Return the leases for the room of `count` jobs that are about to be acknowledged. Those
-        jobs keep the room until the reply arrives, so a replacement need not be sent."""
-        replacement = Replacement([], [], [])
-        room = self._find_capacity() - self._held - self._reserved + count
+    def replace(self, messages: list[LeasedMessage]) -> Replacement:
+        """Return the leases for the room of messages that are about to be acknowledged. Those keep
+        the room until the reply arrives, so a replacement need not be sent."""
+        replacement, count, stalled = Replacement([], [], []), len(messages), self.stalls.stalled
+        room = self._find_capacity() - self._held - self._reserved
+        if stalled:
+            count -= sum(message.queue in stalled for message in messages)
+            room += sum(self.stalls.lent())
+        room += count
         share = min(math.ceil(count / max(1, self._active())), _COUNT_MAX)
         for queue, source in self._sources.items():
             asked = min(room - source.awaited, count, share)
-            if asked <= 0:
+            if asked <= 0 or queue in stalled:
                 continue
             if source.empty_after is not None:
                 if self._waits(source) and source.requests < self._lanes(len(self._sources)):
@@ -227,7 +260,7 @@ class Intake:
         for queue, (status, payload) in zip(replacement.queues, results, strict=True):
             source = self._sources[queue]
             if status == Status.OK:
-                source.empty_after, source.has_rate = None, False
+                source.empty_after, source.keeps_surplus = None, bool(self.stalls.stalled)
                 for message in read_leased(status, payload, None, self._lease_s, queue):
                     self.leases.add(message)
                     replacement.found.append(message)
@@ -244,8 +277,8 @@ class Intake:
     # --- messages that the pool has no room for
 
     def _watch_surplus(self) -> None:
-        has_surplus = self._can_release and self._held > self._capacity and any(
-            not self._sources[message.queue].has_rate for message in self.ready)
+        has_surplus = self._can_release and self._held > self._capacity + self._lent_jobs and any(
+            not self._sources[message.queue].keeps_surplus for message in self.ready)
         if has_surplus and self._surplus_timer is None:
             self._surplus_timer = asyncio.get_running_loop().call_later(SURPLUS_S, self._shed)
         elif not has_surplus and self._surplus_timer is not None:
@@ -255,21 +288,31 @@ class Intake:
     def _shed(self) -> None:
         self._surplus_timer = None
         surplus = list(islice(
-            (each for each in reversed(self.ready) if not self._sources[each.queue].has_rate),
-            max(0, min(self._held - self._capacity, _COUNT_MAX))))
+            (each for each in reversed(self.ready) if not self._sources[each.queue].keeps_surplus),
+            max(0, min(self._held - self._capacity - self._lent_jobs, _COUNT_MAX))))
         if surplus:
             deliveries = {message.delivery for message in surplus}
             self.ready = deque(each for each in self.ready if each.delivery not in deliveries)
             self._held, self._reserved = self._held - len(surplus), self._reserved + len(surplus)
-            self._spawn(self._release(surplus))
+            for message in surplus:
+                self.stalls.reserved[message.queue] += 1
+            for messages in self._by_lane(surplus).values():
+                self._spawn(self._release(messages))
+
+    def _by_lane(self, messages: list[LeasedMessage]) -> dict[str, list[LeasedMessage]]:
+        if not self._cluster.is_sharded:
+            return {"": messages} if messages else {}
+        lanes: dict[str, list[LeasedMessage]] = {}
+        for message in messages:
+            lanes.setdefault(message.queue, []).append(message)
+        return lanes
 
     async def _release(self, surplus: list[LeasedMessage]) -> None:
         for source in {self._sources[message.queue] for message in surplus}:
             found = await self._cluster.perform(partial(describe, queue=source.name, local=None))
-            source.has_rate = bool(found.settings.get(Setting.RATE_PER_DAY))
-        leaving = [message for message in surplus if not self._sources[message.queue].has_rate]
-        kept = [message for message in surplus if self._sources[message.queue].has_rate]
-        self._keep(kept)
+            source.keeps_surplus = bool(found.settings.get(Setting.RATE_PER_DAY))
+        leaving = [each for each in surplus if not self._sources[each.queue].keeps_surplus]
+        self._keep([each for each in surplus if self._sources[each.queue].keeps_surplus])
         try:
             if leaving:
                 await self._cluster.perform(lambda _: leases.release_command(leaving))
@@ -279,22 +322,37 @@ class Intake:
             self._can_release = False       # a nack would use up an attempt, so they stay here
             self._keep(leaving)
         else:
-            self._reserved -= len(leaving)
+            self._unreserve(leaving)
         for message in leaving:
             self._sources[message.queue].empty_after = None
 
     def _keep(self, surplus: list[LeasedMessage]) -> None:
-        self._held, self._reserved = self._held + len(surplus), self._reserved - len(surplus)
+        self._unreserve(surplus)
+        self._held += len(surplus)
         self.ready += reversed(surplus)
+
+    def _unreserve(self, surplus: list[LeasedMessage]) -> None:
+        self._reserved -= len(surplus)
+        for message in surplus:
+            self.stalls.reserved[message.queue] -= 1
+            self.stalls.answered(message.queue)
 
     # --- extending
 
     async def extend_leases(self) -> None:
-        """Extend all leases, until this is cancelled."""
-        while True:
-            await asyncio.sleep(self._lease_s / EXTENDS)
-            for command in self.leases.extensions():
-                try:
-                    await self._cluster.try_once(lambda _: command)     # noqa: B023  # called now
-                except RaftnetError as error:
-                    self.leases.extension_failed(error)
+        """Extend all leases, until this is cancelled. In a sharded store each queue has its own
+        request, which waits only for that queue's previous one."""
+        running: dict[str, asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                await asyncio.sleep(self._lease_s / EXTENDS)
+                for lane, messages in self._by_lane(self.leases.begin_round()).items():
+                    if lane not in running or running[lane].done():
+                        running[lane] = tasks.create_task(self._extend(messages))
+
+    async def _extend(self, messages: list[LeasedMessage]) -> None:
+        for command in self.leases.extensions_of(messages):
+            try:
+                await self._cluster.try_once(lambda _: command)     # noqa: B023  # called now
+            except RaftnetError as error:
+                self.leases.extension_failed(error, messages)

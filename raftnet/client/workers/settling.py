@@ -4,13 +4,19 @@ An ending is sent without waiting for the replies to earlier ones. Jobs that end
 about the same time (gathering.py) share one request, and an acknowledgement also leases the
 messages that replace its jobs. If a request with several results is refused, each is sent alone. A
 result that cannot be stored fails its job, which is not repeated.
+
+Requests of different lanes never share a batch or wait for each other. An acknowledgement's lane is
+its shard, and its request does not follow a move, which could lead to a shard that is down. After
+MOVED, and for all other endings in a sharded store, the lane is the queue.
 """
 
 import asyncio
 import contextlib
+from collections import defaultdict
 
 from raftnet.client.calls import leases, queues
 from raftnet.client.calls.steps import OPERATION_AT, Command
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import ACK, Ending
 from raftnet.client.values.results import JobResult
@@ -28,9 +34,12 @@ from raftnet.wire.queueresults import Outcome
 
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
 _RESULTS_MAX = 100          # in one request
-_REQUESTS_MAX = 32          # in flight; each needs a session
+_REQUESTS_MAX = 32          # in flight in one lane; each needs a session
 _DOUBLINGS_MAX = 63
 _FULL = JobResult.failure("the result was not stored, because the nodes have no room left")
+
+_Lane = Nodes | str         # a shard or a queue; "" for all queues of an unsharded cluster
+_Key = tuple[Ending, bool, _Lane]       # of a batch; True if its jobs have results
 
 
 class Settling:
@@ -44,18 +53,28 @@ class Settling:
         self._spawn = spawn
         self._intake = intake
         self._gathering = gathering
-        self._pending: dict[tuple[Ending, bool], list[Job]] = {}    # True: they have results
+        self._pending: dict[_Key, list[Job]] = {}
         self._unlogged: set[Job] = set()
-        self._turns = asyncio.Semaphore(_REQUESTS_MAX)
+        self._turns = defaultdict[_Lane, asyncio.Semaphore](
+            lambda: asyncio.Semaphore(_REQUESTS_MAX))
 
     def add(self, job: Job) -> None:
         """Settle a job's message in the background, unless the job has done that itself."""
         assert job.ending is not None, "the job has ended"
         self._unlogged.add(job)
+        queue = job.message.queue
+        self._intake.stalls.settling[queue] += 1
         if job.outcome is not None:
             self._spawn(self._conclude([job]))
-            return
-        key = job.ending, job.result is not None
+        elif job.ending.verb == "ack":
+            self._batch(job, (job.ending, job.result is not None, self._cluster.shard_of(queue)))
+        else:
+            self._batch(job, (job.ending, False, self._lane_of(queue)))
+
+    def _lane_of(self, queue: str) -> str:
+        return queue if self._cluster.is_sharded else ""
+
+    def _batch(self, job: Job, key: _Key) -> None:
         batch = self._pending.get(key)
         if batch is None or len(batch) == (_RECEIPTS_MAX if job.result is None else _RESULTS_MAX):
             batch = self._pending[key] = []
@@ -69,37 +88,52 @@ class Settling:
         for job in self._unlogged:
             self._log_job(job, None)
 
-    async def _settle(self, key: tuple[Ending, bool], jobs: list[Job]) -> None:
-        ending, has_results = key
+    async def _settle(self, key: _Key, jobs: list[Job]) -> None:
+        ending, has_results, lane = key
         if self._gathering is not None and ending.verb == "ack":
             await self._gathering.wait(jobs[0].duration_s, len(jobs), self._intake.held)
-        async with self._turns:
+        async with self._turns[lane]:
             if self._pending.get(key) is jobs:
                 del self._pending[key]
-            if ending.verb == "ack":
-                await self._acknowledge(jobs, has_results)
+            if isinstance(lane, Nodes):
+                is_settled = await self._acknowledge(jobs, has_results)
             else:
-                await self._send(ending, jobs)
-        await self._conclude(jobs)
+                await (self._send_results(jobs) if has_results else self._send(ending, jobs))
+                is_settled = True
+        if is_settled:
+            await self._conclude(jobs)
+        else:
+            for job in jobs:
+                self._batch(job, (ending, has_results, job.message.queue))
 
-    async def _acknowledge(self, jobs: list[Job], has_results: bool) -> None:
-        replacement = self._intake.replace(len(jobs))
+    async def _acknowledge(self, jobs: list[Job], has_results: bool) -> bool:
+        """Acknowledge and replace the jobs of one shard. Returns False if a queue has moved."""
+        messages = [job.message for job in jobs]
+        replacement = self._intake.replace(messages)
         try:
             if has_results:
                 await self._send_results(jobs, replacement)
             else:
-                command = leases.ack([job.message for job in jobs])
-                for job, outcome in zip(jobs, await self._ack(command, replacement), strict=True):
+                outcomes = await self._ack(leases.ack(messages), replacement)
+                for job, outcome in zip(jobs, outcomes, strict=True):
                     job.outcome = outcome
+        except RefusedError as error:
+            if error.code != ErrorCode.MOVED:
+                raise
+            return False
         finally:
             self._intake.admit(replacement)
+        return True
 
     async def _ack(self, command: Command[list[Outcome]], replacement: Replacement | None,
                    waits_for_memory: bool = True) -> list[Outcome]:
-        """Send an acknowledgement, with the leases of the replacement if they fit."""
-        combined = Combined([command.command, *(replacement.commands if replacement else ())])
-        if not (replacement and replacement.commands and combined.fits):
+        """Send an acknowledgement, with the leases of the replacement if they fit. Only without
+        a replacement does it follow a move."""
+        if replacement is None:
             return await self._cluster.perform(lambda _: command, waits_for_memory)
+        combined = Combined([command.command, *replacement.commands])
+        if not combined.fits:
+            combined, replacement.queues = Combined([command.command]), []
         (status, payload), *leased = await self._cluster.perform(lambda _: combined,
                                                                  waits_for_memory)
         self._intake.note_results(replacement, leased)
@@ -128,6 +162,8 @@ class Settling:
             outcomes = await self._ack(leases.ack_results(messages, results), replacement,
                                        waits_for_memory=results == [_FULL])
         except RefusedError as error:
+            if error.code == ErrorCode.MOVED:
+                raise
             if is_too_old(error):       # so the cluster has no jobs
                 for job in jobs:
                     job.result = None
@@ -159,12 +195,12 @@ class Settling:
             self.completed += verb == "ack" and job.outcome == Outcome.DONE
             self._unlogged.remove(job)
             self._log_job(job, delay_s)
-            self._intake.finished()
+            self._intake.settled(message.queue)
 
     async def _backoff(self, queue: str) -> tuple[int, int] | None:
         """Return a queue's first and longest backoff in ms, which only the log needs."""
         with contextlib.suppress(RaftnetError):
-            async with self._turns:
+            async with self._turns[self._lane_of(queue)]:
                 found = await self._cluster.try_once(
                     lambda caller: queues.describe(caller, queue_name(queue), None))
             return found.settings[Setting.BACKOFF_MS], found.settings[Setting.BACKOFF_MAX_MS]

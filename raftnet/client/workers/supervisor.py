@@ -80,7 +80,8 @@ class Supervisor:
     async def run(self) -> None:
         """Run until `stop`, or the end of a burst. Raises the error that ended the pool."""
         connecting = self._spawn(self._connect())
-        chores = [self._spawn(self._intake.extend_leases()), self._spawn(self._tick())]
+        chores = [self._spawn(chore) for chore in (
+            self._intake.extend_leases(), self._tick(), self._watch_stalls())]
         self._tasks.difference_update(chores)       # they continue during the shutdown
         await self._stopping.wait()
         connecting.cancel()
@@ -115,6 +116,14 @@ class Supervisor:
             self._reap_orphans()
             if self._options.burst:
                 self._intake.recheck()
+                self._advance()
+
+    async def _watch_stalls(self) -> None:
+        stalls = self._intake.stalls
+        while True:
+            await asyncio.sleep(stalls.every_s)
+            stalls.check()
+            if stalls.stalled:
                 self._advance()
 
     def _reap_orphans(self) -> None:

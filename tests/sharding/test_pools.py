@@ -1,0 +1,159 @@
+"""Worker pools and consumers on a store of two shards, while one of them is away."""
+
+import contextlib
+import tempfile
+import unittest
+from pathlib import Path
+from unittest import mock
+
+from raftnet.client.workers import intake, settling, stalls
+from tests.sharding.stores import StoreCase, store_of
+from tests.support import forks
+from tests.workers.pools import LIMIT_S, PoolCase
+
+HOUR_S = 3_600.0        # so a request that waits for the wrong shard never ends
+GATED = "tests.sharding.outagejobs:gated"
+
+
+def setUpModule():
+    forks.instead_of_starts()
+    OutageCase.clusters = unittest.enterModuleContext(store_of(2))
+
+
+class OutageCase(StoreCase):
+    """`here` is a queue of shard 1, which `client` was given, and `there` is one of shard 2."""
+
+    start_pool, until, logged = PoolCase.start_pool, PoolCase.until, PoolCase.logged
+
+    def setUp(self):
+        super().setUp()
+        self.client, self.pools = self.new_client(1, HOUR_S), []
+        self.put(1, "here")
+        self.put(2, "there")
+        self.here, self.there = (self.operator.queue(f"{root}/{self._testMethodName}")
+                                 for root in ("here", "there"))
+        self.gate = Path(self.enterContext(tempfile.TemporaryDirectory()), "gate")
+        self.enterContext(mock.patch.object(stalls, "CHECK_S", 0.02))
+
+    @contextlib.contextmanager
+    def away(self, number=2):
+        node = self.clusters[number - 1].nodes[0]
+        node.suspend()
+        try:
+            yield
+        finally:
+            node.resume()
+
+    def until_drained(self, *queues):
+        self.until(lambda: not any(queue.describe().held_bytes or queue.size().messages
+                                   or queue.describe().leased for queue in queues),
+                   "all jobs are acknowledged")
+
+
+class PoolTest(OutageCase):
+    def setUp(self):
+        super().setUp()
+        self.records = self.enterContext(self.assertLogs("raftnet")).records
+
+    def start(self, *queues, **options):
+        return self.start_pool(GATED, [queue.name for queue in queues or (self.there, self.here)],
+                               **{"lease_s": 600} | options)
+
+    def hold_job(self, queue):
+        """Let a job run until the gate opens."""
+        started = Path(f"{self.gate}.started.{queue.enqueue(str(self.gate))}")
+        self.until(started.exists, "the job runs")
+
+    def check_ran_once(self, count):
+        self.until(lambda: len(self.logged()) >= count, "the jobs are logged")
+        self.assertEqual([(job["attempt"], job["outcome"]) for job in self.logged()],
+                         [(1, "done")] * count)
+
+    def test_leases_of_the_other_shard_are_extended(self):
+        def expiry():
+            return self.here.leases()[1][0].deadline_ms
+
+        self.enterContext(mock.patch.object(intake, "EXTENDS", 600 / 0.02))
+        self.start(concurrency=2)
+        self.hold_job(self.there)
+        self.hold_job(self.here)
+        with self.away():
+            for _ in range(3):
+                before = expiry()
+                self.until(lambda: expiry() != before, "the lease is extended")  # noqa: B023
+        self.gate.touch()
+        self.check_ran_once(2)
+
+    def test_a_single_worker_is_not_kept_by_unanswered_acknowledgements(self):
+        self.enterContext(mock.patch.object(settling, "_REQUESTS_MAX", 1))
+        self.start()
+        self.hold_job(self.there)
+        self.there.enqueue_batch([""] * 5)
+        with self.away():
+            self.gate.touch()
+            self.here.enqueue_batch([""] * 10)
+            self.until_drained(self.here)
+        self.until_drained(self.there)
+        self.check_ran_once(16)
+
+    def test_a_burst_starts_during_the_outage_and_ends_after_it(self):
+        """Waiting for each queue of the missing shard in turn would exceed the test's limit."""
+        self.enterContext(mock.patch.object(stalls, "CHECK_S", 0.3))
+        empty = [self.operator.queue(f"there/{number}") for number in range(int(LIMIT_S / 0.5))]
+        self.there.enqueue_batch([""] * 3)
+        with self.away():
+            pool = self.start(self.there, *empty, self.here, burst=True)
+            for _ in range(2):
+                self.here.enqueue("")
+                self.until_drained(self.here)
+            self.assertFalse(pool.ended.done())
+        pool.ended.result(LIMIT_S)
+        self.check_ran_once(5)
+
+    def test_a_queue_moves_to_the_shard_that_then_fails(self):
+        self.enterContext(mock.patch.object(settling, "_REQUESTS_MAX", 1))
+        self.put(1, "there")
+        first = [queue.enqueue(str(self.gate)) for queue in (self.there, self.here)]
+        self.start(concurrency=2, burst=True)       # which has no request in flight when it is full
+        for number in first:
+            self.until(Path(f"{self.gate}.started.{number}").exists, "the job runs")
+        self.put(2, "there")
+        self.here.enqueue_batch([""] * 5)
+        with self.away():
+            self.gate.touch()
+            self.until_drained(self.here)
+        self.check_ran_once(7)
+
+    def test_a_stop_returns_the_messages_of_the_other_shard(self):
+        self.here.enqueue_batch([""] * 4)       # prefetching grows with the jobs that are done
+        pool = self.start(prefetch=5, grace_s=HOUR_S)
+        self.until_drained(self.here)
+        self.hold_job(self.there)
+        self.enterContext(mock.patch.object(intake, "SURPLUS_S", HOUR_S))
+        for queue in (self.there, self.here):
+            queue.enqueue("")
+            self.until(lambda: not queue.size().messages, "it is prefetched")       # noqa: B023
+        with self.away():
+            pool.stop()
+            self.until(lambda: self.here.size().messages, "the message is returned")
+            self.gate.touch()
+        pool.ended.result(LIMIT_S)
+        self.assertEqual([queue.dequeue(lease_s=600).deliveries
+                          for queue in (self.here, self.there)], [1, 1])
+        self.check_ran_once(5)
+
+    def test_a_shard_that_answers_late_gets_its_turn(self):
+        self.enterContext(mock.patch.object(intake, "SURPLUS_S", 0.0))
+        self.there.enqueue("")
+        with self.away():
+            pool = self.start()
+            self.hold_job(self.here)
+        ready = pool._running[1]._intake
+        self.until(lambda: ready.ready, "the late message stays in the pool")
+        self.assertIsNone(ready._surplus_timer)
+        self.gate.touch()
+        self.check_ran_once(2)
+
+
+if __name__ == "__main__":
+    unittest.main()
