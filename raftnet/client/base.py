@@ -1,5 +1,6 @@
 """The properties that the blocking and the asyncio client share. None sends a request."""
 
+import dataclasses
 import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -12,6 +13,8 @@ from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume, Resumed, Token
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.wire.requests import NodeStatus
+from raftnet.wire.shards import ShardMap, View
+from raftnet.wire.slots import FIRST_SHARD, slot_of
 
 if TYPE_CHECKING:
     from raftnet.client.calls.acks import AckPipeline
@@ -29,6 +32,7 @@ class ClientBase:
         self._client_state = ClientState(nodes, None if resume is None else Resumed(*resume))
         self._client_state.client = weakref.ref(self)
         self._routes = self._client_state.routes
+        self._routes.attach()
         self._pipelines: set[AckPipeline] = set()       # those with unconfirmed acknowledgements
         self.timeout_s = timeout_s
 
@@ -44,9 +48,9 @@ class ClientBase:
 
     @timeout_s.setter
     def timeout_s(self, seconds: Time | None) -> None:
-        its = self._nodes.timeouts
         self._timeout_s = timeouts.CALL_S if seconds is None else to_seconds(seconds, "timeout_s")
-        its.follows, its.extra_s = seconds is None, 0.0
+        for nodes in self._routes.all_nodes():
+            nodes.timeouts.follows, nodes.timeouts.extra_s = seconds is None, 0.0
 
     @property
     def longest_s(self) -> float:
@@ -92,8 +96,33 @@ class ClientBase:
 
     @property
     def known_nodes(self) -> list[str]:
-        """The addresses of the servers, and of the members that some node has named."""
-        return list(dict.fromkeys((*self.servers, *self._nodes.learned)))
+        """The addresses of the servers, and of the members that some node has named. In a
+        sharded store, those of other shards than the first server's are left out."""
+        nodes = self._nodes
+        return list(dict.fromkeys((*(nodes.servers if nodes.shard else self.servers),
+                                   *nodes.learned)))
+
+    @property
+    def store_endpoint(self) -> Endpoint:
+        """An Endpoint with all nodes that are known by now, and with the map of a sharded store. A
+        client that is made from it needs no shard to reach another."""
+        if not self.endpoint.redirect:
+            return self.endpoint
+        return dataclasses.replace(self.endpoint.at(self.known_nodes), store=self._routes.store)
+
+    @property
+    def shard_map(self) -> ShardMap | None:
+        """This client's map of the store; None if it has not connected to a shard."""
+        return self._routes.map
+
+    def shard_of(self, subject: bytes | int) -> int:
+        """Return the number of the shard that owns a name or slot by `shard_map`, or else 0."""
+        shard_map, slot = self._routes.map, slot_of(subject)
+        return 0 if shard_map is None or slot > FIRST_SHARD else shard_map.owner_of(slot)
+
+    def learn_shards(self, view: View) -> None:
+        """Merge a shard's map into `shard_map`, if it is of this client's store."""
+        self._routes.learn_if_related(view)
 
     def learn(self, status: NodeStatus) -> None:
         """Know the members that a node names, where it is of this client's cluster."""

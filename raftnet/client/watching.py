@@ -29,7 +29,7 @@ from raftnet.client.calls.steps import Steps, pause
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
 from raftnet.client.core.nodes import Nodes
-from raftnet.client.core.session import Refusal
+from raftnet.client.core.session import REROUTED, Refusal
 from raftnet.client.values.checks import key_name, queue_name, short_text
 from raftnet.client.values.statuses import check_status
 from raftnet.client.values.times import Time, to_seconds
@@ -154,6 +154,15 @@ class WatchExchange:
         if self._listed and self.told >= self._listed_until:
             self._listed.clear()
         return None
+
+    def movable_slot(self, prefix: bytes) -> int | None:
+        """The slot of what is watched, if it has one."""
+        slot = _slot_of(self._what, self._name, prefix)
+        return None if slot == EVERY_SLOT else slot
+
+    def leave(self) -> Refusal:
+        """The error MOVED."""
+        return REROUTED
 
     def _news(self, changes: list[Change],
               ) -> tuple[list[_Placed], Change | None, tuple[int, int]]:
@@ -407,9 +416,11 @@ def named(key: str | bytes | None, prefix: str | bytes | None,
 
 def slot_of_watch(client, what: int, name: bytes) -> int:
     """The slot of what is watched, or EVERY_SLOT. A node narrows a prefix to that of a token."""
-    if what != PREFIX:
-        return slot_of(name)
-    return slot_of(subject_of_prefix(max(name, client._nodes.grant.prefix, key=len)))
+    return _slot_of(what, name, client._nodes.grant.prefix)
+
+
+def _slot_of(what: int, name: bytes, prefix: bytes) -> int:
+    return slot_of(name if what != PREFIX else subject_of_prefix(max(name, prefix, key=len)))
 
 
 def watch(client, what: int, name: bytes, from_index: int = 0, local: str | None = None,

@@ -1,4 +1,6 @@
-"""The client's side of HELLO, without I/O (protocol.md, Connections)."""
+"""HELLO between a client and a node, without I/O (protocol.md, Connections)."""
+
+from enum import IntEnum
 
 from raftnet.errors import ErrorCode, FrameError, MalformedError, RefusedError
 from raftnet.wire import frames, requests
@@ -6,6 +8,27 @@ from raftnet.wire.frames import Kind
 
 BODY = requests.encode_hello(requests.Hello(requests.ROLE_CLIENT))
 FRAME = frames.encode_frame(Kind.HELLO, 0, BODY)
+_SHARDING_AT = 3
+
+
+class Sharding(IntEnum):
+    """Whether the cluster is a shard, in a node's HELLO_REPLY to a client."""
+
+    NO = 0                  # also from nodes of earlier releases
+    SHARD = 1
+    UNKNOWN = 2             # the node has not applied its log since it started
+
+
+def encode_reply(hello: requests.Hello, sharding: Sharding) -> bytes:
+    """Return the body of a HELLO_REPLY to a client."""
+    body = bytearray(requests.encode_hello(hello))
+    body[_SHARDING_AT] = sharding
+    return bytes(body)
+
+
+def sharding_of(body: bytes) -> int:
+    """Return the Sharding in a HELLO_REPLY."""
+    return int.from_bytes(body[_SHARDING_AT:_SHARDING_AT + 1])
 
 
 def read_reply(address: str, frame: tuple[int, int, bytes]) -> requests.Hello:

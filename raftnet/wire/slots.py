@@ -39,6 +39,9 @@ _FIXED = {row.number: slot for row in ROWS
           if row.served_by is served_by}
 # The operations whose only subject is the name after the operation's number.
 ONE_NAME = select(lambda row: _FIELDS.get(row.number) == (Field.NAME,))
+_NAME_FIRST = frozenset(number for number, fields in _FIELDS.items() if fields[:1] == (Field.NAME,))
+_WITH_RECEIPTS = frozenset(number for number, fields in _FIELDS.items() if Field.RECEIPTS in fields)
+_RECEIPT_BYTES = 16
 
 
 def root_of(name: bytes) -> bytes:
@@ -87,6 +90,26 @@ def subjects_of(command: bytes) -> list[Subject]:
         for piece in pieces:
             found.extend(_of_fields(piece))
     return found
+
+
+def single_slot(data: bytes, start: int) -> int | None:
+    """Return the slot whose owner gets the valid command at `start`. Returns None if the command
+    has no such slot, or if its receipts may have to be split."""
+    operation = data[start]
+    if operation in _NAME_FIRST:        # `slot_of` is inlined, because each call comes here
+        name = data[start + 2:start + 2 + data[start + 1]]
+        if (end := name.find(b"/", 1)) > 0:
+            name = name[:end]
+        return crc32(name.removesuffix(b".dead")) % SLOTS
+    command = data[start:]
+    if operation in _WITH_RECEIPTS and len(command) - receipts_at(command) < 2 * _RECEIPT_BYTES:
+        slot = slot_of_delivery(int.from_bytes(command[-8:]))
+    else:
+        subjects = subjects_of(command)
+        if not subjects or operation in _WITH_RECEIPTS and subjects[1:]:
+            return None
+        slot = slot_of(subjects[0])
+    return slot if slot is not None and slot <= FIRST_SHARD else None
 
 
 def _of_fields(command: bytes) -> Iterator[Subject]:

@@ -93,8 +93,7 @@ class AsyncClient(AsyncRunner):
 
     def blocking(self) -> Client:
         """A blocking client of the same cluster, to be closed by the caller."""
-        endpoint = self.endpoint
-        return Client(endpoint.at(self.known_nodes) if endpoint.redirect else endpoint,
+        return Client(self.store_endpoint,
                       None if self._nodes.timeouts.follows else self._timeout_s)
 
     # --- the methods of Client

@@ -18,10 +18,17 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
 from raftnet.client.core.networkerrors import describe_os_error
 from raftnet.client.core.timeouts import greeting_s
-from raftnet.errors import FrameError, MalformedError, NoAnswerError, PinError
+from raftnet.errors import (
+    FrameError,
+    MalformedError,
+    NoAnswerError,
+    PinError,
+    RefusedError,
+)
 from raftnet.wire.address import parse_address
 from raftnet.wire.auth import ROOT_GRANT
 from raftnet.wire.frames import FrameReader
+from raftnet.wire.greeting import sharding_of
 from raftnet.wire.requests import NO_CLUSTER
 
 if TYPE_CHECKING:
@@ -39,6 +46,7 @@ class AsyncConnection(asyncio.BufferedProtocol):
         self.grant = ROOT_GRANT
         self.cluster_id = NO_CLUSTER
         self.name = ""
+        self.sharding = 0
         self.round_trip_s = 0.0
         self._tls = tls
         self._heard_at = 0.0
@@ -145,8 +153,10 @@ class AsyncConnection(asyncio.BufferedProtocol):
         else:
             self.write(authentication.auth_frame(self._tls) + endpoint.greeting())
             self.grant = authentication.read_grant(self.address, await self._next_frame())
-        node = authentication.read_hello(endpoint, await self._next_frame())
+        frame = await self._next_frame()
+        node = authentication.read_hello(endpoint, frame)
         self.cluster_id, self.name = node.cluster_id, node.address
+        self.sharding = sharding_of(frame[2])
 
     def subscribe(self, take: Callable[[list[Frame]], None],
                   on_end: Callable[[Exception], None]) -> None:
@@ -346,6 +356,18 @@ async def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, 
                 idle.drop(address)
     assert read.answer is not None
     return read.answer
+
+
+async def ask_on(connection: AsyncConnection, read: Read, limit_s: float) -> None:
+    """Run a read on a connection without a subscriber, and close the connection if that fails. A
+    refusal leaves the read without an answer."""
+    try:
+        with contextlib.suppress(RefusedError):
+            async with _within(limit_s):
+                await _exchange(connection, read)
+    except BaseException:
+        connection.close()
+        raise
 
 
 async def _exchange(connection: AsyncConnection, read: Read) -> None:

@@ -8,20 +8,27 @@ One timer serves all calls: it fails the overdue ones and checks the node (core/
 """
 
 import asyncio
+import contextlib
 import math
 from collections.abc import Callable
 
-from raftnet.client.aio.connection import AsyncConnection, dial
+from raftnet.client.aio.connection import AsyncConnection, ask_node, ask_on, dial
 from raftnet.client.aio.loopowner import LoopOwner
 from raftnet.client.aio.slots import SLOT_MASK, CallSlot, SlotPool
 from raftnet.client.core.authentication import Frame, revocation
 from raftnet.client.core.clocks import clock, session_clock
-from raftnet.client.core.exchange import Exchange
+from raftnet.client.core.exchange import Exchange, Read
 from raftnet.client.core.leadersearch import FailureState, LeaderSearch, permanent_error
-from raftnet.client.core.liveness import PROBE, PROBE_ID, Liveness
+from raftnet.client.core.liveness import PROBE_ID, Liveness
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, Refusal
-from raftnet.client.core.timeouts import LAST_TRY_S, QUIET_S_MAX
+from raftnet.client.core.shardsearch import LOCAL_MAP
+from raftnet.client.core.timeouts import (
+    DIAL_S_MIN,
+    LAST_TRY_S,
+    QUIET_S_MAX,
+    ROUND_TRIPS,
+)
 from raftnet.config import GatewayConfig
 from raftnet.errors import (
     ErrorCode,
@@ -45,8 +52,7 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def __init__(self, nodes: Nodes, half_close: bool = False) -> None:
         LoopOwner.__init__(self)
-        SlotPool.__init__(self, nodes.shard)
-        self.nodes = nodes
+        SlotPool.__init__(self, nodes)
         self.search = LeaderSearch(nodes)
         self.has_moved_calls = False        # calls sent here have moved to another connection
         self.is_closed = False
@@ -60,6 +66,7 @@ class AsyncLink(LoopOwner, SlotPool):
         self._dialled = ""
         self._search_task: asyncio.Task[None] | None = None
         self._pause_s = 0.0             # before the next attempt
+        self._routed: tuple[object, float] = None, 0.0      # by which map, and until when
         self._write_now = True          # nothing was written since frames last arrived
         self._outgoing: list[bytes] = []        # sent after the ready tasks have run
         # the timer
@@ -161,7 +168,8 @@ class AsyncLink(LoopOwner, SlotPool):
                 slot.future.exception()     # mark as retrieved: the caller checks it later
 
     def _out_of_time(self, slot: CallSlot) -> None:
-        trouble, self.nodes.is_suspect = slot.trouble or self.search.trouble, True
+        trouble = slot.trouble or self.search.trouble
+        self.nodes.is_suspect |= not self._is_ready
         if self._connection is None and self._dialled and not trouble.problem:
             trouble.problem = f"{self._dialled}: timed out"
         self.end(slot, trouble.out_of_time(slot.exchange))
@@ -274,7 +282,10 @@ class AsyncLink(LoopOwner, SlotPool):
                 if pause_s:
                     await asyncio.sleep(pause_s)
                 elif self._connection is None:
-                    await self._connect()
+                    await self._ask_other_shard(self.search.outage_s(clock()))
+                    if self.in_flight:
+                        await self._connect()
+                        self._reroute()
                 else:
                     break
         except Exception as error:          # a bug in the library must not leave callers hanging
@@ -299,6 +310,35 @@ class AsyncLink(LoopOwner, SlotPool):
             self.flush()
             connection.write_end()
 
+    async def _ask_other_shard(self, outage_s: float) -> None:
+        shards = self.search.shards
+        if address := shards.informant(outage_s, clock()):
+            limit_s = max(DIAL_S_MIN, 2 * ROUND_TRIPS * self.nodes.timeouts.round_trip_s(address))
+            with contextlib.suppress(NoAnswerError, RefusedError, MalformedError):
+                shards.informed(await ask_node(self.nodes.endpoint.only(address), Kind.READ,
+                                               LOCAL_MAP, Kind.READ_REPLY, limit_s))
+        self._reroute()
+
+    def _reroute(self) -> None:
+        """End the calls that the map sends elsewhere. Thousands may be waiting, so the same map is
+        applied only once a second."""
+        routes, shards, now = self.nodes.routes, self.search.shards, clock()
+        if routes is None or routes.map is None or (
+                routes.map is self._routed[0] and now < self._routed[1]):
+            return
+        self._routed = routes.map, now + 1.0
+        slots = {slot.exchange: slot for slot in self.in_flight.values()}
+        for exchange in shards.leaving(list(slots)):
+            if refusal := exchange.leave():
+                self.end(slots[exchange],
+                         permanent_error(exchange, refusal.code, refusal.text, None))
+            else:
+                self._answered(slots[exchange])
+        if problem := shards.why_gone():
+            self.search.trouble.problem = problem
+            for slot in [slot for slot in self.in_flight.values() if not slot.exchange.known]:
+                self._out_of_time(slot)
+
     async def _connect(self) -> None:
         search = self.search
         address = search.next_address()
@@ -309,7 +349,12 @@ class AsyncLink(LoopOwner, SlotPool):
         connection = None
         try:
             connection = await dial(self.nodes.endpoint.only(address), math.inf, dial_s)
-            stranger = search.stranger(connection)
+            stranger = None
+            if search.shards.wants_map(connection):
+                read = Read(Kind.READ, LOCAL_MAP, Kind.READ_REPLY, PROBE_ID)
+                await ask_on(connection, read, max(dial_s, ROUND_TRIPS * connection.round_trip_s))
+                stranger = search.shards.take_map(connection, read.answer)
+            stranger = stranger or search.stranger(connection)
         except (OSError, FrameError, MalformedError) as error:
             if refused := search.locked_out(address, error, dial_s):
                 self._refuse_all(refused)
@@ -320,6 +365,7 @@ class AsyncLink(LoopOwner, SlotPool):
         except RefusedError as error:
             if connection is not None:
                 connection.close()
+                await self._ask_other_shard(math.inf)       # the shard may be elsewhere now
             self._refuse_all(error)
             return
         if stranger is not None:
@@ -404,6 +450,9 @@ class AsyncLink(LoopOwner, SlotPool):
     def _schedule_check(self, now: float) -> None:
         """Set the timer after a call began to wait or the link connected."""
         if self._timer is None:
+            if self._is_ready and self._liveness.is_stale(now):     # `begin` connects again
+                self.search.target = self.address
+                self._drop()
             self._liveness.heard(now)
         self._liveness.hurry()
         self._set_timer(now, min(self._due, now + self._quiet_s))
@@ -443,7 +492,7 @@ class AsyncLink(LoopOwner, SlotPool):
     def _probe(self, now: float) -> None:
         assert self._connection is not None
         self.flush()                   # the probe follows all that was sent
-        self._connection.write(PROBE)
+        self._connection.write(self._liveness.probe)
         self._liveness.probed(now, session_clock())
 
     def _probe_answered(self, kind: int, body: bytes) -> None:

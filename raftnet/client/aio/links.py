@@ -72,6 +72,7 @@ class Links:
         try:
             if isinstance(request, Question):
                 read: Any = Read(request.kind, request.body, request.reply_kind, slot.next_id())
+                read.about = request.about
                 await link.begin(slot, read, limit_s)
                 found = request.read(CallerState(self._client_state), read.answer)
             else:

@@ -21,7 +21,9 @@ from raftnet.client.blocking import pool
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import (
+    OPERATION_AT,
     PAUSE,
+    READ_AT,
     Command,
     Items,
     ItemSteps,
@@ -29,9 +31,10 @@ from raftnet.client.calls.steps import (
     Question,
     follow,
     result_of,
+    shortened,
 )
 from raftnet.client.core import forks
-from raftnet.client.core.clocks import session_clock
+from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import NextChange, Read
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.resume import Resume, Resumed
@@ -184,7 +187,10 @@ class AsyncRunner(ClientBase):
             if caller.unsettled:
                 await self._settle()
             if self._routes.is_needed:
-                return await self._route(self._router(wait_s).command(request))
+                owner = self._routes.direct(command, OPERATION_AT)
+                if owner is None or client_state.resumed:
+                    return await self._route_command(request)
+                link = links.by_nodes.get(owner) or links.at(owner)
         if marked is None:
             marked = command
         limit_s = wait_s + self._timeout_s
@@ -223,8 +229,8 @@ class AsyncRunner(ClientBase):
                 link.give_back(slot)
             if nodes is None and isinstance(error, RefusedError) and (
                     self._routes.should_follow(error)):
-                return await self._route(
-                    self._router(wait_s).command(request, error, resumed is not None))
+                return await self._route_command(
+                    shortened(request, slot.deadline - self._timeout_s), error, resumed is not None)
             raise
         except BaseException:
             cancelled.abandon(slot, future)
@@ -232,6 +238,12 @@ class AsyncRunner(ClientBase):
         slot.used = session_clock()
         link.give_back(slot)
         return found
+
+    async def _route_command(self, request: Command, refusal: RefusedError | None = None,
+                             was_resumed: bool = False) -> Any:
+        """Send a command to the shard that has its names."""
+        router = self._router(request.wait_s)
+        return await self._route(router.command(request, refusal, was_resumed))
 
     async def _route(self, steps: Operation) -> Any:
         """Run the steps of a Router. They end if the client is closed during a pause."""
@@ -258,11 +270,11 @@ class AsyncRunner(ClientBase):
 
     async def _ask(self, question: Question) -> Any:
         """Ask the leader, or the node that the question names, and return the result."""
-        kind, body, reply_kind, read, address, of_leader, wait_s, shard, _ = question
+        kind, body, reply_kind, read, address, of_leader, wait_s, shard, about = question
         caller, limit_s = self._caller, wait_s + self._timeout_s
         if kind == _WATCH:
-            owner = self._routes.owner_of(slot_of(decode_watch(body).name))
-            value = await _next_change(self._for_this_loop.at(owner), body, wait_s)
+            nodes = self._routes.owner_of(slot_of(decode_watch(body).name))
+            value = await _next_change(self._for_this_loop.at(nodes), body, wait_s)
             return None if value is None else read(caller, value)
         if kind == PAUSE:
             return await asyncio.sleep(wait_s)
@@ -274,9 +286,14 @@ class AsyncRunner(ClientBase):
                 if caller.unsettled:
                     await self._settle()
                 if self._routes.is_needed and kind == _READ:
-                    return await self._route(self._router(wait_s).question(question))
+                    owner = self._routes.direct(body, READ_AT)
+                    if owner is None:
+                        return await self._route(self._router(wait_s).question(question))
+                    link = self._for_this_loop.at(owner)
             slot = link.take()
             exchange = Read(kind, body, reply_kind, slot.next_id(), of_leader)
+            if shard is not None:
+                exchange.about = about
             try:
                 await link.begin(slot, exchange, limit_s)
             finally:
@@ -285,7 +302,8 @@ class AsyncRunner(ClientBase):
                 return read(caller, exchange.answer)    # type: ignore[arg-type]
             except RefusedError as error:
                 if shard is None and self._routes.should_follow(error):
-                    return await self._route(self._router(wait_s).question(question, error))
+                    router = self._router(slot.deadline - self._timeout_s - clock())
+                    return await self._route(router.question(question, error))
                 raise
         nodes = self._nodes
         way = nodes.way_to(address)

@@ -8,6 +8,7 @@ from raftnet.client.calls.steps import Command
 from raftnet.client.core.clocks import session_clock
 from raftnet.client.core.exchange import Exchange
 from raftnet.client.core.leadersearch import FailureState
+from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import ClientSession, new_session
 from raftnet.client.core.slotsessions import SlotSessions
 from raftnet.wire.requests import Reply
@@ -27,21 +28,21 @@ class CallSlot:
         "exchange",
         "future",
         "ids",
+        "nodes",
         "number",
         "request",
         "session",
-        "shard",
         "streaming",
         "trouble",
         "used",
         "waits",
     )
 
-    def __init__(self, number: int, shard: int = 0) -> None:
+    def __init__(self, number: int, nodes: Nodes) -> None:
         self.number = number
-        self.shard = shard
+        self.nodes = nodes
         self.ids = itertools.count(number, SLOTS_MAX)
-        self.session: ClientSession = new_session(shard, self.ids)
+        self.session: ClientSession = new_session(nodes.shard, self.ids)
         self.used = session_clock()             # when the session was last used
         self.exchange: Exchange = self.session
         self.request: Command | None = None     # the command in flight
@@ -58,7 +59,7 @@ class CallSlot:
 
     def new_session(self) -> None:
         """Start a new session. The old one expires by itself."""
-        self.session = new_session(self.shard, self.ids)
+        self.session = new_session(self.nodes.shard, self.ids)
         self._reply = None
 
     def reply(self) -> Reply:
@@ -71,9 +72,9 @@ class CallSlot:
 class SlotPool:
     """The slots of one link, both free and in flight."""
 
-    def __init__(self, shard: int = 0) -> None:
+    def __init__(self, nodes: Nodes) -> None:
         self.slot_sessions = SlotSessions()     # of streams; named after slots of the store
-        self._shard = shard
+        self.nodes = nodes
         self.in_flight: dict[int, CallSlot] = {}        # by slot number
         self._numbers = itertools.count(1)
         self._free: list[CallSlot] = []             # most recently used last
@@ -81,7 +82,7 @@ class SlotPool:
     def take(self) -> CallSlot:
         """Return a free slot, or a new one."""
         if not self._free:
-            return CallSlot(next(self._numbers), self._shard)
+            return CallSlot(next(self._numbers), self.nodes)
         slot = self._free.pop()
         if session_clock() - slot.used >= pool.SESSION_IDLE_S:
             slot.new_session()

@@ -28,6 +28,7 @@ from raftnet.errors import MalformedError, PinError
 from raftnet.wire.address import parse_address
 from raftnet.wire.auth import ROOT_GRANT, Role
 from raftnet.wire.frames import FrameReader
+from raftnet.wire.greeting import sharding_of
 from raftnet.wire.requests import NO_CLUSTER
 
 if TYPE_CHECKING:
@@ -37,6 +38,7 @@ READ_BYTES = 256 * 1024
 _ENCRYPT_BYTES = 64 * 1024          # a large send is encrypted in pieces of this size
 _TCP_THIN_LINEAR_TIMEOUTS = 16      # linux/tcp.h: what is lost again is not sent ever later
 _POLL_MS_MAX = 2**31 - 1
+_CHECK_S = 0.01                     # no shard is removed and stopped within this time
 
 _sockets: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
 
@@ -89,7 +91,12 @@ class Connection:
         self.cluster_id = NO_CLUSTER
         self.name = ""                  # how the node calls itself: its address for other nodes
         self.grant = ROOT_GRANT
-        self.is_revocable = False       # the node may end it because of its token
+        self.sharding = 0               # a greeting.Sharding
+        # Whether to read before sending: the node may have ended it because of its token, or its
+        # shard may be gone. A request that is then sent would have an unknown outcome.
+        self.reads_first = False
+        self._is_revocable = False
+        self._checked_at = 0.0
         self._tls: Tls | None = None    # set once the handshake is complete
         self._record_bytes = 0          # received of a TLS record that is not complete
         self._reader = FrameReader()
@@ -136,10 +143,13 @@ class Connection:
         else:
             self.send(authentication.auth_frame(self._tls) + hello, deadline)
             self.grant = authentication.read_grant(self.address, self._next_frame(deadline))
-            self.is_revocable = self.grant.role != Role.ROOT
+            self.reads_first = self._is_revocable = self.grant.role != Role.ROOT
         if greets:
-            node = authentication.read_hello(endpoint, self._next_frame(deadline))
+            frame = self._next_frame(deadline)
+            node = authentication.read_hello(endpoint, frame)
             self.cluster_id, self.name = node.cluster_id, node.address
+            self.sharding = sharding_of(frame[2])
+            self.reads_first |= self.sharding != 0
 
     def _next_frame(self, deadline: float) -> tuple[int, int, bytes]:
         received: list[tuple[int, int, bytes]] = []
@@ -224,6 +234,14 @@ class Connection:
     @property
     def readable(self) -> bool:
         """Whether receive() would return at once."""
+        return bool(self._early or self._reader.error or self._is_ready(0.0))
+
+    def has_news(self, now: float) -> bool:
+        """`readable`, before a request; without a token, it checks only every _CHECK_S."""
+        if not self._is_revocable:
+            if now < self._checked_at + _CHECK_S:
+                return False
+            self._checked_at = now
         return bool(self._early or self._reader.error or self._is_ready(0.0))
 
     def _is_ready(self, seconds: float, to_write: bool = False) -> bool:

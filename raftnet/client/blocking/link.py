@@ -6,6 +6,8 @@ go and when again, when a node is silent, and how long a single step may take is
 One thread a link, and one process: what a fork copied is refused.
 """
 
+import contextlib
+import math
 import time
 
 from raftnet.client.blocking.connection import Connection, dial_patiently
@@ -15,11 +17,12 @@ from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
 from raftnet.client.core.leadersearch import LeaderSearch, permanent_error
-from raftnet.client.core.liveness import PROBE, PROBE_ID, Liveness
+from raftnet.client.core.liveness import PROBE_ID, Liveness
 from raftnet.client.core.networkerrors import describe_os_error, is_foreign
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import RETRY_ELSEWHERE, RETRY_HERE, ClientSession, Refusal
-from raftnet.client.core.timeouts import LAST_TRY_S, ROUND_TRIPS
+from raftnet.client.core.shardsearch import LOCAL_MAP
+from raftnet.client.core.timeouts import DIAL_S_MIN, LAST_TRY_S, ROUND_TRIPS
 from raftnet.errors import ErrorCode, FrameError, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind
@@ -78,7 +81,8 @@ class Link:
         connection, liveness, now = self.connection, self.liveness, clock()
         if (connection is None or liveness.is_probing or now >= liveness.refresh_at
                 or now >= deadline or liveness.backoff > 1.0 or not self.search.is_healthy
-                or self.forks != forks.count or connection.is_revocable and connection.readable):
+                or self.forks != forks.count
+                or connection.reads_first and connection.has_news(now)):
             session.submit(command)
             return None
         request_id, data = session.encode_single(command)
@@ -115,7 +119,10 @@ class Link:
         now = clock()
         if now >= deadline:
             self._out_of_time(exchange)
-        if self.connection is None and not self._connect(exchange, deadline):
+        if self.connection is not None and self.liveness.is_stale(now) and exchange.known:
+            self._drop(exchange)
+            self.search.target = self.address
+        if self.connection is None and not self._reconnect(exchange, deadline):
             return
         connection, liveness = self.connection, self.liveness
         if liveness.is_probing and connection.readable:
@@ -124,7 +131,7 @@ class Link:
         try:
             # If the token was revoked while the connection was idle, nothing must be sent on it:
             # the call is then refused, instead of having an unknown outcome.
-            reads_first = connection.is_revocable and exchange.known and connection.readable
+            reads_first = connection.reads_first and exchange.known and connection.readable
             data = b"" if reads_first else exchange.output(session_clock())
             if exchange.overdue:
                 self._out_of_time(exchange)
@@ -190,10 +197,46 @@ class Link:
                     raise
 
     def _probe(self, connection: Connection, deadline: float, covers: float) -> None:
-        connection.send(PROBE, deadline, self.timeouts.stall_s)
+        connection.send(self.liveness.probe, deadline, self.timeouts.stall_s)
         self.liveness.probed(clock(), covers)
 
     # --- where to
+
+    def _reconnect(self, exchange, deadline: float) -> bool:
+        """Try one node; whether the exchange is to be sent to it."""
+        self._ask_other_shard(self.search.outage_s(clock()), deadline)
+        if self._leaves(exchange):
+            return False
+        return self._connect(exchange, deadline) and not self._leaves(exchange)
+
+    def _ask_other_shard(self, outage_s: float, deadline: float) -> None:
+        shards = self.search.shards
+        if address := shards.informant(outage_s, clock()):
+            with contextlib.suppress(NoAnswerError, RefusedError, MalformedError):
+                shards.informed(ask_node(self.nodes.endpoint.only(address), Kind.READ, LOCAL_MAP,
+                                         Kind.READ_REPLY, deadline, DIAL_S_MIN))
+
+    def _leaves(self, exchange) -> bool:
+        """Whether the map has ended the exchange here; it may also raise its error."""
+        shards = self.search.shards
+        if shards.leaving([exchange]):
+            if refusal := exchange.leave():
+                self._fail(exchange, refusal.code, refusal.text, None)
+            return True
+        if not exchange.known and (problem := shards.why_gone()):
+            self.search.trouble.problem = problem
+            self._out_of_time(exchange)
+        return False
+
+    def _read_map(self, connection: Connection, deadline: float) -> FrameError | None:
+        read = Read(Kind.READ, LOCAL_MAP, Kind.READ_REPLY, PROBE_ID)
+        try:
+            with contextlib.suppress(RefusedError):
+                _exchange(connection, read, deadline)
+        except BaseException:
+            connection.close()
+            raise
+        return self.search.shards.take_map(connection, read.answer)
 
     def _connect(self, exchange, deadline: float) -> bool:
         search, connection = self.search, None
@@ -204,7 +247,11 @@ class Link:
         dial_s = self.timeouts.dial_s(address, self.nodes.only_one)
         try:
             connection = Connection(self.nodes.endpoint.only(address), deadline, dial_s)
-            stranger = search.stranger(connection)
+            stranger = None
+            if search.shards.wants_map(connection):
+                limit_s = max(dial_s, ROUND_TRIPS * connection.round_trip_s)
+                stranger = self._read_map(connection, min(deadline, clock() + limit_s))
+            stranger = stranger or search.stranger(connection)
         except (OSError, FrameError, MalformedError) as error:
             if is_foreign(error):
                 raise
@@ -215,6 +262,9 @@ class Link:
         except RefusedError as error:
             if connection is not None:
                 connection.close()
+                self._ask_other_shard(math.inf, deadline)       # the shard may be elsewhere now
+                if self._leaves(exchange):
+                    return False
             self._fail(exchange, error.code, str(error), error.leader)
         if stranger is not None:
             connection.close()
@@ -266,7 +316,7 @@ class Link:
     # --- ends
 
     def _out_of_time(self, exchange) -> None:
-        self.nodes.is_suspect = True
+        self.nodes.is_suspect |= not self.search.is_healthy
         self.close()
         raise self.search.trouble.out_of_time(exchange)
 
@@ -296,14 +346,7 @@ def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, deadli
         if usual_s is not None:
             far_s = ROUND_TRIPS * connection.round_trip_s
             deadline = min(deadline, max(began + usual_s, clock() + far_s))
-        connection.send(read.output(clock()), deadline)
-        while read.unanswered:
-            for received in connection.receive(deadline):
-                refusal = read.receive(*received)
-                if refusal is not None:
-                    raise refused_by(address, refusal)
-                if read.unanswered and (revoked := revocation(address, received)):
-                    raise revoked
+        _exchange(connection, read, deadline)
     except (OSError, FrameError, MalformedError) as error:
         if is_foreign(error):
             raise
@@ -312,3 +355,15 @@ def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, deadli
         if connection is not None:
             connection.close()
     return read.answer
+
+
+def _exchange(connection: Connection, read: Read, deadline: float) -> None:
+    """Send the request and wait for its answer."""
+    connection.send(read.output(clock()), deadline)
+    while read.unanswered:
+        for received in connection.receive(deadline):
+            refusal = read.receive(*received)
+            if refusal is not None:
+                raise refused_by(connection.address, refusal)
+            if read.unanswered and (revoked := revocation(connection.address, received)):
+                raise revoked

@@ -17,7 +17,16 @@ from raftnet.client.blocking.link import Link, ask_node
 from raftnet.client.blocking.pool import END_S, Channel, Pool
 from raftnet.client.blocking.stopping import Stop
 from raftnet.client.calls.state import CallerState, ClientState
-from raftnet.client.calls.steps import PAUSE, Command, Items, Question, result_of
+from raftnet.client.calls.steps import (
+    OPERATION_AT,
+    PAUSE,
+    READ_AT,
+    Command,
+    Items,
+    Question,
+    result_of,
+    shortened,
+)
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import NextChange, Read
 from raftnet.client.core.networkerrors import is_foreign
@@ -130,7 +139,11 @@ class Runner(ClientBase):
             if caller.unsettled:
                 self._settle()
             if self._routes.is_needed:
-                return self._route(request, stop)
+                owner = self._routes.direct(command, OPERATION_AT)
+                if owner is None or client_state.resumed:
+                    return self._route(request, stop)
+                if owner is not self._nodes:
+                    pool = self._shard_pools.get(owner) or self._pool_of(owner)
         if marked is None:
             marked = command
         taken = (client_state.take_resumed(marked, self._request_ids) if client_state.resumed
@@ -161,7 +174,8 @@ class Runner(ClientBase):
             else:                       # the refusal was the reply, so the session is fine
                 pool.give_back(channel)
             if nodes is None and self._routes.should_follow(error):
-                return self._route(request, stop, error, resumed is not None)
+                return self._route(shortened(request, deadline - self._timeout_s), stop, error,
+                                   resumed is not None)
             raise
         except MalformedError as error:
             # the session is not used again: the next request would acknowledge that reply
@@ -190,7 +204,7 @@ class Runner(ClientBase):
 
     def _ask(self, question: Question) -> Any:
         """Send a question and return its result."""
-        kind, body, reply_kind, read, address, of_leader, wait_s, shard, _ = question
+        kind, body, reply_kind, read, address, of_leader, wait_s, shard, about = question
         if kind == PAUSE:
             return time.sleep(wait_s)
         if kind == _WATCH:
@@ -198,17 +212,22 @@ class Runner(ClientBase):
             return None if value is None else read(self._caller, value)
         deadline = clock() + wait_s + self._timeout_s
         if address is None:
-            if self._routes.is_needed and kind == _READ and shard is None:
-                self._settle()
-                return self._perform(self._router(wait_s).question(question))
             exchange: Any = Read(kind, body, reply_kind, next(self._request_ids) & 0xFFFFFFFF,
                                  of_leader)
+            if shard is not None:
+                exchange.about = about
+            elif self._routes.is_needed and kind == _READ:
+                if self._caller.unsettled:
+                    self._settle()
+                if (shard := self._routes.direct(body, READ_AT)) is None:
+                    return self._perform(self._router(wait_s).question(question))
             self._exchange(exchange, deadline, shard)
             try:
                 return read(self._caller, exchange.answer)
             except RefusedError as error:
-                if shard is None and self._routes.should_follow(error):
-                    return self._perform(self._router(wait_s).question(question, error))
+                if question.nodes is None and self._routes.should_follow(error):
+                    router = self._router(deadline - self._timeout_s - clock())
+                    return self._perform(router.question(question, error))
                 raise
         nodes = self._nodes
         way = nodes.way_to(address)

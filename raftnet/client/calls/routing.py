@@ -13,6 +13,7 @@ from typing import Any
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import (
     OPERATION_AT,
+    READ_AT,
     Command,
     Question,
     Steps,
@@ -21,8 +22,10 @@ from raftnet.client.calls.steps import (
 )
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Exchange
+from raftnet.client.core.networkerrors import NO_ANSWER
 from raftnet.client.core.nodes import Nodes
-from raftnet.client.values.statuses import check_status
+from raftnet.client.core.session import REROUTED
+from raftnet.client.core.shardsearch import ASK_EVERY_S_MAX, read_view
 from raftnet.errors import ErrorCode, NoAnswerError, RaftnetError, RefusedError
 from raftnet.input.shellwords import name_words
 from raftnet.wire import queuecommands, queueresults, requests, shards
@@ -48,7 +51,8 @@ from raftnet.wire.text.describevalues import describe_name
 
 PAUSE_S_MIN, PAUSE_S_MAX = 0.02, 0.2        # between two reads of a map
 OTHER_SHARD_S = 1.0         # for asking another shard about one that did not answer
-_READ_AT = 1 + OPERATION_AT         # in the body of a READ: the operation
+LISTING_S = 5.0             # for each shard of a listing; enough for a failover
+_LISTING_PART = 6           # of a time limit that is longer than the default
 _NOT_RESUMED = ("the request was not executed, because its name had moved to another shard: run it "
                 "again without --resume")
 
@@ -98,27 +102,39 @@ class Router:
 
     # --- finding the owner
 
-    def view(self, nodes: Nodes, limit_s: float | None = None, learns: bool = True) -> Steps[View]:
-        """Read a shard's map, and merge it into the client's if `learns`."""
-        def read(_: CallerState, body: bytes) -> View:
-            _index, status, payload = requests.decode_read_reply(body)
-            check_status(status, payload)
-            return shards.decode_view(payload)
-
-        view = yield self.at(nodes, Question(Kind.READ, requests.encode_read(
-            False, shards.encode_shards()), Kind.READ_REPLY, read), limit_s)
+    def view(self, nodes: Nodes, limit_s: float | None = None, learns: bool = True,
+             about: Subject = b"") -> Steps[View]:
+        """Read a shard's map, and merge it into the client's if `learns`. With `about`, this raises
+        MOVED if the shard does not answer, and another one turns out to own that subject."""
+        view = yield self.at(nodes, Question(
+            Kind.READ, requests.encode_read(False, shards.encode_shards()), Kind.READ_REPLY,
+            lambda _, body: read_view(body), about=about), limit_s)
         if learns:
             self.routes.learn(view)
         return view
 
+    def find_map(self) -> Steps[None]:
+        """Read the map from any of the given servers, unless the client has it. The map remains
+        None if the cluster is not a shard."""
+        if self.routes.map is None:
+            try:
+                yield from self.view(self.routes.home, about=NO_SHARD)
+            except RefusedError as error:
+                if not self.routes.should_follow(error):
+                    raise
+
     def owner(self, slot: int) -> Steps[Nodes]:
         """Return the owner by the client's map. If its last call got no answer, it may have been
-        removed or restored, so another shard is asked first."""
+        removed or restored, so another shard is asked first, unless that call has just done so."""
         routes = self.routes
+        if routes.is_needed:
+            yield from self.find_map()
         nodes = routes.owner_of(slot)
         if not nodes.is_suspect or routes.map is None:
             return nodes
         nodes.is_suspect = False
+        if clock() < nodes.asked_at + ASK_EVERY_S_MAX:
+            return nodes
         others = [routes.nodes_of(number) for number, shard in enumerate(routes.map.shards, 1)
                   if not shard.is_removed]
         for other in sorted(others, key=lambda each: each.is_suspect)[:3]:
@@ -129,18 +145,24 @@ class Router:
         return routes.owner_of(slot)
 
     def locate(self, slot: int, nodes: Nodes) -> Steps[tuple[Nodes, View]]:
-        """Return the shard that says that it owns the slot, and its view. Begins at `nodes`."""
+        """Return the shard that says that it owns the slot, and its view. Begins at the owner by
+        the client's map, or without a map at `nodes`."""
+        routes = self.routes
         while True:
-            view = yield from self.view(nodes)
-            if view.owns(slot):
-                return nodes, view
-            following = self.routes.owner_of(slot)
-            if following is nodes:
+            nodes = nodes if routes.map is None else routes.owner_of(slot)
+            try:
+                view = yield from self.view(nodes, about=slot)
+            except RefusedError as error:
+                if not _is_rerouted(error):
+                    raise
+                continue
+            if routes.owner_of(slot) is nodes:
+                if view.owns(slot):
+                    return nodes, view
                 yield from self.wait(
                     f"shard {view.number} was restored, and waits for `raftnet shards sync`"
                     if view.is_restored else f"the name is still moving to shard {view.number}; "
                     "`raftnet why` may show the reason", PAUSE_S_MIN)
-            nodes = following
 
     def follow(self, subjects: list[Subject], nodes: Nodes) -> Steps[Nodes]:
         """Return the shard that has all subjects, after MOVED from `nodes`. Raises RefusedError if
@@ -196,8 +218,10 @@ class Router:
     def _home_of(self, session: bytes) -> Steps[Nodes]:
         """Return the shard that has the session of an earlier request."""
         home, slot, number = self.routes.home, slot_of_session(session), shard_of_session(session)
-        if slot is None and not number or self.routes.map is None and not (
-                yield from self.view(home)).number:
+        if slot is None and not number:
+            return home
+        yield from self.find_map()
+        if self.routes.map is None:
             return home
         if slot is None:
             return self.routes.nodes_of(number)
@@ -208,6 +232,8 @@ class Router:
         if refusal is None and subjects:
             nodes = yield from self.owner(slot_of(subjects[0]))
         while True:
+            if refusal is not None and _is_rerouted(refusal):
+                nodes, refusal = self.routes.owner_of(slot_of(subjects[0])), None
             if refusal is None:
                 try:
                     return (yield self.at(nodes, request))
@@ -215,6 +241,7 @@ class Router:
                     if not self.routes.should_follow(error):
                         raise
                     refusal = error
+                    continue
             if not subjects or EVERY_SLOT in subjects or NO_SHARD in subjects:
                 raise refusal
             nodes, refusal = (yield from self.follow(subjects, nodes)), None
@@ -271,7 +298,7 @@ class Router:
 
     def question(self, question: Question[Any], refusal: RefusedError | None = None) -> Steps[Any]:
         """Execute a READ at its shard, or a listing at all of them."""
-        subjects = subjects_of(question.body[_READ_AT:])
+        subjects = subjects_of(question.body[READ_AT:])
         if subjects != [EVERY_SLOT]:
             return self._send(question, subjects, self.routes.home, refusal)
         about = question.about or subject_of_prefix(self.routes.home.grant.prefix)
@@ -290,7 +317,13 @@ class Router:
             while left:
                 slot = left.bit_length() - 1
                 nodes = yield from self.owner(slot)
-                owned, page, index = yield self.at(nodes, partial)
+                try:
+                    owned, page, index = yield from self._page(nodes, partial._replace(about=slot),
+                                                               slots == ALL_SLOTS)
+                except RefusedError as error:
+                    if not _is_rerouted(error):
+                        raise
+                    continue
                 if owned & left:
                     pages.append((page, None if not owned & slots & ~left else owned & left))
                     indexes.append(index)
@@ -302,6 +335,29 @@ class Router:
             if rows or not more:
                 return more, rows
             yield from self.wait("names keep moving between shards")
+
+    def _page(self, nodes: Nodes, question: Question[Any], needs_all: bool) -> Steps[Any]:
+        """Ask one shard. A listing of all shards waits long only for one that is slow but alive."""
+        if not needs_all:
+            return (yield self.at(nodes, question))
+        try:
+            try:
+                return (yield self.at(nodes, question,
+                                      max(LISTING_S, self.timeout_s / _LISTING_PART)))
+            except NoAnswerError as error:
+                if error.problem != NO_ANSWER or clock() >= self._end:
+                    raise
+            return (yield self.at(nodes, question))
+        except NoAnswerError as error:
+            problem = f"shard {nodes.shard} does not answer ({error.problem or error})"
+            raise NoAnswerError(f"the listing needs every shard, but {problem}: retry later, or "
+                                "use a prefix that includes a slash", True,
+                                problem=problem) from None
+
+
+def _is_rerouted(error: RefusedError) -> bool:
+    """Return whether the MOVED came from the client's own link, which has updated the map."""
+    return error.code == ErrorCode.MOVED and REROUTED.text in str(error)
 
 
 def merge(pages: list[tuple[Page, int | None]], limit: int) -> Page:

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Generator, Iterable
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from raftnet.client.calls.state import CallerState
+from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.statuses import check_status, is_too_old
 from raftnet.errors import MalformedError, RaftnetError, RefusedError
@@ -17,8 +18,10 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation as Code
 from raftnet.wire.requests import READ_LOCAL, READ_PARTIAL, Reply
 from raftnet.wire.shards import SET_BYTES
+from raftnet.wire.slots import Subject
 
 OPERATION_AT = 4            # offset in a command, after its length
+READ_AT = 1 + OPERATION_AT          # the same in the body of a READ
 PAUSE = 0                   # the kind of a Question that sends nothing
 
 Result = TypeVar("Result")
@@ -48,7 +51,7 @@ class Question(NamedTuple, Generic[Result]):
     of_leader: bool = False         # a STATUS that only the leader's answer satisfies
     wait_s: float = 0.0             # added to the time limit
     nodes: Nodes | None = None      # as for a Command
-    about: bytes = b""              # a listing needs only the shard of this name
+    about: Subject = b""            # a read without a name needs only the shard of this subject
 
 
 class Items(NamedTuple):
@@ -97,6 +100,12 @@ def split_part(body: bytes) -> tuple[int, bytes]:
 def pause(seconds: float) -> Question[None]:
     """Return a request that only takes time."""
     return Question(PAUSE, b"", 0, lambda *_: None, wait_s=seconds)
+
+
+def shortened(command: Command[Result], began: float) -> Command[Result]:
+    """Return the command with the rest of a time limit that has run since `began` (by `clock`). A
+    command that waits at the node keeps its limit."""
+    return command if command.wait_s > 0 else command._replace(wait_s=min(began - clock(), 0.0))
 
 
 def read_id(_: int, payload: bytes) -> int:

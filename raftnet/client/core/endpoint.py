@@ -8,7 +8,7 @@ import contextlib
 import os
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
-from typing import Self
+from typing import Any, Self
 
 from raftnet.client.core import logs
 from raftnet.errors import MalformedError
@@ -30,12 +30,15 @@ class Endpoint:
 
     It is plain data, and can be pickled. Without `redirect`, only the first server is asked.
     With `credentials`, every connection uses TLS and sends the token whose pin the node matches.
-    `secret_keys` has the key of each credential's secret file, if files were given."""
+    `secret_keys` has the key of each credential's secret file, if files were given.
+    `store` is the map of a sharded store and its age in seconds. A client begins with that map if
+    it lists one of the servers."""
 
     servers: tuple[str, ...]
     redirect: bool = True
     credentials: tuple[Credential, ...] = ()
     secret_keys: tuple[bytes, ...] = field(default=(), repr=False, compare=False)
+    store: tuple[Any, float] | None = field(default=None, repr=False, compare=False)
 
     @property
     def secret_key(self) -> bytes:

@@ -2,9 +2,10 @@
 
 from typing import Protocol
 
-from raftnet.client.core.session import Refusal
+from raftnet.client.core.session import REROUTED, Refusal
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
-from raftnet.wire import frames, requests, watches
+from raftnet.wire import frames, requests, slots, watches
+from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 
 
@@ -36,6 +37,12 @@ class Exchange(Protocol):
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
         """Take one frame from the node."""
 
+    def movable_slot(self, prefix: bytes) -> int | None:
+        """Return the request's slot if it may go to another shard. `prefix` is the token's."""
+
+    def leave(self) -> Refusal | None:
+        """Act as if the shard had answered MOVED. Returns the error, if that answer is one."""
+
 
 class Read:
     """An exchange of one request that changes nothing, and so can always be retried."""
@@ -43,6 +50,7 @@ class Read:
     known = True
     resume = None
     overdue = False
+    about: slots.Subject = b""      # as in a Question
 
     def __init__(self, kind: int, body: bytes, reply_kind: int, request_id: int,
                  of_leader: bool = False):
@@ -87,6 +95,19 @@ class Read:
             self._send, self.refused = True, refusal.code
         return refusal
 
+    def movable_slot(self, prefix: bytes) -> int | None:
+        """Return the slot that a READ is about."""
+        if self._reply_kind != Kind.READ_REPLY:
+            return None
+        subjects = ([self.about] if self.about != b"" else
+                    slots.subjects_of(requests.decode_read(self._frame[frames.HEADER_BYTES:])[1]))
+        return next(map(slots.slot_of, subjects), None)
+
+    def leave(self) -> Refusal | None:
+        """Take the status MOVED as the answer."""
+        self.answer = requests.encode_read_reply(0, Status.MOVED, REROUTED.text.encode())
+        return None
+
     def _check(self, body: bytes) -> Refusal | None:
         """Return a Refusal if this reply does not answer the request."""
         if self._of_leader and (status := requests.decode_status(body)).role != "leader":
@@ -120,6 +141,15 @@ class NextChange(Read):
         self._is_over = self.refused in (ErrorCode.WATCH_GONE, ErrorCode.MOVED)
         return None if self._is_over else refusal
 
+    def movable_slot(self, prefix: bytes) -> int | None:
+        """Return the slot of the key."""
+        return slots.slot_of(watches.decode_watch(self._frame[frames.HEADER_BYTES:]).name)
+
+    def leave(self) -> Refusal | None:
+        """End without an answer."""
+        self._is_over = True
+        return None
+
     def unwatch(self, request_id: int) -> bytes:
         """Return the frame that ends the watch at the node. Its reply can be ignored."""
         return frames.encode_frame(Kind.UNWATCH, request_id,
@@ -140,7 +170,15 @@ class EarlierRequest(Read):
         body = requests.encode_request(session, sequence, sequence if late else sequence - 1,
                                        commands)
         super().__init__(Kind.REQUEST, body, Kind.REPLY, request_id)
-        self._sequence = sequence
+        self._sequence, self._slot = sequence, slots.slot_of_session(session)
+
+    def movable_slot(self, prefix: bytes) -> int | None:
+        """Return the slot of a slot session, whose owner has its replies."""
+        return self._slot
+
+    def leave(self) -> Refusal | None:
+        """Return the error MOVED."""
+        return REROUTED
 
     def _check(self, body: bytes) -> Refusal | None:
         reply = requests.decode_reply(body)

@@ -12,13 +12,14 @@ retry rarely in a long one.
 import math
 import random
 from collections import deque
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from raftnet.client.core.authentication import TokenTooNewError, mismatch
 from raftnet.client.core.exchange import Exchange
 from raftnet.client.core.networkerrors import NO_ANSWER, describe_os_error
 from raftnet.client.core.nodes import AVOID_S, Nodes
 from raftnet.client.core.session import RETRY_ELSEWHERE, Refusal
+from raftnet.client.core.shardsearch import Greeted, ShardSearch
 from raftnet.errors import (
     ERROR_MEANING,
     ErrorCode,
@@ -39,15 +40,6 @@ DIALS_MAX = 10              # in DIAL_SPAN_S
 DIAL_SPAN_S = 1.0
 _ADVISING = ErrorCode.UNAUTHENTICATED, ErrorCode.FORBIDDEN, ErrorCode.MOVED     # in their texts
 _MEANING = {int(code): text for code, text in ERROR_MEANING.items()}
-
-
-class Greeted(Protocol):
-    """A connection whose greeting is complete."""
-
-    address: str
-    name: str
-    cluster_id: bytes
-    round_trip_s: float
 
 
 class Step(NamedTuple):
@@ -130,6 +122,7 @@ class LeaderSearch:
 
     def __init__(self, nodes: Nodes) -> None:
         self.nodes = nodes
+        self.shards = ShardSearch(nodes)
         self.redirect = nodes.endpoint.redirect
         self.trouble = FailureState()
         self.is_healthy = True                 # nothing went wrong since the last answer
@@ -149,6 +142,10 @@ class LeaderSearch:
         self.trouble.since = None
         self._steps = 0
         self._failed_dials.clear()
+
+    def outage_s(self, now: float) -> float:
+        """Return the time since the first failure after the last answer."""
+        return 0.0 if self.trouble.since is None else now - self.trouble.since
 
     # --- dialling
 
@@ -208,13 +205,15 @@ class LeaderSearch:
 
     def stranger(self, met: Greeted) -> FrameError | None:
         """Return an error if the node belongs to another cluster, else None. Raises RefusedError
-        instead if that node is one of the given servers."""
+        instead if that node is one of the given servers, and not of the same store."""
         theirs, nodes = met.cluster_id, self.nodes
         if theirs == NO_CLUSTER:
             return None
         pinned = nodes.pin(theirs)
         if theirs == pinned:
             return None
+        if excuse := self.shards.excuse(met):
+            return FrameError(excuse)
         problem = (f"{met.address} belongs to cluster {theirs.hex()}, but this client was "
                    f"connected to cluster {pinned.hex()}")
         nodes.is_suspect = True

@@ -9,7 +9,7 @@ names the members and shows the round trip. Times are those of `clock`, and are 
 from raftnet.client.core.networkerrors import NO_ANSWER
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.timeouts import QUIET_S_MAX
-from raftnet.wire import frames, requests
+from raftnet.wire import frames, greeting, requests
 from raftnet.wire.frames import Kind
 
 REFRESH_S = 10.0
@@ -17,6 +17,8 @@ REFRESH_S_FIRST = 1.0       # a client with a shorter life never probes for the 
 HALF_CLOSED_S = 10.0        # for the last answers after a half-close; a node takes half of it
 PROBE_ID = 0                # exchanges number their requests from 1
 PROBE = frames.encode_frame(Kind.STATUS, PROBE_ID, b"")
+_PROBE_WITH_HELLO = greeting.FRAME + PROBE      # the greeting's request id is PROBE_ID too
+IDLE_S = 30.0               # a shard may have been removed and switched off after this time
 
 
 class Liveness:
@@ -76,6 +78,17 @@ class Liveness:
         usual_s = self._nodes.timeouts.quiet_s(self._address)
         return self._heard_at + max(usual_s, min(QUIET_S_MAX, usual_s * self.backoff))
 
+    def is_stale(self, now: float) -> bool:
+        """Return whether a connection to a shard was unused for so long that a new one is safer. A
+        command that is sent to a machine that is gone can never go to another shard."""
+        return bool(self._nodes.shard) and now > max(self.refresh_at, self._heard_at) + IDLE_S
+
+    @property
+    def probe(self) -> bytes:
+        """The frames of a probe. Another greeting shows if the cluster has become a shard."""
+        routes = self._nodes.routes
+        return PROBE if routes is None or routes.is_needed else _PROBE_WITH_HELLO
+
     def probed(self, now: float, covers: float) -> None:
         """Note that a probe was sent, after every request from before `covers` (session_clock)."""
         self.is_probing, self._probed_at, self._probe_covers = True, now, covers
@@ -87,6 +100,10 @@ class Liveness:
 
     def replied(self, kind: int, body: bytes, now: float) -> None:
         """Take a frame with PROBE_ID, which may also be an ERROR about no particular request."""
+        routes = self._nodes.routes
+        if (kind == Kind.HELLO_REPLY and routes is not None
+                and greeting.sharding_of(body) == greeting.Sharding.SHARD):
+            routes.is_needed = True         # so the next call reads the map
         if kind != Kind.STATUS_REPLY or not self.is_probing:
             return
         self.is_probing, self.received_until = False, self._probe_covers

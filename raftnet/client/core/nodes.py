@@ -8,7 +8,9 @@ address, and uses one that it was given instead. Each greeting shows which name 
 address.
 """
 
+import math
 from collections.abc import Callable, Iterable
+from typing import Any
 
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.timeouts import Timeouts
@@ -19,6 +21,7 @@ from raftnet.wire.requests import NO_CLUSTER, NodeStatus
 
 NO_SERVER = "the list of servers is empty: pass at least one host:port"
 AVOID_S = 1.0               # how long a node is avoided after a timeout
+_ONE_CLUSTER = 3            # the usual number of nodes
 _LEARNED_MAX = 64           # members that are not among the given servers
 
 
@@ -37,7 +40,9 @@ class Nodes:
         self.timeouts = Timeouts()
         self.awaited: Callable[[], str] | None = None       # see Client.awaited
         self.grant = ROOT_GRANT                 # the rights of the newest connection
-        self.shard = 0                          # its number, unless the client was given it
+        self.shard = 0                          # its number, if the client's map lists it
+        self.routes: Any = None                 # the client's Routes, which its links update
+        self.asked_at = -math.inf               # when another shard was asked about this one
         self.is_suspect = False                 # a call found no leader, or another cluster
         self.learned: list[str] = []            # members that are not among the servers
         self._pinned: dict[str, bytes] = {}     # "cluster" -> the id that was seen first
@@ -49,14 +54,15 @@ class Nodes:
     def only(self, address: str) -> "Nodes":
         """Return the node with that name alone, with the same cluster id and round trips."""
         nodes = Nodes(self.endpoint.only(self.way_to(address)))
-        nodes.timeouts, nodes._pinned = self.timeouts, self._pinned
+        own = self.routes.nodes_of(self.routes.number_at(address)) if self.routes else self
+        nodes.timeouts, nodes._pinned = own.timeouts, own._pinned
         return nodes
 
     def of_other_cluster(self, addresses: Iterable[str]) -> "Nodes":
         """Return the nodes of another cluster, with the same credentials and time limits. Its
         outages do not go to `nobody`, whose advice is about the given servers."""
         nodes = Nodes(self.endpoint.at(addresses), self.redirected, self.redirected)
-        nodes.timeouts = self.timeouts
+        nodes.timeouts = self.timeouts.for_other_cluster()
         return nodes
 
     @property
@@ -73,6 +79,14 @@ class Nodes:
         self.learned = [member for member in members
                         if self.way_to(member) not in self.servers][:_LEARNED_MAX]
 
+    def forget(self, addresses: Iterable[str]) -> None:
+        """Stop dialling these addresses, which belong to other shards, unless none would remain."""
+        others = set(addresses)
+        servers, learned = ([each for each in some if each not in others]
+                            for some in (self.servers, self.learned))
+        if servers or learned:
+            self.learned, self.servers = learned, servers or learned
+
     def learn_from(self, status: NodeStatus) -> None:
         """Record the members in a status, if the node belongs to this cluster."""
         if status.members and self.cluster_id in (status.cluster_id, NO_CLUSTER):
@@ -88,7 +102,7 @@ class Nodes:
     @property
     def was_reached(self) -> bool:
         """Whether any node has ever let this client in."""
-        return bool(self._names)
+        return bool(self._names or self.shard)
 
     def way_to(self, name: str) -> str:
         """Return the address to dial for a node: its name, or, if that is unreachable, the address
@@ -100,10 +114,18 @@ class Nodes:
         return name
 
     def least_recently_left(self) -> str:
-        """Return a node that was never left, or else the one that was left longest ago."""
+        """Return a node that was never left, or else the one that was left longest ago. A long
+        list is first tried from both ends, because it may begin with a whole shard that is down."""
         if not self.servers and not self.learned:
             raise MalformedError(NO_SERVER)
-        return min(self.servers + self.learned, key=lambda address: self._left.get(address, 0.0))
+        addresses = self.servers + self.learned
+        if len(self.servers) > _ONE_CLUSTER and self._left and not self.was_reached:
+            addresses = [each for pair in zip(addresses, reversed(addresses)) for each in pair]
+        return min(addresses, key=lambda address: self._left.get(address, 0.0))
+
+    def has_untried(self, besides: str) -> bool:
+        """Return whether another of the given servers has never been dialled."""
+        return any(each != besides and each not in self._left for each in self.servers)
 
     def unidentified_server(self, now: float) -> str:
         """Return a given server that has never greeted and so may be any node, or "" if none

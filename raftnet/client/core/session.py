@@ -23,6 +23,7 @@ from zlib import crc32
 
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.wire import frames, requests, slots
+from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation, Per, select
 from raftnet.wire.requests import Reply
 
@@ -51,6 +52,10 @@ class Refusal(NamedTuple):
     code: int           # an ErrorCode; any other than those two sets is final
     text: str
     leader: str         # address, or ""
+
+
+# What a link answers in the place of its shard (shardsearch.py)
+REROUTED = Refusal(ErrorCode.MOVED, "the request was not executed, and is sent to its shard", "")
 
 
 class _Frame:
@@ -317,6 +322,34 @@ class ClientSession:
             return None                 # superseded, or the result of an earlier refusal
         self._resend = True
         return refusal
+
+    # --- leaving a shard
+
+    def movable_slot(self, prefix: bytes) -> int | None:
+        """Return the slot of the first unanswered command, if it may go to another shard."""
+        first = self._frames[0] if self._frames else None
+        if not self.unanswered or first is not None and (first.unknown or first.open):
+            return None
+        slot = slots.slot_of_session(self.session)
+        if slot is not None or not self.known:
+            return slot
+        data = self._waiting[0] if first is None else first.body[requests.REQUEST_HEAD_BYTES:]
+        end = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES])
+        return next(map(slots.slot_of, slots.subjects_of(data[_LENGTH_BYTES:end])), None)
+
+    def leave(self) -> Refusal | None:
+        """Act as if the shard had answered MOVED. A slot session returns that error. Any other
+        answers all commands with the status, and continues with a new id, from sequence 1."""
+        if slots.slot_of_session(self.session) is not None:
+            return REROUTED
+        first, count = self.lowest_unanswered, self.next_sequence - self.lowest_unanswered
+        answers = [*self._answers,
+                   Reply(first, count, None, [(Status.MOVED, REROUTED.text.encode())] * count)]
+        ClientSession.__init__(
+            self, new_session(slots.shard_of_session(self.session), self._request_ids).session,
+            request_ids=self._request_ids)
+        self._answers = answers
+        return None
 
     # --- results out
 

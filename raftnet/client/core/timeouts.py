@@ -44,6 +44,13 @@ class Timeouts:
         self.follows = True         # nobody set a time limit for calls
         self.extra_s = 0.0
 
+    def for_other_cluster(self) -> "Timeouts":
+        """Return a copy, so that the outages of one shard do not lengthen the waits for another."""
+        other = Timeouts()
+        other._round_trips = dict(self._round_trips)
+        other.follows, other.extra_s = self.follows, self.extra_s
+        return other
+
     def greeted(self, seconds: float) -> None:
         """A greeting took so long. One that was late is remembered for some more."""
         extra_s = min(EXTRA_S_MAX, max(0.0, CALL_ROUND_TRIPS * seconds - CALL_S))

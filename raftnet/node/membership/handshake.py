@@ -11,6 +11,7 @@ from raftnet.node.membership.knownpeers import begins_earlier, start_of
 from raftnet.node.membership.lifecycle import Lifecycle
 from raftnet.node.state import NodeState
 from raftnet.wire import requests
+from raftnet.wire.greeting import Sharding
 from raftnet.wire.requests import NO_CLUSTER, Hello
 
 _OLD_COPY_ADVICE = ("do not run this copy; to rejoin, start the node with a new data directory and "
@@ -32,6 +33,16 @@ class Handshake:
         return Hello(requests.ROLE_PEER, state.cluster_id, state.node_id, state.store.start_count,
                      self._lifecycle.founders_checksum(), state.address, state.process,
                      *state.held_at_start, state.state_version_max)
+
+    def sharding(self) -> Sharding:
+        """Return whether a client that greets this node should read the map."""
+        state = self._state
+        if state.machine.shards.number:
+            return Sharding.SHARD
+        if state.raft is not None and state.machine.applied_index < min(state.held_at_start[2],
+                                                                        state.raft.log.last_index):
+            return Sharding.UNKNOWN
+        return Sharding.NO
 
     # --- who greets
 
