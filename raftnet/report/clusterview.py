@@ -12,6 +12,7 @@ from raftnet.raft.membership import quorum
 from raftnet.report.statusview import Refusal, duration
 from raftnet.wire.memory import MemoryUse
 from raftnet.wire.requests import NO_CLUSTER, UNKNOWN_AGE, MemberStatus, NodeStatus
+from raftnet.wire.shards import ShardMap, View
 from raftnet.wire.statistics import Limit, Statistics
 
 _OUTSIDE_ROLES = ("founding", "joining")
@@ -27,6 +28,9 @@ class Look(NamedTuple):
     limits: dict[str, list[Limit]] = {}         # likewise
     statistics: dict[str, Statistics] = {}      # likewise
     has_credential: bool = False                # whoever asked did so over TLS
+    views: dict[bytes, View] = {}               # of their store, by cluster id
+    shard: int = 0                              # the one shard that this look is about, if any
+    store: ShardMap | None = None               # the newest map that is known then
 
     @property
     def answered(self) -> dict[str, NodeStatus]:
@@ -235,13 +239,16 @@ class ClusterView:
 
 
 def _choose_cluster(look: Look) -> bytes:
-    """The id of the cluster that `why` is about: most members answer, or most are named."""
+    """The id of the cluster that `why` is about: it is the look's shard, or most members answer,
+    or most are named."""
     weights: dict[bytes, list[int]] = {}
     for status in look.answered.values():
         if status.members and status.role not in _OUTSIDE_ROLES:
-            weight = weights.setdefault(status.cluster_id, [0, 0])
-            weight[0] += any(m.node_id == status.node_id for m in status.members)
-            weight[1] = max(weight[1], len(status.members))
+            view = look.views.get(status.cluster_id)
+            weight = weights.setdefault(status.cluster_id,
+                                        [view is not None and 0 < view.number == look.shard, 0, 0])
+            weight[1] += any(m.node_id == status.node_id for m in status.members)
+            weight[2] = max(weight[2], len(status.members))
     return max(weights, key=weights.get, default=NO_CLUSTER)
 
 

@@ -49,11 +49,15 @@ def ask_all(endpoint: Endpoint, timeout_s: float, follow: bool,
         usual_s = max(timeout_s, 2 * max(took_s))
         found |= ask_each(wanted, ask)
         answered = [status for status in found.values() if isinstance(status, NodeStatus)]
-        named = [member.address for status in answered for member in status.members]
-        named += [address for status in answered
-                  for address in status.target + status.healing_contacts]
+        named = [address for status in answered for address in named_by(status)]
         wanted = [a for a in dict.fromkeys(named) if a not in found] if follow else []
     return found
+
+
+def named_by(status: NodeStatus) -> list[str]:
+    """Return the addresses of the members, and of any other nodes that a status names."""
+    return [*(member.address for member in status.members), *status.target,
+            *status.healing_contacts]
 
 
 def ask_each(addresses: list[str], ask: Callable[[str], object]) -> dict:

@@ -5,8 +5,8 @@ important first. Rules: what may be only on its way (something not yet committed
 behind) is wrong after one look, and with a second look only if nothing has moved. A finding that is
 not `wrong` is worth knowing while nothing stands still. Here are the rules about what stops a
 cluster as a whole; those about single nodes: findings.py; about secrets: securing.py; about
-schedules: schedulefindings.py; about queues: queuefindings.py and largestfindings.py. What a look
-shows: clusterview.py.
+schedules: schedulefindings.py; about queues: queuefindings.py and largestfindings.py; about
+shards: shardfindings.py. What a look shows: clusterview.py. The kinds of findings: kinds.py.
 """
 
 import math
@@ -17,7 +17,7 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.advice import AS_BEFORE, new_cluster_command
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
-from raftnet.report import findings, securing
+from raftnet.report import findings, securing, shardfindings, storeview
 from raftnet.report.clusterview import Finding, Look, ClusterView
 from raftnet.report.largestfindings import largest_queues
 from raftnet.report.queuefindings import queue_notes
@@ -53,10 +53,11 @@ def look_around(endpoint: Endpoint, timeout_s: float, deadline: float = math.inf
     answered = [address for address, status in found.items() if isinstance(status, NodeStatus)]
     told = ask_each(answered, lambda a: _ask_limits(endpoint.only(a), deadline, timeout_s)) \
         if answered else {}
-    return Look(list(endpoint.servers), found, said,
+    look = Look(list(endpoint.servers), found, said,
                 {a: use for a, (use, _) in told.items() if use},
                 {a: each.limits if each else [] for a, (_, each) in told.items()},
                 {a: each for a, (_, each) in told.items() if each}, bool(endpoint.credentials))
+    return storeview.with_views(look, endpoint, timeout_s, deadline)
 
 
 def with_queue_notes(look: Look, endpoint: Endpoint, timeout_s: float,
@@ -127,12 +128,14 @@ def explain(look: Look, earlier: Look | None = None, has_run: bool = False) -> l
     now = ClusterView(look)
     before = ClusterView(earlier) if earlier is not None else None
     if not look.answered:
-        return [_nobody(look, has_run)]
+        return shardfindings.of_shard(look.shard, [_nobody(look, has_run or bool(look.shard))])
+    if retired := shardfindings.retired(now):
+        return shardfindings.of_shard(look.shard, [retired])
     findings = [finding for rule in _RULES for finding in rule(now, before)]
     findings.sort(key=lambda finding: not finding.wrong)        # stable: the rules' order stays
     if not any(finding.wrong for finding in findings):
         findings.insert(0, _all_well(now))
-    return findings
+    return shardfindings.of_shard(look.shard, findings)
 
 
 def may_have_died(look: Look, since_s: float) -> bool:
@@ -309,7 +312,12 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
         cluster = now.view.cluster_id.hex()[:8]
         text = (f"{where} belongs to a different cluster ({status.cluster_id.hex()[:8]}, not "
                 f"{cluster})")
-        if len(status.members) <= 1:
+        view = now.look.views.get(status.cluster_id)
+        if view is not None and view.number:
+            yield Finding("other_cluster", f"{text}, which is shard {view.number} of a store",
+                          "Start the original member at another address, or remove the member"
+                          if member else "Remove it from the server list", True, address)
+        elif len(status.members) <= 1:
             advice = ("If the node has no data, it rejoins automatically. Otherwise stop it, keep "
                       f"its files, and start the original member {AS_BEFORE}" if member else
                       f"To move the node into cluster {cluster}, copy the data that you need, stop "
@@ -339,5 +347,5 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
 
 
 _RULES = (queue_notes, _several_clusters, _digests, _same_identity, securing.refusals, _founding,
-          _no_quorum, _no_leader, _strangers, *findings.RULES, largest_queues, stuck_schedules,
-          securing.rounds)
+          _no_quorum, _no_leader, shardfindings.own_state, _strangers, *findings.RULES,
+          largest_queues, stuck_schedules, securing.rounds)

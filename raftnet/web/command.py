@@ -50,6 +50,7 @@ from raftnet.web.page.rings import default_folder, default_path
 from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
 from raftnet.web.page.stream import Stream
 from raftnet.web.service import Service
+from raftnet.web.shares import Shares
 from raftnet.web.sqs.dispatcher import Dispatcher, is_aws_request
 from raftnet.wire.address import format_address, parse_address
 
@@ -58,6 +59,7 @@ _HOST, _HOST_6, _PORT = "127.0.0.1", "::1", 8080
 _THREADS_MAX = 1_000            # a look-up of a name may take one of them for half a minute
 _OWN_DESCRIPTORS = 100          # of the client, the log, and clients that are refused
 _CALLER_DESCRIPTORS = 6 * CALLERS_MAX       # one for each of five nodes, and a client
+_SHARDS_DESCRIPTORS = 34 * CALLERS_MAX      # more of the same, for ten shards of three nodes
 _EPILOG = f"""\
 examples:
   {WEB_COMMAND + " -s 127.0.0.1:5001":<47} # serve on localhost:8080
@@ -117,7 +119,8 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace, wrap: Wrap |
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(stopped.set))
     (host, port), has_tokens = arguments.listen, bool(endpoint.credentials)
     async with AsyncClient(endpoint) as client, contextlib.AsyncExitStack() as stack:
-        service, router = Service(client), Router((*ROUTES, *PAGE_ROUTES))
+        limits = Limits(connections_max=_connections_max(has_tokens))
+        service, router = Service(client, shares=Shares(limits)), Router((*ROUTES, *PAGE_ROUTES))
         callers = await stack.enter_async_context(Callers(service, router)) if has_tokens else None
         api = TokenDispatcher(callers, service) if callers else Api(service, router)
         guard = Guard(is_loopback(host), arguments.allowed_host, arguments.read_only, has_tokens)
@@ -128,7 +131,6 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace, wrap: Wrap |
                 return sqs.begin(head)
             guard.check(head)
             return api.begin(head)
-        limits = Limits(connections_max=_connections_max(has_tokens))
         server = HttpServer(begin, limits, wrap)
         try:
             found = await server.listen(host, port)
@@ -173,7 +175,10 @@ def _connections_max(has_tokens: bool) -> int:
     except ModuleNotFoundError:             # Windows, which has no such limit
         return wanted
     of_callers = _CALLER_DESCRIPTORS if has_tokens else 0
-    free = allow_descriptors(wanted + of_callers + _OWN_DESCRIPTORS) - _OWN_DESCRIPTORS
+    needed = wanted + of_callers + _OWN_DESCRIPTORS
+    free = allow_descriptors(needed) - _OWN_DESCRIPTORS
+    if has_tokens:
+        allow_descriptors(needed + _SHARDS_DESCRIPTORS)
     return max(1, free * wanted // (wanted + of_callers))
 
 

@@ -11,21 +11,23 @@ Rules: commands go on when their clients hang up. A second request with the same
 one. A key of which this process has seen a reply is only asked for from then on: where the session
 has expired, nothing is executed again, and the client is told. Of the room that the cluster has for
 sessions and kept replies, at most half may be in use when a new key comes: other clients always
-find some.
+find some. In a sharded store, that room and the limit on commands in flight are per shard.
 """
 
 import asyncio
 import functools
 import math
 import re
+from collections import Counter
 from collections.abc import Iterable
 from hashlib import sha256
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
+from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.aio.idempotent import IdempotentClient, send_idempotent
-from raftnet.client.calls.steps import Command, result_of
+from raftnet.client.aio.idempotent import FirstShard, IdempotentClient, send_idempotent
+from raftnet.client.calls.steps import OPERATION_AT, Command, result_of
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.errors import (
     ErrorCode,
@@ -36,6 +38,7 @@ from raftnet.errors import (
 )
 from raftnet.web.http.messages import Problem, Request
 from raftnet.wire.requests import SESSION_BYTES, Reply
+from raftnet.wire.slots import subjects_of
 from raftnet.wire.statistics import Limit
 
 HEADER = "idempotency-key"
@@ -78,6 +81,16 @@ def session_of(method: str, path: str, key: str, scope: str = "") -> bytes:
     return sha256((f"{scope} {text}" if scope else text).encode()).digest()[:SESSION_BYTES]
 
 
+class _Shared(NamedTuple):
+    """The state that all tokens of a process share."""
+
+    client: AsyncClient         # the process's own
+    # By session, the oldest first: from when on it is only asked for, by the sessions' clock.
+    seen: dict[bytes, float]
+    rooms: dict[int, "_Room"]   # by shard, or 0
+    first_shard: FirstShard
+
+
 class Idempotency:
     """The requests with an Idempotency-Key of one web process or token, sent through `client`.
 
@@ -88,10 +101,10 @@ class Idempotency:
                  parent: "Idempotency | None" = None) -> None:
         self._client = client
         self._scope = scope
-        self._room: _Room = parent._room if parent else _Room(client)
+        self._shared: _Shared = parent._shared if parent else _Shared(client, {}, {}, FirstShard())
         self._under_way: dict[bytes, asyncio.Task[Reply]] = {}      # by session
-        self._under_way_bytes = 0
-        self._seen = self._room.seen
+        self._under_way_bytes: Counter[int] = Counter()             # by shard, or 0
+        self._seen, self._rooms = self._shared.seen, self._shared.rooms
 
     def client_of(self, request: Request) -> IdempotentClient:
         """A client for what this request does. Raises Problem."""
@@ -112,32 +125,37 @@ class Idempotency:
                           "path: use a new key") from error
 
     def _begin(self, session: bytes, command: Command[Any]) -> "asyncio.Task[Reply]":
-        size = len(command.command)
-        if self._under_way_bytes and self._under_way_bytes + size > UNDER_WAY_BYTES_MAX:
+        size, subjects = len(command.command), subjects_of(command.command[OPERATION_AT:])
+        shard = shardmap.shard_of(self._client, subjects[0] if subjects else None)
+        if (held := self._under_way_bytes[shard]) and held + size > UNDER_WAY_BYTES_MAX:
             raise Problem(503, "too many requests are in flight: retry with the same "
                           "Idempotency-Key", {"Retry-After": "1"})
-        self._under_way_bytes += size
-        task = self._under_way[session] = asyncio.create_task(self._ask(session, command))
-        task.add_done_callback(functools.partial(self._ended, session, size))
+        self._under_way_bytes[shard] += size
+        if shard not in self._rooms:
+            self._rooms[shard] = _Room(self._shared.client, shard)
+        task = self._under_way[session] = asyncio.create_task(
+            self._ask(session, command, self._rooms[shard]))
+        task.add_done_callback(functools.partial(self._ended, session, shard, size))
         return task
 
-    def _ended(self, session: bytes, size: int, task: "asyncio.Task[Reply]") -> None:
-        self._under_way_bytes -= size
+    def _ended(self, session: bytes, shard: int, size: int, task: "asyncio.Task[Reply]") -> None:
+        self._under_way_bytes[shard] -= size
         del self._under_way[session]
         if not task.cancelled():
             task.exception()            # perhaps nobody waits for it any more
 
-    async def _ask(self, session: bytes, command: Command[Any]) -> Reply:
+    async def _ask(self, session: bytes, command: Command[Any], room: "_Room") -> Reply:
         now, why_full = session_clock(), ""
         asks_from = self._seen.get(session)
         is_new = asks_from is None
         if asks_from is None:
-            why_full = await self._room.why_full()      # another process may have sent it
+            why_full = await room.why_full()      # another process may have sent it
             asks_from = now if why_full else now + ASKS_ONLY_S
             self._remember(session, asks_from)
-            self._room.sessions += not why_full
+            room.sessions += not why_full
         try:
-            reply = await send_idempotent(self._client, session, command, now >= asks_from)
+            reply = await send_idempotent(self._client, session, command, now >= asks_from,
+                                          self._shared.first_shard)
         except RefusedError as error:
             if is_new:
                 self._seen.pop(session, None)
@@ -151,7 +169,7 @@ class Idempotency:
                 self._seen.pop(session, None)
             raise
         self._remember(session, 0.0)
-        self._room.kept_bytes += _KEPT_BYTES + sum(
+        room.kept_bytes += _KEPT_BYTES + sum(
             len(payload) for _, payload in reply.results or ())
         return reply
 
@@ -162,15 +180,14 @@ class Idempotency:
 
 
 class _Room:
-    """What the cluster has for sessions and kept replies. `sessions`, `kept_bytes`: what came from
+    """What a cluster has for sessions and kept replies. `sessions`, `kept_bytes`: what came from
     here since it was asked last."""
 
-    def __init__(self, client: AsyncClient) -> None:
+    def __init__(self, client: AsyncClient, shard: int) -> None:
         self.sessions = 0
         self.kept_bytes = 0
-        # By session, the oldest first: from when on it is only asked for, by the sessions' clock.
-        self.seen: dict[bytes, float] = {}
         self._client = client
+        self._shard = shard
         self._limits: Iterable[Limit] = ()
         self._looked_at = -math.inf
         self._looking: asyncio.Task[None] | None = None
@@ -200,7 +217,7 @@ class _Room:
         sessions, kept_bytes = self.sessions, self.kept_bytes
         try:
             async with asyncio.timeout(_LOOK_S):
-                self._limits = (await self._client.statistics()).limits
+                self._limits = (await shardmap.statistics(self._client, self._shard)).limits
         except RefusedError:            # a node of a version that has no statistics
             self._limits = ()
         except (RaftnetError, TimeoutError):

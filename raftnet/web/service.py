@@ -7,11 +7,14 @@ from dataclasses import dataclass, field
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.web.api.delivery import Acks
+from raftnet.web.http.limits import Limits
 from raftnet.web.idempotency import Idempotency
 from raftnet.web.metrics.scraper import Scraper
+from raftnet.web.observer.knownstore import KnownStore
 from raftnet.web.observer.observer import Observer
 from raftnet.web.page.stream import Stream
 from raftnet.web.shardservices import ShardServices
+from raftnet.web.shares import Shares
 from raftnet.web.streams.streams import Streams
 from raftnet.wire.auth import Grant
 
@@ -30,29 +33,35 @@ class Service:
     requests: Counter[tuple[str, int]] = field(default_factory=Counter)     # by route and status
     scraper: Scraper = field(init=False)
     shards: ShardServices = field(init=False)   # for the parameter `shard`
+    store: KnownStore = field(default_factory=KnownStore)       # shared by the whole process
+    shares: Shares = field(default_factory=lambda: Shares(Limits()))        # likewise
 
     def __post_init__(self) -> None:
         self.idempotency = Idempotency(self.client)
         self.acks = Acks(self.client)
-        self.observer = Observer(self.client)
+        self.observer = Observer(self.client, self.store)
         self.streams = Streams(self.client)
         self.scraper = Scraper(self.observer, self.requests)
-        self.shards = ShardServices(self.client, self._of_shard)
+        self.shards = ShardServices(self.client, self.observer, self._of_shard)
 
     def for_token(self, client: AsyncClient, grant: Grant, scope: str) -> "Service":
         """Return the service of a token, whose `client` it uses for everything. Only a token
         without a prefix shares this service's view of the cluster. `scope`: see Idempotency."""
-        service = Service(client, grant=grant, requests=self.requests)
+        service = Service(client, grant=grant, requests=self.requests, store=self.store,
+                          shares=self.shares)
         service.idempotency = Idempotency(client, scope, self.idempotency)
-        service.shards = ShardServices(client, functools.partial(self._of_token, grant))
+        service.shards = ShardServices(client, self.observer,
+                                       functools.partial(self._of_token, grant))
         if not grant.prefix:
             service.observer, service.scraper, service.page = self.observer, self.scraper, self.page
         return service
 
-    async def _of_shard(self, client: AsyncClient, _: int, stack: AsyncExitStack) -> "Service":
-        """Return the service of another shard. Its plots are kept in memory only."""
-        service = Service(client, requests=self.requests)
-        if self.page is not None:
+    async def _of_shard(self, client: AsyncClient, number: int, stack: AsyncExitStack) -> "Service":
+        """Return the service of one shard. The plots of other shards are kept in memory only."""
+        service = Service(client, requests=self.requests, store=self.store)
+        if number == self.observer.shard:
+            service.observer, service.scraper, service.page = self.observer, self.scraper, self.page
+        elif self.page is not None:
             service.page = await stack.enter_async_context(self.page.of_shard(service.observer))
         return service
 

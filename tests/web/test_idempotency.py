@@ -194,8 +194,8 @@ class RoomTest(OnceCase):
         for number, limits in enumerate(((50, 0), (0, 5_000)), 1):
             self.has_limits(0)
             web = Web(self.new_client())
-            room = web.service.idempotency._room
             first = await web.ask("POST", "/queues/default", f"a{number}", b"x")
+            room = web.service.idempotency._rooms[0]
             await self.until(lambda room=room: room._limits)
             self.has_limits(*limits)
             with mock.patch.object(idempotency, "_LOOK_KEYS", 0):
@@ -214,7 +214,7 @@ class RoomTest(OnceCase):
         await self.other.ask("POST", "/queues/default", "1", b"x")
         self.has_limits(99)
         await self.web.ask("POST", "/queues/default", "2", b"x")
-        await self.until(lambda: self.web.service.idempotency._room._limits)
+        await self.until(lambda: self.web.service.idempotency._rooms[0]._limits)
         self.assertEqual((await self.web.ask("POST", "/queues/default", "1", b"x")).body, b"1\n")
         self.assertEqual((await self.web.ask("POST", "/queues/default", "3", b"x")).status, 503)
         self.has_limits(0)
@@ -227,7 +227,8 @@ class RoomTest(OnceCase):
             for number in range(9):
                 await self.web.ask("POST", "/queues/default", str(number), b"x")
         its = self.web.service.idempotency
-        self.assertEqual((len(its._seen), its._under_way, its._under_way_bytes), (5, {}, 0))
+        self.assertEqual((len(its._seen), its._under_way, its._under_way_bytes.total()),
+                         (5, {}, 0))
         with mock.patch.object(idempotency, "UNDER_WAY_BYTES_MAX", 10):
             task = await self.waiting(self.web.ask("POST", "/queues/other/take?wait=30", "1"))
             answer = await self.web.ask("POST", "/queues/default", "x", b"x")

@@ -17,7 +17,7 @@ from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
-from raftnet.report import shardfindings, statusview, why as reasons
+from raftnet.report import shardfindings, statusview, storeview, why as reasons
 from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.wire.requests import NodeStatus
 
@@ -37,20 +37,31 @@ _NO_WAIT = argument("--no-wait", action="store_true",
     asks_all_nodes=True,
     examples=("status", "status 127.0.0.1:5002"))
 def status(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Ask each node how it is. Fail if the servers belong to several clusters."""
+    """Ask each node how it is. Fail if the servers belong to several clusters that are not shards
+    of one store."""
     endpoint = client.endpoint.at(arguments.address or client.known_nodes)
-    found = statusview.ask_all(endpoint, min(client.timeout_s, STATUS_TIMEOUT_S),
-                               not arguments.address, clock() + client.longest_s)
+    each_s, deadline = min(client.timeout_s, STATUS_TIMEOUT_S), clock() + client.longest_s
+    found = statusview.ask_all(endpoint, each_s, not arguments.address, deadline)
     statusview.check_credential(found)
     answered = [status for status in found.values() if isinstance(status, NodeStatus)]
     if answered:
         client.learn(max(answered, key=lambda status: status.membership_index))
-    split = ClusterView(Look(arguments.address or client.servers, found)).split_text
-    view = statusview.status_object(found, split)
+    looks = [Look(arguments.address or client.servers, found)]
+    if len(answered) < len(found) or len({status.cluster_id for status in answered}) > 1:
+        looks = storeview.split(storeview.with_views(looks[0], endpoint, each_s, deadline))
+    views = [statusview.status_object(look.found, ClusterView(look).split_text) for look in looks]
+    split = next((each["error"] for each in views if each["error"]), None)
+    view = views[0]
+    if len(looks) > 1:
+        view = view | {"error": split, "nodes": [
+            node | {"shard": look.shard} for look, each in zip(looks, views)
+            for node in each["nodes"]]}
     if output.as_json:
         output.document(view)
     else:
-        output.lines(statusview.status_lines(view, output.readable))
+        for look, each in zip(looks, views):
+            output.lines([f"shard {look.shard}:"] * (len(looks) > 1)
+                         + statusview.status_lines(each, output.readable))
     for node in view["nodes"]:
         if not node["reachable"]:
             output.say(node["error"])
@@ -247,8 +258,15 @@ def _snapshot_object(held: HeldSnapshot) -> dict:
     examples=("why", "why -s 10.0.0.1:5001"))
 def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Say why something stands still, in the cluster or in any shard of its store."""
-    look, findings = _diagnose(client, client.endpoint, client.known_nodes, output)
-    findings = _with_shards(client, look, findings, output)
+    began = clock()
+    look = reasons.look_around(client.endpoint, _each_s(client), began + client.longest_s / 2,
+                               client.known_nodes)
+    statusview.check_credential(look.found)
+    parts = storeview.split(look)
+    if parts[0].shard:
+        findings = _diagnose_store(client, parts, output)
+    else:
+        look, findings = _diagnose(client, look, client.known_nodes, began, output)
     if output.as_json:
         output.document([finding.as_object() for finding in findings])
     else:
@@ -258,25 +276,27 @@ def why(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     return REFUSED if any(finding.wrong for finding in findings) else DONE
 
 
-def _diagnose(client: Client, endpoint: Endpoint, known: list[str], output: Output,
-              has_run: bool = False) -> tuple[Look, list[Finding]]:
-    """Check one cluster. If something seems stalled, check again to see whether it progresses. Poll
-    a member that has just stopped answering until the leader hears from it or gives up."""
-    deadline = clock() + client.longest_s
-    halftime = deadline - client.longest_s / 2
-    each_s = min(client.timeout_s / LOOK_PARTS, STATUS_TIMEOUT_S)
-    first = look = reasons.look_around(endpoint, each_s, halftime, known)
-    statusview.check_credential(look.found)
-    first_at = clock()
-    has_run = has_run or known != list(endpoint.servers) or bool(look.answered)
-    earlier = None
+def _each_s(client: Client) -> float:
+    return min(client.timeout_s / LOOK_PARTS, STATUS_TIMEOUT_S)
+
+
+def _diagnose(client: Client, first: Look, known: list[str], began: float,
+              output: Output) -> tuple[Look, list[Finding]]:
+    """Explain a look at one cluster. If something seems stalled, check again to see whether it
+    progresses. Poll a member that has just stopped answering until the leader hears from it or
+    gives up."""
+    endpoint, each_s = client.endpoint.at(first.servers), _each_s(client)
+    deadline, halftime = began + client.longest_s, began + client.longest_s / 2
+    look, earlier, first_at = first, None, clock()
+    has_run = known != first.servers or bool(look.answered)
     findings = reasons.explain(look, earlier, has_run)
     again = bool(look.answered) and (any(finding.wrong for finding in findings)
                                      or reasons.may_have_died(look, 0.0))
     while again:
         time.sleep(max(0.0, min(SECOND_LOOK_S, (deadline - clock()) / 2)))
         since_s = clock() - first_at
-        look = reasons.look_around(endpoint, each_s, deadline, known)
+        look = reasons.look_around(endpoint, each_s, deadline, known)._replace(
+            shard=first.shard, store=first.store)
         earlier = first
         findings = reasons.explain(look, earlier, has_run)
         again = clock() < halftime and reasons.may_have_died(look, since_s)
@@ -288,24 +308,30 @@ def _diagnose(client: Client, endpoint: Endpoint, known: list[str], output: Outp
     return look, findings
 
 
-def _with_shards(client: Client, look: Look, findings: list[Finding],
-                 output: Output) -> list[Finding]:
-    """If the cluster is a shard, return the findings of all shards, each with its number."""
-    each_s = min(client.timeout_s / LOOK_PARTS, STATUS_TIMEOUT_S)
-    home = shardfindings.ShardLook(look, client.endpoint, each_s, clock() + each_s)
-    if home.view is None or not home.view.number:
-        return findings
+def _diagnose_store(client: Client, parts: list[Look], output: Output) -> list[Finding]:
+    """Return the findings of all shards. `parts` are the looks at those in the server list."""
+    each_s, newest = _each_s(client), parts[0].store
 
-    def diagnose(number: int) -> tuple[shardfindings.ShardLook, list[Finding]]:
-        endpoint = client.endpoint.at(newest.shards[number - 1].addresses)
+    def check(place: int) -> shardfindings.Checked:
+        look, began = parts[place], clock()
+        listed = newest.shards[look.shard - 1].addresses
+        if not look.answered and not look.found.keys() >= set(listed):
+            look = reasons.look_around(
+                client.endpoint.at(look.servers or listed), each_s, began + client.longest_s / 2,
+                listed)._replace(shard=look.shard, store=newest)
         try:
-            look, found = _diagnose(client, endpoint, list(endpoint.servers), output, has_run=True)
+            statusview.check_credential(look.found)
         except RefusedError as error:       # it does not know the client's token
-            look, found = Look([], {}), [Finding("shard_refuses", str(error), shardfindings.SYNC)]
-        return shardfindings.ShardLook(look, endpoint, each_s, clock() + each_s), found
+            return shardfindings.Checked(look, shardfindings.of_shard(
+                look.shard, [Finding("shard_refuses", str(error), shardfindings.SYNC)]))
+        look, found = _diagnose(client, look, list(look.found), began, output)
+        return shardfindings.Checked(look, found, shardfindings.token_ids(
+            look, client.endpoint, each_s, clock() + each_s))
 
-    newest, told = home.view.map, {home.view.number: (home, findings)}
-    while left := [number for number in newest.in_use() if number not in told]:
-        told |= statusview.ask_each(left, diagnose)
-        newest = shardfindings.merged(newest, [each for each, _ in told.values()])
-    return shardfindings.of_store(told, newest)
+    checked: list[shardfindings.Checked] = []
+    while parts:
+        checked += statusview.ask_each(list(range(len(parts))), check).values()
+        newest = storeview.merged(newest, [view for each in checked
+                                           for view in each.look.views.values()])
+        parts = [Look([], {}, shard=number) for number in shardfindings.unchecked(checked, newest)]
+    return shardfindings.of_store(checked, newest)

@@ -8,15 +8,16 @@ answered.
 On a sharded store, the session moves with the command's slot. A process that has not noticed the
 sharding yet still uses the plain session, at shard 1. So for a while the others first put a command
 into that session which only gets MOVED: then either the earlier reply is found, or no process can
-execute the command there any more.
+execute the command there any more. If shard 1 is down, the names of other shards do without that.
 
 Rules: a repeated command must be decoded like the first one, so IdempotentClient always uses the
 oldest form of a command, whichever forms the nodes support.
 """
 
 import asyncio
+import functools
 import itertools
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, NoReturn
 
 from raftnet.client.aio.client import AsyncClient
@@ -26,6 +27,7 @@ from raftnet.client.calls import dequeues, leases
 from raftnet.client.calls.acks import is_moved
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import OPERATION_AT, Command, Question
+from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import ClientSession
@@ -44,6 +46,7 @@ from raftnet.errors import (
 from raftnet.wire import queuecommands
 from raftnet.wire.requests import Reply
 from raftnet.wire.slots import (
+    FIRST_SHARD,
     HOME_BYTES,
     MOVED_DELIVERY,
     SLOTS,
@@ -56,6 +59,7 @@ from raftnet.wire.slots import (
 REPEAT_S = 2.0
 LOOK_S = 60.0               # how long a process may assume that its cluster is still unsharded
 TRANSITION_S = 600.0 + 2 * LOOK_S       # after that, no plain session has a reply any more
+FIRST_SHARD_S = 2.0         # shard 1 counts as down after this time, longer than a usual failover
 _ONLY_MOVED = Command(queuecommands.encode_ack([(0, MOVED_DELIVERY)]), lambda *_: None)
 
 
@@ -74,8 +78,41 @@ class _NamedSession(ClientSession):
         return None if super().known else super().resume
 
 
+class FirstShard:
+    """Looks for earlier replies at shard 1, for names that other shards own. Once a request has
+    waited for it in vain, no other waits until it has answered again."""
+
+    def __init__(self) -> None:
+        self._is_down = False
+        self._asking: set[asyncio.Task[Reply]] = set()
+
+    async def reply(self, send: Callable[[], Coroutine[Any, Any, Reply]]) -> Reply | None:
+        """Return the reply that `send` gets, or None if shard 1 is down. Raises RefusedError."""
+        if self._is_down and self._asking:
+            return None
+        task = asyncio.create_task(send())
+        self._asking.add(task)
+        task.add_done_callback(self._ended)
+        if not self._is_down:
+            await asyncio.wait([task], timeout=FIRST_SHARD_S)
+            self._is_down = not task.done() or _is_unanswered(task)
+        return None if self._is_down else task.result()
+
+    def _ended(self, task: asyncio.Task[Reply]) -> None:
+        self._asking.discard(task)
+        if not _is_unanswered(task):
+            self._is_down = False
+
+
+def _is_unanswered(task: asyncio.Task[Reply]) -> bool:
+    if task.cancelled():
+        return True
+    error = task.exception()
+    return isinstance(error, NoAnswerError) or is_shut_out(error)
+
+
 async def send_idempotent(client: AsyncClient, session: bytes, command: Command[Any],
-                          only_asks: bool) -> Reply:
+                          only_asks: bool, first_shard: FirstShard | None = None) -> Reply:
     """Send the session's only command over the client's link and return the reply. With
     `only_asks`, an unknown session does not execute it: RefusedError SESSION_EXPIRED.
 
@@ -91,13 +128,15 @@ async def send_idempotent(client: AsyncClient, session: bytes, command: Command[
         await _read_map(client)
     slot = slot_of(subjects[0]) if subjects else SLOTS
     if slot >= SLOTS:
-        return await _send(client, routes.nodes_of(1), session, command, only_asks)
-    if clock() < routes.sharded_at + TRANSITION_S:
+        return await _send(client, routes.owner_of(FIRST_SHARD), session, command, only_asks)
+    if routes.map and clock() < routes.sharded_at + TRANSITION_S and 1 not in routes.map.lost:
+        send = functools.partial(_send, client, routes.nodes_of(1), session, _ONLY_MOVED, only_asks,
+                                 command.wait_s)
         try:
-            reply = await _send(client, routes.nodes_of(1), session, _ONLY_MOVED, only_asks,
-                                command.wait_s)
-            if not is_moved(reply):
-                return reply
+            earlier = await (send() if first_shard is None or routes.map.owner_of(slot) == 1
+                             else first_shard.reply(send))
+            if earlier is not None and not is_moved(earlier):
+                return earlier
         except RefusedError as error:
             if error.code != ErrorCode.SESSION_EXPIRED:
                 raise

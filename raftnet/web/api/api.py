@@ -18,6 +18,7 @@ from raftnet.wire.commands import Status
 ALWAYS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store", "Vary": "Origin"}
 _LIMITS = {WireConfig().message_bytes_max: "message_bytes_max"}     # limit names for errors
 _KEPT, _KEPT_BYTES_MAX = 256, 1024      # number of cached URLs, and their maximum length
+_ASK_THE_LEADER = "/log", "/cluster/"   # routes that the client sends to its own cluster
 
 
 class _Reading(NamedTuple):
@@ -78,13 +79,22 @@ class Api:
             if route.body and "content-range" in request.headers:
                 raise Problem(400, "Content-Range is not supported, and nothing was changed: send "
                               "the whole body in one request (curl without -C)")
-            if "shard" in given and (other := await self._service.shards.get(call.given["shard"])):
+            other = None
+            if "shard" in given:
+                other = await self._service.shards.get(call.given["shard"])
+            elif route.path.startswith(_ASK_THE_LEADER):
+                other = await self._service.shards.default()
+            if other:
                 call.service, call.client = other, other.client
             if idempotency.HEADER in request.headers and route.method != "GET":
                 call.client, call.has_key = self._service.idempotency.client_of(request), True
             if not route.takes or call.has_key:
                 await self._service.acks.send()
-            response = await route.answer(call)
+            if self._service.store.map is None:
+                response = await route.answer(call)
+            else:
+                with self._service.shares.held(call.shard, len(request.body)):
+                    response = await route.answer(call)
         except Problem as problem:
             response = problem.response()
         except RaftnetError as error:

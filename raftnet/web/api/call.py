@@ -1,13 +1,18 @@
 """Call: the argument of a route handler."""
 
+import contextlib
 import re
 from dataclasses import dataclass
 from typing import Any
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.queue import AsyncQueue
+from raftnet.client.aio.shardmap import shard_of
+from raftnet.client.values.receipts import parse_receipt
+from raftnet.errors import MalformedError
 from raftnet.web.http.messages import JSON, Request
 from raftnet.web.service import Service
+from raftnet.wire.slots import Subject, slot_of_delivery
 
 _QUALITY = re.compile(r";\s*q=([01](?:\.[0-9]*)?|\.[0-9]+)")
 
@@ -28,6 +33,16 @@ class Call:
     def queue(self) -> AsyncQueue:
         """Return the queue that the path names."""
         return self.client.queue(self.name("queue"))
+
+    @property
+    def shard(self) -> int:
+        """Return the shard of the name or first receipt in the path; 0 if there is none."""
+        names = self.names
+        subject: Subject | None = names.get("queue") or names.get("key") or names.get("topic")
+        if "receipts" in names:
+            with contextlib.suppress(MalformedError):
+                subject = slot_of_delivery(parse_receipt(self.name("receipts").split(",")[0])[1])
+        return shard_of(self.service.client, subject)
 
     def name(self, part: str) -> str:
         """Return a path parameter as a name for the library."""

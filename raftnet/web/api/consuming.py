@@ -42,7 +42,8 @@ async def take(call: Call) -> Response:
     was_busy = acks.is_busy
     messages = await _leased(call, LEASE_S, call.given.get("wait", 0.0))
     if not messages and was_busy and await _holds_back(call):
-        await acks.settled()    # an earlier take may block the group, or fill `max-leased`
+        # An earlier take may block the group, or fill `max-leased`.
+        await acks.settled(shard=call.shard)
         messages = await _leased(call, LEASE_S, 0.0)
     response = _answer(call, messages, is_taken=True)
     if messages:

@@ -16,19 +16,23 @@ with a group is acknowledged at once, and a take that finds nothing checks for p
 acknowledgements (`is_busy`) before it reports that.
 
 If no node answers, acks and releases are retried until one does. If that takes longer than the
-lease, a message that was taken may be delivered again, and a warning is logged.
+lease, a message that was taken may be delivered again, and a warning is logged. In a sharded store
+each shard has its own batches, and a read waits only for those of its shard.
 """
 
 import asyncio
+import functools
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
 
 from raftnet.client.aio.client import AsyncClient
+from raftnet.client.aio.shardmap import shard_of
 from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.client.values.statuses import STALE_MEANING
 from raftnet.config import MachineConfig
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.queueresults import Outcome
+from raftnet.wire.slots import slot_of_delivery
 
 LEASE_S = 30.0
 _EXTENDS = 3                # extensions per lease period
@@ -84,7 +88,7 @@ class Acks:
         self.in_flight: dict[asyncio.Future[None], float] = {}      # start time by response
         self._waiting: Messages = []
         self._timer: asyncio.TimerHandle | None = None      # sends `_waiting`
-        self._under_way: set[asyncio.Task[None]] = set()
+        self._under_way: dict[asyncio.Task[None], int] = {}     # with its shard, or 0
 
     @property
     def is_busy(self) -> bool:
@@ -105,21 +109,28 @@ class Acks:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        waiting, self._waiting = self._waiting, []
-        if waiting:
-            self._start(_settle(lambda: self.client.ack(waiting),
-                                "cannot acknowledge dequeued messages, so they may be redelivered"))
+        batches: dict[int, Messages] = {}
+        for message in self._waiting:
+            batches.setdefault(self._shard_of(message), []).append(message)
+        self._waiting = []
+        for shard, batch in batches.items():
+            self._start(shard, _settle(
+                functools.partial(self.client.ack, batch),
+                "cannot acknowledge dequeued messages, so they may be redelivered"))
 
-    def _start(self, settling: Coroutine[None, None, None]) -> asyncio.Task[None]:
+    def _shard_of(self, message: AsyncLeasedMessage) -> int:
+        return shard_of(self.client, slot_of_delivery(message.delivery))
+
+    def _start(self, shard: int, settling: Coroutine[None, None, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(settling)
-        self._under_way.add(task)
-        task.add_done_callback(self._under_way.discard)
+        self._under_way[task] = shard
+        task.add_done_callback(self._under_way.pop)
         return task
 
     async def give_back(self, messages: Messages) -> None:
         """Return messages to their queue. This continues if the caller is cancelled, and a web
         process that stops waits for it."""
-        await asyncio.shield(self._start(_settle(
+        await asyncio.shield(self._start(self._shard_of(messages[0]), _settle(
             lambda: self.client.release(messages, 0.0, _GONE),
             "cannot return messages to their queue before their leases expire", may_be_stale=True)))
 
@@ -129,15 +140,17 @@ class Acks:
         if self._under_way:
             await asyncio.sleep(0)      # lets each task start and send its command
 
-    async def settled(self, limit_s: float = 0.0) -> None:
-        """Wait until the acknowledgements have succeeded or failed, or until the timeout."""
+    async def settled(self, limit_s: float = 0.0, shard: int = 0) -> None:
+        """Wait until the acknowledgements have succeeded or failed, or until the timeout. With a
+        `shard`, those of other shards do not count."""
         since = asyncio.get_running_loop().time() - _TCP_DELAY_S
         recent = [answer for answer, began in self.in_flight.items() if began > since]
         if recent:
             await asyncio.wait(recent, timeout=_TCP_DELAY_S)
         self._begin()
-        if self._under_way:
-            await asyncio.wait(self._under_way, timeout=limit_s or _SETTLED_S)
+        if tasks := [task for task, its in self._under_way.items()
+                     if not shard or its in (shard, 0)]:
+            await asyncio.wait(tasks, timeout=limit_s or _SETTLED_S)
 
 
 async def _settle(call: Callable[[], Awaitable[list[Outcome]]], otherwise: str,

@@ -71,7 +71,7 @@ async def enqueue(call: Call) -> Response:
     except StateRefusedError:
         if not may_get_room:
             raise
-    await acks.settled()        # the queue may be full of a message that was just taken
+    await acks.settled(shard=call.shard)    # a message that was just taken may fill the queue
     return await _enqueue_one(call, options, dedup)
 
 

@@ -20,7 +20,7 @@ async def get_job(call: Call) -> Response:
                       "jobs: check the name", state="unknown")
     wait_s = call.given.get("wait", 0.0)
     if not wait_s:
-        await call.service.acks.settled()       # the client may just have taken this job
+        await call.service.acks.settled(shard=call.shard)       # it may just have been taken
     state, data = await call.queue.job(job_id).outcome(wait_s)
     job = {"id": job_id, "state": state}
     if state == "done":

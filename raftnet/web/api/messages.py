@@ -48,7 +48,7 @@ _REASONS = {"unknown": "is not in this queue", "leased": "is leased", "ready": "
 
 async def list_messages(call: Call) -> Response:
     """Return one page of the messages that the query selects."""
-    await call.service.acks.settled()
+    await call.service.acks.settled(shard=call.shard)
     given, queue = call.given, call.queue
     state = given.get("state", "all")
     dead = await _dead_letter_queue(call, is_needed=state == _DEAD)
@@ -122,7 +122,7 @@ async def _inspect(queue: AsyncQueue, limit: int, **query: Any) -> tuple[int, Me
 
 async def _locate(call: Call, message_id: int) -> tuple[AsyncQueue, int, Listed] | None:
     """Return the queue that holds a message of the call's queue, the time, and the message."""
-    await call.service.acks.settled()
+    await call.service.acks.settled(shard=call.shard)
     queue = call.queue
     now_ms, page = await _inspect(queue, 1, id=message_id)
     if page:
@@ -215,7 +215,7 @@ async def _selection(call: Call) -> tuple[AsyncQueue, list[int]]:
         # A stored reply has no ids. With other ids, the key must not get that reply.
         path = f"{call.request.path}/{','.join(map(str, ids))}"
         call.client = call.service.idempotency.client_of(call.request._replace(path=path))
-    await call.service.acks.settled()
+    await call.service.acks.settled(shard=call.shard)
     return call.queue, ids
 
 

@@ -30,7 +30,7 @@ async def status(call: Call) -> Response:
 
 async def health(call: Call) -> Response:
     """Answer the health check of a load balancer or container."""
-    serves, text = await call.service.observer.health()
+    serves, text = await call.service.shards.health()
     return answers.line(text, 200 if serves else 503)
 
 

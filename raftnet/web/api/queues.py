@@ -3,6 +3,7 @@
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Any
 
+from raftnet.client.aio.shardmap import queues_page, shard_of
 from raftnet.client.calls import queues as calls
 from raftnet.client.transactions import JsonObject
 from raftnet.client.values.checks import to_bytes
@@ -33,6 +34,7 @@ from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, listed, ref
 from raftnet.web.http.messages import JSON, TEXT, Problem, Response
 from raftnet.wire.queuecommands import Setting
+from raftnet.wire.slots import subject_of_prefix
 
 _PAGE = 1_000               # queues fetched per request
 _PEEKED = 10                # default number of messages for `peek`
@@ -41,7 +43,7 @@ _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
 
 async def describe_queue(call: Call) -> Response:
     """Return a queue's counts and settings, or with `peek` its first messages."""
-    await call.service.acks.settled()
+    await call.service.acks.settled(shard=call.shard)
     if "peek" in call.given:
         return await messages.peek(call.queue, call.given["peek"])
     queue = call.queue
@@ -101,7 +103,7 @@ async def _unescape_dead_letter(call: Call, settings: dict[str, Any]) -> None:
 
 async def delete_queue(call: Call) -> Response:
     """Delete an empty queue."""
-    await call.service.acks.settled()
+    await call.service.acks.settled(shard=call.shard)
     if await call.queue.delete():
         return Response(204)
     raise Problem(404,
@@ -116,7 +118,8 @@ async def purge_queue(call: Call) -> Response:
 
 async def list_queues(call: Call) -> Response:
     """List the queues that the query selects."""
-    await call.service.acks.settled()
+    await call.service.acks.settled(shard=shard_of(call.client, subject_of_prefix(
+        call.given.get("prefix", b""))))
     pages = _pages(call)
     if call.wants_json:
         return await answers.pieces(answers.json_list(_objects(pages)), JSON)
@@ -129,7 +132,7 @@ async def _pages(call: Call) -> AsyncIterator[calls.Names]:
     prefix, part = given.get("prefix", b""), given.get("search", b"")
     last, left = max(given.get("after", b""), _before(prefix)), given.get("limit")
     while left != 0:
-        page, last = await call.client.queues_page(last, _PAGE)
+        page, last = await queues_page(call.client, last, _PAGE, prefix)
         found = [item for item in page if item[0].startswith(prefix) and part in item[0]][:left]
         if found:
             yield found

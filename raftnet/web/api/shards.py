@@ -13,7 +13,7 @@ from raftnet.web.http.messages import Response
 from raftnet.wire.shards import SHARDS_MAX
 
 SHARD = Parameter("shard", positive(SHARDS_MAX), "in a sharded store, the shard whose cluster is "
-                  "meant (default: the one that the web process was given)",
+                  "meant (default: the first one in the web process's --servers)",
                   {"type": "integer", "minimum": 1, "maximum": SHARDS_MAX})
 _ABOUT_A_CLUSTER = ("status", "metrics", "log", "cluster")      # first segments of paths
 _SHARD = {"type": "object", "required": ["number", "addresses", "leader", "slots", "moving"],

@@ -124,6 +124,7 @@ class Callers:
             # A new Endpoint, because a derived one would keep the key of the secret file.
             watch = TokenWatch(Endpoint(tuple(own.known_nodes),
                                         credentials=(Credential(pin, token),)), self._redials)
+            watch.follow(self._nodes)
             try:
                 await watch.settle()
                 if watch.grant is not None and not watch.is_refused:
@@ -166,10 +167,15 @@ class Callers:
             self._closing.add(closing)
             closing.add_done_callback(self._closing.discard)
 
+    @property
+    def _nodes(self) -> list[str]:
+        """The nodes that check tokens: in a store, those of all shards."""
+        return [*self._own.client.known_nodes, *self._own.store.addresses]
+
     def _look(self) -> None:
         """Drop refused and unused tokens, and follow changes of the membership."""
         self._timer = asyncio.get_running_loop().call_later(_LOOK_S, self._look)
-        nodes, now = self._own.client.known_nodes, clock()
+        nodes, now = self._nodes, clock()
         for token, caller in list(self._known.items()):
             if caller.requests:
                 caller.used_at = now

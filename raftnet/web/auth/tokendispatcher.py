@@ -20,7 +20,7 @@ class TokenDispatcher:
 
     def __init__(self, callers: Callers, own: Service) -> None:
         self._callers = callers
-        self._health = own.observer.health
+        self._health = own.shards.health
         self._requests = own.requests
 
     def begin(self, head: Request) -> Work | asyncio.Future[Work]:
@@ -60,7 +60,7 @@ class TokenDispatcher:
             response = await (work if caller is first else caller.api.begin(head)).answer(request)
             is_stream = not isinstance(response.body, bytes)
             if response.status == 401 or is_stream and not caller.is_valid:
-                if not caller.is_closed:
+                if not (caller.is_closed or caller.watch.is_disputed):
                     self._callers.drop(token)
                 raise unauthorized(head, REFUSED)
             if is_stream:

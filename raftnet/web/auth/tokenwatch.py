@@ -2,6 +2,9 @@
 
 It keeps an idle connection to each node, because a node ends a token's connections when the token
 is revoked or expires. This needs no polling and no leader, so the dashboard works without a quorum.
+
+One node's refusal is final, unless the node does not know the token at all: a shard that missed its
+creation does not, and the token still works on the others.
 """
 
 import asyncio
@@ -18,9 +21,15 @@ from raftnet.wire.auth import Grant
 
 CHECK_S = 10.0              # for the first answer of any node
 _OTHERS_S = 0.2             # after one node has accepted a token, others may still refuse it
+_KNOWERS_S = 1.0            # after one node did not know a token, others may still accept it
+_UNKNOWN = "is unknown to this cluster"     # in a node's refusal
 _REDIAL_S = 0.5
 _HOLD_S = 60.0              # an idle connection can die unnoticed, so it is renewed
 _REDIALS_MAX = 2            # at a time to one node, or its restart would cause a storm of them
+
+
+class _UnknownTokenError(RefusedError):
+    """The outcome of a dial to a node that has never had the token."""
 
 
 class Redials(defaultdict[str, asyncio.Semaphore]):
@@ -45,9 +54,16 @@ class TokenWatch:
 
     @property
     def is_refused(self) -> bool:
-        """Whether the token is wrong, revoked or expired. This is final."""
+        """Whether the token is wrong, revoked or expired, or no node has ever accepted it and one
+        does not know it."""
         expires_ms = self.grant.expires_ms if self.grant else 0
-        return self._is_refused or 0 < expires_ms <= 1000 * time.time()
+        return (self._is_refused or 0 < expires_ms <= 1000 * time.time()
+                or self.grant is None and self.is_disputed)
+
+    @property
+    def is_disputed(self) -> bool:
+        """Whether some node does not know the token."""
+        return _UnknownTokenError in self._outcomes.values()
 
     @property
     def is_locked_out(self) -> bool:
@@ -72,8 +88,11 @@ class TokenWatch:
         """Wait until the nodes have accepted or refused the token, or cannot be reached."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CHECK_S):
-                while not (self.grant or self._is_refused) and (
+                while not (self.grant or self._is_refused or self.is_disputed) and (
                         self._is_dialling or TokenTooNewError in self._outcomes.values()):
+                    await self._change()
+            async with asyncio.timeout(_KNOWERS_S):
+                while not (self.grant or self._is_refused) and self._is_dialling:
                     await self._change()
             async with asyncio.timeout(_OTHERS_S):
                 while not self._is_refused and self._is_dialling:
@@ -103,9 +122,13 @@ class TokenWatch:
         try:
             connection = await dial(self.endpoint.only(address), CHECK_S)
         except (OSError, RaftnetError) as error:
+            outcome = type(error)
             if isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED:
-                self._is_refused = True
-            self._note(address, type(error))
+                if _UNKNOWN in str(error):
+                    outcome = _UnknownTokenError
+                else:
+                    self._is_refused = True
+            self._note(address, outcome)
             return None
         self.grant = connection.grant
         self._note(address, Grant)

@@ -8,6 +8,7 @@ queues runs in a thread, off the event loop.
 import asyncio
 from collections.abc import Iterator, Mapping
 
+from raftnet.report.shardfindings import view_of
 from raftnet.web.metrics.format import head, label_of, lines, pairs
 from raftnet.web.metrics.rising import COUNTED, Rising
 from raftnet.web.metrics.table import METRICS, Scrape
@@ -42,7 +43,8 @@ class Scraper:
                 rows = _rows(self._fullest, leader, queues.queues, queues.sums)
         # a node may have been asked by two addresses
         nodes = list({told.address: told for told in report.told.values()}.values())
-        return _pieces(Scrape(nodes, rows, self._requests, len(report.view.clusters)))
+        return _pieces(Scrape(nodes, rows, self._requests, len(report.view.clusters),
+                              view_of(report.view)))
 
 
 def _rows(rising: Rising, leader: Statistics, named: Mapping[str, QueueStatistics],

@@ -21,6 +21,7 @@ from raftnet.web.metrics.format import (
     pairs,
 )
 from raftnet.wire.durations import EDGES_MS
+from raftnet.wire.shards import View
 from raftnet.wire.statistics import (
     DURATIONS,
     PeerStatistics,
@@ -41,6 +42,7 @@ class Scrape:
     queues: list[tuple[str, QueueStatistics]]   # each with its label, as pairs() has it
     requests: Mapping[tuple[str, int], int]     # by route and status
     clusters: int = 1                           # that answer for the server list
+    view: View | None = None                    # of the cluster, if it is a shard
 
 
 class Metric(NamedTuple):
@@ -158,6 +160,13 @@ def _connections(scrape: Scrape) -> Iterator[Sample]:
                 yield pairs(node=node.address, kind=kind), count
 
 
+def _shard(name: str, number: Callable[[View], Number], text: str) -> Metric:
+    def samples(scrape: Scrape) -> Iterator[Sample]:
+        if scrape.view is not None:
+            yield pairs(shard=str(scrape.view.number)), number(scrape.view)
+    return Metric(f"raftnet_shard_{name}", GAUGE, {"shard": ()}, text, samples)
+
+
 # --- of this process
 
 
@@ -224,8 +233,14 @@ METRICS = (
     _limit("used", "Amount of the limit that is in use, as a count or in bytes."),
     _limit("maximum", "Value of the limit, in the same unit."),
     Metric("raftnet_clusters", GAUGE, {},
-           "Number of distinct clusters among the web process's servers; more than 1 is a fault.",
+           "Number of distinct clusters among the web process's servers, where the shards of a "
+           "store count as one; more than 1 is a fault.",
            lambda scrape: [("", scrape.clusters)]),
+    _shard("restored", lambda view: int(view.is_restored),
+           "1 if the shard was restored from a backup, and serves nothing until it is synced."),
+    _shard("move_age_seconds",
+           lambda view: (view.now_ms - view.parcel.packed_ms) / _MS if view.parcel else 0,
+           "Time for which slots have been on their way from this shard, or 0."),
     Metric("raftnet_requests_total", COUNTER, {"node": (), "protocol": (), "result": ()},
            "Requests to the node; result is ok or the name of the error.", _requests),
     Metric("raftnet_connections", GAUGE, {"node": (), "kind": ("client", "peer")},

@@ -9,13 +9,16 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
+from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.connection import ask_node
 from raftnet.errors import RaftnetError
-from raftnet.report import why
+from raftnet.report import storeview, why
 from raftnet.report.clusterview import ClusterView, Look
+from raftnet.report.statusview import named_by
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import NodeStatus
+from raftnet.wire.shards import View
 from raftnet.wire.statistics import Statistics
 
 NODE_S = 1.0                # for an answer, if the node is not far away
@@ -32,26 +35,33 @@ class Asking:
         self._client = client
         client.keep_connections()
         self._limits_s: dict[str, float] = {}       # by address, where it is not the usual one
+        self.views: dict[bytes, View] = {}          # the latest of each cluster, by its id
 
-    async def statuses(self, found: dict[str, NodeStatus | str],
+    async def statuses(self, wanted: list[str], found: dict[str, NodeStatus | str],
                        heard: Callable[[NodeStatus], None]) -> None:
-        """Put into `found` how each node is, or why that is not known: the servers, the members,
-        and all that they name. `heard` gets each answer as it comes."""
+        """Put into `found` how each node is, or why that is not known: the `wanted` nodes, and
+        all that they name. `heard` gets each answer as it comes. A cluster's view is read if it is
+        not in `views`, and that of a shard each time that its leader answers."""
         late: list[str] = []
 
         async def ask(address: str) -> None:
-            answer = found[address] = await self._within(
+            answer = await self._within(
                 self._limits_s.get(address, NODE_S), address, self._client.status(address), late)
+            if isinstance(answer, NodeStatus) and storeview.has_view(answer):
+                view = self.views.get(answer.cluster_id)
+                if view is None or view.number and answer.role == "leader":
+                    view = await self.view(address)
+                    if view and (answer.role == "leader" or answer.cluster_id not in self.views):
+                        self.views[answer.cluster_id] = view
+            found[address] = answer
             if isinstance(answer, NodeStatus):
                 heard(answer)
 
-        wanted = self._client.known_nodes
         while wanted:
             found.update((address, f"{address}: no reply yet") for address in wanted)
             await asyncio.gather(*map(ask, wanted))
             named = [address for status in found.values() if isinstance(status, NodeStatus)
-                     for address in (*(member.address for member in status.members),
-                                     *status.target, *status.healing_contacts)]
+                     for address in named_by(status)]
             wanted = [address for address in dict.fromkeys(named) if address not in found]
         self._learn(found, late)
 
@@ -89,6 +99,14 @@ class Asking:
         limit_s = _PAGE_S if queues else self._limits_s.get(address, NODE_S)
         return await self._within(limit_s, address,
                                   self._client.statistics(address, queues, **page))
+
+    async def view(self, address: str) -> View | None:
+        """Return a node's own view of its store, or None if it gives none."""
+        try:
+            async with asyncio.timeout(max(NODE_S, self._limits_s.get(address, 0.0))):
+                return await shardmap.local_view(self._client, address)
+        except (RaftnetError, TimeoutError):
+            return None
 
     async def reason(self, address: str) -> str:
         """What a node without a cluster waits for."""

@@ -6,7 +6,8 @@
     observer.queues(...)        a page of queues, sorted and searched by the leader
     observer.health()           a quick check that a leader serves
 
-The first two return a ClusterReport.
+The first two return a ClusterReport. All are about one cluster: if the servers are shards of one
+store, about the shard that is listed first.
 
 Nodes are polled only on demand, and nothing is written to the log. Concurrent callers share one
 poll (a "look"), so 20 dashboards and a scraper cost as much as one dashboard. Scanning very many
@@ -18,17 +19,18 @@ import contextlib
 import time
 from collections import OrderedDict
 from math import inf
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.statistics import BY_NAME
 from raftnet.errors import NoAnswerError
-from raftnet.report import why
+from raftnet.report import shardfindings, storeview, why
 from raftnet.report.clusterview import ClusterView, Look
 from raftnet.report.jsonforms import Object, text_object
 from raftnet.web.observer.asking import Asking
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
+from raftnet.web.observer.knownstore import KnownStore
 from raftnet.web.observer.past import APART_S, Counted, Past
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.statistics import QueueStatistics, Statistics
@@ -64,9 +66,16 @@ class _Page:
 class Observer:
     """The poller of a cluster's nodes. It must be used from one event loop only."""
 
-    def __init__(self, client: AsyncClient) -> None:
+    def __init__(self, client: AsyncClient, store: KnownStore | None = None) -> None:
         self._client = client
         self._asking = Asking(client)
+        # shards
+        self.store = store or KnownStore()
+        self.store.attach(client)
+        self.shard = 0                              # the one that is observed; 0: unsharded
+        self._listed: set[int] = set()              # those in the server list
+        self._cluster_ids: set[bytes] = set()       # of the listed shards that have answered
+        self._elsewhere: set[str] = set()           # addresses of other shards, which are not asked
         # looks
         self._looking: asyncio.Task[ClusterReport] | None = None
         self._has_asked = False                     # the running poll has sent its requests
@@ -78,7 +87,7 @@ class Observer:
         # health
         self._leader: NodeStatus | None = None      # the latest leader that had a quorum
         self._led_at = -inf                         # when it reported that
-        self._checking: asyncio.Task[None] | None = None
+        self._checking: asyncio.Task[Look] | None = None
         self._found: dict[str, NodeStatus | str] = {}       # answers to the latest check
         self._complete: dict[str, NodeStatus | str] = {}    # the last round that ended
         self._has_run = False                       # some node has answered this process
@@ -118,11 +127,11 @@ class Observer:
         await asyncio.sleep(self._rests_until - clock())
         self._has_asked = True
         moment, asking = Moment(clock(), time.time()), self._asking
-        found: dict[str, NodeStatus | str] = {}
-        await self._ask_all(found)
+        own = await self._ask_all({})
+        found = own.found
         answered = {a: s for a, s in found.items() if isinstance(s, NodeStatus)}
         self._answered |= dict.fromkeys(answered, moment.time)
-        leader = ClusterView(Look([], found)).leader
+        leader = ClusterView(own).leader
         outside = [a for a, s in answered.items() if s.role in ("founding", "joining")]
         told, said = await asyncio.gather(
             asyncio.gather(*(self._numbers(address, status is leader)
@@ -130,10 +139,14 @@ class Observer:
             asyncio.gather(*map(asking.reason, outside)))
         numbers = {a: each for a, each in zip(answered, told, strict=True)
                    if isinstance(each, Statistics)}
-        look = Look(self._client.servers, found, dict(zip(outside, said, strict=True)),
-                    {a: use for a, each in numbers.items() if (use := why.memory_of(each))},
-                    {a: each.limits for a, each in numbers.items()}, numbers,
-                    bool(self._client.endpoint.credentials))
+        look = own._replace(
+            said=dict(zip(outside, said, strict=True)), statistics=numbers,
+            memory={a: use for a, each in numbers.items() if (use := why.memory_of(each))},
+            limits={a: each.limits for a, each in numbers.items()})
+        if not self.shard and all("shard" in each.numbers for each in numbers.values()):
+            asking.views.clear()        # the cluster may have become a shard
+            if numbers:
+                self._start_check()
         counted = None
         for address, each in numbers.items():
             if answered[address] is leader:
@@ -185,6 +198,10 @@ class Observer:
                           has_ready: bool, after: QueueStatistics | None,
                           fold_dead: bool) -> tuple[Moment, Counted]:
         leader = self._leader if clock() - self._led_at <= _LED_S_MAX else None
+        if leader is None and self.has_other_cluster:       # the client may ask another shard
+            leader = ClusterView(await self._ask_all({})).leader
+            if leader is None:
+                raise NoAnswerError(f"shard {self.shard} has no leader", True)
         address = (leader or await self._client.leader_status()).address
         moment = Moment(clock(), time.time())
         told = await self._asking.statistics(address, count, order=order, prefix=prefix,
@@ -224,39 +241,106 @@ class Observer:
         found = self._complete
         if self._checking is not None and not self._checking.done():
             found = found | Look([], self._found).answered
-        if split := ClusterView(Look(self._client.servers, found)).split_text:
-            return Health(False, split)
-        leader = self._leader
+        now = ClusterView(self._own(found))
+        if now.split_text:
+            return Health(False, now.split_text)
+        leader, view = self._leader, shardfindings.view_of(now)
+        if view is not None and (view.is_restored or shardfindings.retired(now)):
+            return Health(False, next(finding.line for finding in why.explain(now.look)
+                                      if finding.kind.startswith("shard_") or now.leader is None))
         if leader is not None and clock() - self._led_at <= _LED_S_MAX:
             return Health(True, f"{leader.address} leads in term {leader.term}")
-        look = Look(self._client.servers, self._found)
-        return Health(False, why.explain(look, has_run=self._has_run)[0].line)
+        return Health(False, why.explain(self._own(self._found), has_run=self._has_run)[0].line)
 
-    async def _check(self) -> None:
-        """Wait until all nodes have answered, or a leader did a moment ago, or time is up."""
+    def _start_check(self) -> asyncio.Task[Look]:
         if self._checking is None or self._checking.done():
             self._found = {}
             self._checking = asyncio.create_task(self._ask_all(self._found))
+        return self._checking
+
+    async def _check(self) -> None:
+        """Wait until all nodes have answered, or a leader did a moment ago, or time is up."""
+        checking = self._start_check()
         if self._led is None or self._led.done():
             self._led = asyncio.get_running_loop().create_future()
-        checking, led = self._checking, self._led
+        led = self._led
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_HEALTH_S):
-                await asyncio.wait([checking, led], return_when=asyncio.FIRST_COMPLETED)
+                either: list[asyncio.Future[Any]] = [checking, led]
+                await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
                 await asyncio.wait([checking], timeout=_OTHERS_S if self._complete else None)
         if checking.done() and not led.done():
             self._leader = None
 
-    async def _ask_all(self, found: dict[str, NodeStatus | str]) -> None:
-        await self._asking.statuses(found, self._heard)
+    async def _ask_all(self, found: dict[str, NodeStatus | str]) -> Look:
+        """Ask the nodes, but no longer those of other shards. Returns the result of `_own`."""
+        known, wanted = self.store.map, self._client.known_nodes
+        if known is None or self.shard not in known.in_use():
+            self._elsewhere.clear()
+        elif self.has_other_cluster:        # the client may know the members of another shard
+            wanted = list(dict.fromkeys((*wanted, *known.shards[self.shard - 1].addresses)))
+        await self._asking.statuses([each for each in wanted if each not in self._elsewhere], found,
+                                    lambda status: self._heard(status, found))
+        own = self._own(found)
+        self._elsewhere |= found.keys() - own.found.keys()
         self._complete = found
+        self.store.refresh(self._asking)
+        return own
 
-    def _heard(self, status: NodeStatus) -> None:
+    def _heard(self, status: NodeStatus, found: dict[str, NodeStatus | str]) -> None:
         """Record a node's status for the health check."""
         self._has_run = True
+        if view := self._asking.views.get(status.cluster_id):
+            self.store.learn(view)
+        if self.store.map and status not in self._own(found).found.values():
+            return
         if ClusterView(Look([], {status.address: status})).leader is not None:
             self._leader, self._led_at = status, clock()
             if self._led is not None and not self._led.done():
                 self._led.set_result(None)
         elif self._leader is not None and self._leader.address == status.address:
             self._leader = None
+
+    # --- shards
+
+    def _own(self, found: dict[str, NodeStatus | str]) -> Look:
+        """Return a look at the observed cluster alone, and note which shards are listed."""
+        client, views = self._client, self._asking.views
+        running = {status.cluster_id for status in Look([], found).answered.values()}
+        parts = storeview.split(Look(
+            [each for each in client.servers if each not in self._elsewhere], found,
+            has_credential=bool(client.endpoint.credentials), store=self.store.map,
+            views={each: view for each, view in views.items() if each in running}))
+        self.shard = parts[0].shard
+        for part in parts if self.shard else ():
+            self._listed.add(part.shard)
+            if part.answered:
+                self._cluster_ids.add(ClusterView(part).cluster_id)
+        return parts[0]
+
+    async def locate(self) -> bool:
+        """Find out again which shards the servers are. Returns whether any node answered."""
+        self._asking.views.clear()
+        return bool((await self._ask_all({})).answered)
+
+    @property
+    def has_located(self) -> bool:
+        """Whether all servers have been asked once."""
+        return bool(self._complete)
+
+    @property
+    def has_other_cluster(self) -> bool:
+        """Whether the client may be bound to another cluster than the observed shard, because
+        several shards are listed, or that shard was replaced by its backup."""
+        return bool(self.shard) and (len(self._listed) > 1 or len(self._cluster_ids) > 1)
+
+    @property
+    def other_shards(self) -> set[int]:
+        """The other shards in the server list; all shards, if the listed ones were removed."""
+        in_use = set(self.store.map.in_use() if self.store.map else ())
+        return (self._listed & in_use or in_use) - {self.shard}
+
+    @property
+    def is_split(self) -> bool:
+        """Whether a server belongs to a cluster outside the store."""
+        return bool(ClusterView(self._own(self._complete)).split_text)

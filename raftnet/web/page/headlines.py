@@ -10,6 +10,7 @@ from urllib.parse import quote_from_bytes
 from raftnet.report.clusterview import Finding
 from raftnet.report.findings import reachable_text
 from raftnet.report.jsonforms import Object
+from raftnet.report.kinds import NOW, SOON
 from raftnet.report.queuefindings import (
     NOTE_KINDS,
     counted,
@@ -19,7 +20,7 @@ from raftnet.report.queuefindings import (
 )
 from raftnet.report.statusview import duration
 from raftnet.web.observer.clusterreport import ClusterReport
-from raftnet.web.page.sentences import NOW, SOON, finding_object
+from raftnet.web.page.sentences import finding_object
 from raftnet.wire.queuenotes import NoteKind, QueueNote
 
 _NAME_MAX = 30              # characters of a queue's name
@@ -53,6 +54,8 @@ def finding_objects(report: ClusterReport) -> list[Object]:
             problems[0]["headline"] += " The cluster is still serving."
         return [*problems, *notes, *others]
     well, view = others.pop(0), report.view
+    if well["kind"] != "all_well":     # a shard that was removed
+        return [well]
     if view.leader is not None:
         well["steps"] = [(f"{view.leader.address} is the leader" + (
             f". {reachable_text(view)}." if len(view.voters) > 1 else " and the only voter."),

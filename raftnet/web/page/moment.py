@@ -32,7 +32,8 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
 
 def shard_of(report: ClusterReport) -> int:
     """Return the number of the shard that the report is about, or 0 if it is no shard."""
-    return max((told.numbers.get("shard", 0) for told in report.told.values()), default=0)
+    return max([report.look.shard,
+                *(told.numbers.get("shard", 0) for told in report.told.values())])
 
 
 def nodes(report: ClusterReport, events: Events) -> list[Object]:

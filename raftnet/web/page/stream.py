@@ -51,6 +51,7 @@ class Stream:
         self._pieces: dict[int, bytes] = {}     # encoded changes since an earlier moment
         self._next: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._cluster_id = b""                  # of the first leader that was seen
+        self._is_shard = False                  # of that cluster
         self.replaced: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
     def of_shard(self, observer: Observer) -> "Stream":
@@ -105,7 +106,10 @@ class Stream:
         if leader is None or self.replaced.done():
             return
         first = self._cluster_id = self._cluster_id or leader.cluster_id
-        if all(status.cluster_id != first for status in report.look.answered.values()):
+        if report.look.shard and first == leader.cluster_id:
+            self._is_shard = True       # the other shards are served, whatever happens to this one
+        elif not self._is_shard and all(status.cluster_id != first
+                                        for status in report.look.answered.values()):
             self.replaced.set_result(
                 f"{leader.address} now belongs to cluster {leader.cluster_id.hex()}, but this "
                 f"process served cluster {first.hex()}: restart it to serve the new cluster")

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from urllib.parse import quote, unquote
 
 from raftnet.client.aio.client import AsyncClient
+from raftnet.client.aio.shardmap import shard_of
 from raftnet.client.calls.topics import as_text
 from raftnet.client.values.checks import to_bytes
 from raftnet.config import WireConfig
@@ -51,6 +52,16 @@ class Call:
         """The id that an SDK sends with every attempt of one call, or "" if there is none."""
         found = self.request.headers.get("amz-sdk-invocation-id", "")
         return found if is_identifier(found) else ""
+
+    @property
+    def shard(self) -> int:
+        """The shard of the queue in QueueUrl or QueueName; 0 if there is none."""
+        try:
+            name = self.fields.optional("QueueName", str)
+            return shard_of(self.client, to_bytes(self.allowed(name) if name
+                                                  else self.queue_name()))
+        except SqsError:
+            return 0
 
     def queue_name(self) -> str:
         """Return the name at the end of the field QueueUrl. Raises SqsError."""

@@ -201,7 +201,11 @@ class Dispatcher:
         call = Call(service, self._catalog, self._repeats, request, read_fields(request.body),
                     key_id, self._is_https)
         await service.acks.send()
-        result = await operation.run(call)
+        if service.store.map is None:
+            result = await operation.run(call)
+        else:
+            with service.shares.held(call.shard, len(request.body)):
+                result = await operation.run(call)
         if self._callers is None and not self._has_warned:
             self._has_warned = True
             _LOG.warning("SQS requests are accepted with any access key, because this web process "

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from dataclasses import replace
 
+from raftnet.client.aio.shardmap import queues_page
 from raftnet.client.calls.topics import as_text
 from raftnet.errors import StateRefusedError
 from raftnet.web.sqs import attributes
@@ -130,7 +131,7 @@ async def _existing(call: Call, prefix: bytes, after: bytes) -> AsyncGenerator[l
         if prefix.startswith(call.prefix) and await _exists(call, prefix, 0):
             yield [prefix]
     while True:
-        rows, after = await call.client.queues_page(after, _PAGE)
+        rows, after = await queues_page(call.client, after, _PAGE, prefix)
         rows = [row for row in rows if row[0].startswith(prefix)]
         found = await asyncio.gather(*[_exists(call, *row) for row in rows])
         yield [name for (name, _), exists in zip(rows, found, strict=True) if exists]
@@ -149,7 +150,7 @@ async def get_queue_attributes(call: Call) -> Object:
         if name != "All" and name not in attributes.SETTABLE and name not in _REPORTED:
             raise SqsError("InvalidAttributeName", f"a queue has no attribute {shown(name)}: "
                            "request All to see its attributes")
-    await call.service.acks.settled()
+    await call.service.acks.settled(shard=call.shard)
     found = _attributes_of(call, await _entry(call))
     if "All" not in names:
         found = {name: found[name] for name in names if name in found}

@@ -130,9 +130,9 @@ class TakeLoops(QueueCase):
         self.enterContext(mock.patch.object(delivery, "_TCP_DELAY_S", LIMIT_S))
         waits, settled, second = asyncio.Event(), delivery.Acks.settled, []
 
-        async def noting(acks):
+        async def noting(acks, **options):
             waits.set()
-            await settled(acks)
+            await settled(acks, **options)
 
         async def take_again():
             second.append(asyncio.create_task(self.post(f"{self.path}/take")))

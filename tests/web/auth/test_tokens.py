@@ -330,7 +330,7 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
             tuple(WEB.cluster.addresses), credentials=(Credential(secret().pin, token),)))
         self.assertEqual(service.client.endpoint.secret_key, b"")
         for part in dataclasses.fields(service):
-            if part.name not in ("requests", "page"):
+            if part.name not in ("requests", "page", "store", "shares"):
                 self.assertIsNot(getattr(service, part.name), getattr(self.own, part.name))
 
     async def test_the_longest_idle_caller_gives_way(self):
