@@ -4,8 +4,8 @@ As in commands.py, an encoder returns a command with its length and a decoder ta
 Decoders raise MalformedError. A set of slots is an integer with one bit for each slot.
 """
 
-from collections.abc import Iterable
 from enum import IntEnum
+from operator import add
 from struct import Struct
 from typing import NamedTuple
 
@@ -76,11 +76,10 @@ class Load(NamedTuple):
     objects: int = 0        # bytes of memory, in addition to the data
     totals: Totals = Totals()
 
-
-def sum_of(loads: Iterable[Load]) -> Load:
-    """Return the load of all these together."""
-    sizes, objects, totals = zip(Load(), *loads, strict=True)
-    return Load(sum(sizes), sum(objects), Totals._make(map(sum, zip(*totals, strict=True))))
+    def plus(self, other: "Load") -> "Load":
+        """Return the load of both together."""
+        return Load(self.size + other.size, self.objects + other.objects,
+                    Totals._make(map(add, self.totals, other.totals)))
 
 
 class SlotLoad(NamedTuple):

@@ -284,14 +284,14 @@ class SlowRequestsTest(unittest.TestCase):
 
     def test_moves(self) -> None:
         everything = shards.set_of(range(SLOTS))
-        # A move estimates 12 bytes for a plain message, 40 for a key, and 100 for anything else.
+        # A move estimates about 24 bytes for a plain message, 90 for a key, and 100 for others.
         for detail, pieces in {
-                "plain messages": [commands.encode_enqueue(b"q", [b""] * (MOVE_BYTES // 50))] * 4,
-                "grouped messages": [send(MOVE_BYTES // 101, group=b"g", ttl_ms=HOUR_MS)],
+                "plain messages": [commands.encode_enqueue(b"q", [b""] * (MOVE_BYTES // 100))] * 4,
+                "grouped messages": [send(MOVE_BYTES // 112, group=b"g", ttl_ms=HOUR_MS)],
                 "queues": (commands.encode_enqueue(name(n), [b""])
-                           for n in range(MOVE_BYTES // 113)),
+                           for n in range(MOVE_BYTES // 220)),
                 "keys": (kvcommands.encode_kv_put(name(n), b"", HOUR_MS)
-                         for n in range(MOVE_BYTES // 44))}.items():
+                         for n in range(MOVE_BYTES // 98))}.items():
             self.start(pieces, shard=1)
             self.measure("shard move", f"PACK of {detail}",
                          [moves.encode_pack(everything, 2, 0, MOVE_BYTES)])

@@ -5,10 +5,11 @@ for small ones until the data is even too. Only the difference from today's owne
 """
 
 from collections.abc import Callable, Collection, Iterable
+from functools import reduce
 from itertools import accumulate
 from typing import NamedTuple
 
-from raftnet.wire.moves import Load, SlotLoad, sum_of
+from raftnet.wire.moves import Load, SlotLoad
 from raftnet.wire.shards import set_of, slots_in
 from raftnet.wire.slots import SLOTS
 
@@ -34,7 +35,7 @@ MayMove = Callable[[Group, int], bool]  # to that shard
 
 def group_of(slots: int, owner: int, rows: Collection[SlotLoad]) -> Group:
     """Return these slots as one group. `rows` are those of them that are not empty."""
-    return Group(slots, owner, sum_of(row.load for row in rows),
+    return Group(slots, owner, reduce(Load.plus, (row.load for row in rows), Load()),
                  max([(row.load.size, row.name) for row in rows], default=(0, b""))[1],
                  max([row.old_lease for row in rows], default=b""))
 

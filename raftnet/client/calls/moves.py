@@ -20,7 +20,7 @@ from raftnet.input.shellwords import name_words
 from raftnet.wire import moves
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
-from raftnet.wire.moves import INSTALLED, Load, Obstacle, Packed, Reason, Sizes, sum_of
+from raftnet.wire.moves import INSTALLED, Load, Obstacle, Packed, Reason, Sizes
 from raftnet.wire.operations import Operation
 from raftnet.wire.shards import ALL_SLOTS, View, set_of
 from raftnet.wire.slots import FIRST_SHARD, slot_of
@@ -347,7 +347,7 @@ def _take_parcel(groups: list[Group], space: Space) -> Group:
     """Remove the first group and as many of the next as fit with it, and return them as one."""
     taken = groups.pop(0)
     while groups:
-        size, objects, totals = load = sum_of((taken.load, groups[0].load))
+        size, objects, totals = load = taken.load.plus(groups[0].load)
         if load != taken.load and space.problem(taken._replace(load=Load(
                 size + size // _GROWTH_DIVISOR, objects + objects // _GROWTH_DIVISOR, totals))):
             break

@@ -16,13 +16,13 @@ from raftnet.wire.schedules import Schedule, encode_row
 from raftnet.wire.slots import slot_of_delivery, slot_of_session
 
 # Bytes in a parcel, beside those of names, bodies and texts.
-KEY_BYTES = 80              # of a key, a subscription or a deduplication id
+KEY_BYTES = 90              # of a key or a deduplication id
 _PLAIN_BYTES = 24           # of a plain message, with its enqueue time
-_ITEM_BYTES = 100           # of any other item
+_ITEM_BYTES = 100           # of any other message, or of a session
 _LEASE_BYTES = 40           # more for a leased message
-_SETTINGS_BYTES = 130
+_RECORD_BYTES = 140         # of a queue, settings, a subscription, a reply or a closed session
 _REPEAT_BYTES = 8_192       # a long queue repeats its name less often than this
-CLOSED_SESSION = Load(KEY_BYTES, memory.PLAIN_BYTES)
+CLOSED_SESSION = Load(_RECORD_BYTES, memory.KEY_BYTES)
 
 
 def of_queue(name: bytes, queue: Queue) -> Load:
@@ -31,8 +31,9 @@ def of_queue(name: bytes, queue: Queue) -> Load:
     plain, leased = sum(len(level.ids) for level in levels), len(queue.leased or ())
     special, dedup_ids = queue.held() - plain, len(queue.dedup or ())
     size = queue.size_bytes + queue.away_bytes + _PLAIN_BYTES * plain
-    size += (len(name) + _PLAIN_BYTES) * (size // _REPEAT_BYTES + 2 * len(levels))
-    size += _ITEM_BYTES + (len(name) + _ITEM_BYTES) * special + _LEASE_BYTES * leased
+    heads = size // _REPEAT_BYTES + 2 * sum(bool(level.ids) for level in levels)
+    size += (len(name) + _PLAIN_BYTES) * heads + (len(name) + _ITEM_BYTES) * special
+    size += _RECORD_BYTES + _LEASE_BYTES * leased
     events = 0
     for _, entry in queue.by_id.pairs() if queue.by_id else ():     # compact ones have none of this
         if type(entry) is Lease:
@@ -44,8 +45,8 @@ def of_queue(name: bytes, queue: Queue) -> Load:
             size += sum(map(len, message.events)) + len(message.events)
             events += len(message.events) // 2
     if queue.settings is not None:
-        size += len(name) + _SETTINGS_BYTES + len(queue.settings.dead_letter)
-    size += sum(len(name) + KEY_BYTES + len(subscriber) for subscriber in queue.subscribers)
+        size += len(name) + _RECORD_BYTES + len(queue.settings.dead_letter)
+    size += sum(len(name) + _RECORD_BYTES + len(subscriber) for subscriber in queue.subscribers)
     if queue.dedup:
         size += (len(name) + KEY_BYTES) * dedup_ids + sum(map(len, queue.dedup.by_id))
         size += (len(name) + _PLAIN_BYTES) * len(queue.dedup.shortened())
@@ -65,14 +66,15 @@ def of_keys(count: int, size: int) -> Load:
 
 def of_schedule(schedule: Schedule) -> Load:
     """Return the load of a schedule."""
-    return Load(len(encode_row(schedule)) + _ITEM_BYTES, memory.RECORD_BYTES, Totals(schedules=1))
+    return Load(len(encode_row(schedule)) + 2 * _ITEM_BYTES, memory.RECORD_BYTES,
+                Totals(schedules=1))
 
 
 def of_session(machine: MachineState, session_id: bytes) -> Load:
     """Return the load of a slot session. A reply with leases of another slot may be written out."""
     replies, size = machine.sessions.by_id[session_id].replies, _ITEM_BYTES
     for reply in replies:
-        size += _ITEM_BYTES + len(reply or b"")
+        size += _RECORD_BYTES + len(reply or b"")
         if reply and keptleases.is_kept(reply) and any(
                 slot_of_delivery(delivery) != slot_of_session(session_id)
                 for delivery, _ in keptleases.references(reply)):

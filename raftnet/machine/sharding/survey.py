@@ -13,7 +13,7 @@ from raftnet.machine.contents.kv import Item
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.sharding import loads
-from raftnet.wire.moves import Load, Obstacle, Reason, SlotLoad, sum_of
+from raftnet.wire.moves import Load, Obstacle, Reason, SlotLoad
 from raftnet.wire.operations import Operation
 from raftnet.wire.pages import Cursor
 from raftnet.wire.shards import set_of, slots_in
@@ -46,7 +46,7 @@ class Survey:
         self._is_wanted = is_wanted = _flags(slots)
         self._is_exact = machine.state_version >= Operation.SIZES.row.since
         self._sizes = [0] * SLOTS
-        self._loads: defaultdict[int, list[Load]] = defaultdict(list)   # by slot
+        self._loads: dict[int, Load] = {}           # by slot
         self._largest = [(0, b"")] * SLOTS          # the size and name of a slot's largest item
         self._obstacles: dict[int, Obstacle] = {}   # by slot: its first old lease
         self._links: defaultdict[int, list[tuple[bytes, bytes]]] = defaultdict(list)
@@ -106,7 +106,7 @@ class Survey:
 
     def _add(self, slot: int, load: Load) -> None:
         self._sizes[slot] += load.size
-        self._loads[slot].append(load)
+        self._loads[slot] = self._loads[slot].plus(load) if slot in self._loads else load
 
     def _count(self, slot: int, name: bytes, load: Load) -> None:
         self._add(slot, load)
@@ -121,7 +121,7 @@ class Survey:
                 if (slot := reached.pop()) not in groups:
                     groups[slot] = lowest
                     reached += {slot_of(other) for _, other in self._links[slot]}
-        return [SlotLoad(slot, groups.get(slot, slot), sum_of(self._loads.get(slot, ())),
+        return [SlotLoad(slot, groups.get(slot, slot), self._loads.get(slot, Load()),
                          self._largest[slot][1] or self._links.get(slot, [(b"",)])[0][0],
                          self._obstacles[slot].name if slot in self._obstacles else b"")
                 for slot in slots_in(self._slots) if slot in self._loads or slot in groups]

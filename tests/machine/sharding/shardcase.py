@@ -15,6 +15,7 @@ from raftnet.wire.slots import slot_of
 THREE_SHARDS = ShardMap(b"s" * 16, 1, tuple(
     Shard(bytes((number,)) * 16, (f"host{number}:5001",)) for number in (1, 2, 3)))
 NO_LIMIT = 1 << 40
+EMPTY_PARCEL_BYTES = 512
 
 
 def apply(machine, *bodies, after_ms=0):
@@ -58,6 +59,12 @@ def join(machine, number):
 def pack(source, names, target, count=0, limit=NO_LIMIT):
     slots = shards.set_of(map(slot_of, names))
     return moves.decode_packed(payload_of(source, moves.encode_pack(slots, target, count, limit)))
+
+
+def sizes_of(machine, slots=shards.ALL_SLOTS):
+    status, payload = machine.read(moves.encode_sizes(slots))
+    assert status == Status.OK, (Status(status), payload)
+    return moves.decode_sizes_result(payload)
 
 
 def send_chunk(parcel, target, number=0):

@@ -23,6 +23,7 @@ from raftnet.wire.commands import Status
 from raftnet.wire.moves import INSTALLED, Reason
 from raftnet.wire.operations import LISTS, Operation
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
+from raftnet.wire.shards import set_of
 from raftnet.wire.slots import (
     EVERY_SLOT,
     slot_of,
@@ -34,6 +35,7 @@ from tests.machine.driver import contents_of
 from tests.machine.histories import KEYS, NEVER_MS, QUEUES
 from tests.machine.jobhistories import JOB_LIMITS, TOPIC, JobHistoryCase
 from tests.machine.sharding.shardcase import (
+    EMPTY_PARCEL_BYTES,
     apply,
     join,
     move,
@@ -41,6 +43,7 @@ from tests.machine.sharding.shardcase import (
     pack,
     reloaded,
     send_chunk,
+    sizes_of,
 )
 from tests.thorough import runs
 from tools.simulation.disk import SimulatedDisk
@@ -100,6 +103,13 @@ def relative_state(machine, slots, earliest_ms):
         [plan._replace(version=0) for (name, _), plan in plans if slots >> slot_of(name) & 1])
 
 
+def paging(machine, seed):
+    """Return a copy of the machine that pages all bodies."""
+    return reloaded(machine, pager=Pager(
+        PagingConfig(share_bytes=0, body_bytes_min=1, page_bytes=40),
+        SimulatedScratch(str(seed), SimulatedDisk(), Counter(), lambda: False)))
+
+
 def counters_of(machine):
     executor = machine.executor
     return executor.next_message_id, executor.leases.next_delivery, executor.kv.version
@@ -144,17 +154,18 @@ class RandomMovesTest(JobHistoryCase):
         for _ in range(chance.randrange(20, 70)):
             self.step(work)
         source = self.machine
-        paged = reloaded(source, pager=Pager(
-            PagingConfig(share_bytes=0, body_bytes_min=1, page_bytes=40),
-            SimulatedScratch(str(seed), SimulatedDisk(), Counter(), lambda: False)))
-        whole = reloaded(source)
+        paged, whole = paging(source, seed), reloaded(source)
+        self.assertEqual(sizes_of(paged), sizes_of(source))
         self.assertEqual(self.pack_some(seed, paged), self.pack_some(seed, source))
         self.assertEqual(list(encode_state(paged)), list(encode_state(reloaded(source))))
         while whole.applied_index < source.applied_index:       # each entry does overdue work
             apply(whole)
         whole = reloaded(whole, LATER)
         apply(target, after_ms=chance.choice((0, 5)))
-        self.assertEqual(send_chunk(source.shards.parcel, target), INSTALLED)
+        paged = paging(target, seed)
+        for machine in (target, paged):
+            self.assertEqual(send_chunk(source.shards.parcel, machine), INSTALLED)
+        self.assertEqual(list(encode_state(paged)), list(encode_state(target)))
         self.assertEqual(list(map(max, counters_of(source), counters_of(target))),
                          list(counters_of(target)))
         self.shards = [reloaded(source, LATER), reloaded(target, LATER)]
@@ -183,11 +194,16 @@ class RandomMovesTest(JobHistoryCase):
     def pack_some(self, seed, machine):
         """Pack some names, and those that they are linked with."""
         names = [name for place, name in enumerate(NAMES) if (seed * 7_919 + 5) >> place & 1]
-        while (packed := pack(machine, names or [b"a"], 2)).obstacles:
+        while True:
+            rows = sizes_of(machine, set_of(map(slot_of, names or [b"a"]))).slots
+            packed = pack(machine, names or [b"a"], 2)
+            self.assertLessEqual(packed.size,
+                                 sum(row.load.size for row in rows) + EMPTY_PARCEL_BYTES)
+            if not packed.obstacles:
+                return packed
             self.assertEqual({each.reason for each in packed.obstacles}, {Reason.LINK})
             self.seen["link"] += 1
             names += [name for each in packed.obstacles for name in (each.name, each.other)]
-        return packed
 
     def check_sessions(self, whole):
         """End the waits that the move ended. Then each kept reply is on exactly one shard."""
