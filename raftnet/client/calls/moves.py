@@ -12,7 +12,14 @@ from raftnet.client.calls import moveplans, moveroom
 from raftnet.client.calls.moveplans import Group, Plan
 from raftnet.client.calls.moveroom import Problem, Rank, Space
 from raftnet.client.calls.routing import Router
-from raftnet.client.calls.steps import Command, Question, Steps, pause, read
+from raftnet.client.calls.steps import (
+    Command,
+    Question,
+    Steps,
+    needing_version_4,
+    pause,
+    read,
+)
 from raftnet.client.calls.store import NOT_SHARDED, Store, refusal
 from raftnet.client.core.clocks import clock
 from raftnet.errors import NoAnswerError
@@ -82,8 +89,10 @@ class Moves:
     def move(self, names: list[bytes], target: int) -> Steps[None]:
         """Move the slots of these names. That needs only their owners and the target."""
         store, router = self._store, self._router
-        home = yield from store.view(router.routes.home)
-        if not home.number:
+        yield from needing_version_4(router.find_map(), "sharding requires")
+        if target > len(store.map.shards):      # it may be newer than the map
+            yield from store.view(router.routes.home)
+        if router.routes.map is None:
             raise refusal(NOT_SHARDED)
         if target not in store.map.in_use() or store.map.shards[target - 1].is_removed:
             raise refusal(f"there is no shard {target}: `raftnet shards` lists the shards")

@@ -10,7 +10,15 @@ from raftnet.config import KIB, PagingConfig
 from raftnet.machine.paging.page import PagedBody
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.sharding import operations
-from raftnet.wire import commands, jobs, kvcommands, moves, queuecommands, schedules, topics
+from raftnet.wire import (
+    commands,
+    jobs,
+    kvcommands,
+    moves,
+    queuecommands,
+    schedules,
+    topics,
+)
 from raftnet.wire.moves import Reason, Totals
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.shards import ALL_SLOTS, set_of
