@@ -105,10 +105,11 @@ def _exchange(owners: Plan, staying: list[int], uneven: float, may_move: MayMove
         back = sorted((group for group in held(small, large) if group.slots.bit_count() == 1),
                       key=lambda group: (group.load.size, group.owner != large))
         returned = [0, *accumulate(group.load.size for group in back)]
-        gaps = {group: abs(gap - 2 * (group.load.size - returned[count]))
+        gaps = {group: gap - 2 * (group.load.size - returned[count])
                 for group in held(large, small) if (count := group.slots.bit_count()) <= len(back)}
-        best = min(gaps, key=gaps.__getitem__, default=None)
-        if best is not None and gaps[best] < gap - gap // SLOTS:
+        better = [group for group, left in gaps.items() if abs(left) < gap - gap // SLOTS]
+        if better:      # one that reverses the difference moves more than needed, so it comes last
+            best = min(better, key=lambda group: (gaps[group] < 0, abs(gaps[group])))
             owners.update(dict.fromkeys(back[:best.slots.bit_count()], large))
             owners[best] = small
             return True

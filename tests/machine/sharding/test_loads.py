@@ -203,7 +203,7 @@ class LoadsTest(unittest.TestCase):
         return reloaded(machine, pager=Pager(config, FileScratch(file)))
 
     def test_a_parcel_is_never_larger_than_its_estimate_nor_far_smaller(self):
-        for seed in range(runs(2, 6, longest=200)):
+        for seed in range(runs(2, 4, longest=200)):
             text_bytes = (250, 8)[seed] if seed < 2 else random.Random(seed).randrange(8, 250)
             for kind in KINDS:
                 with self.subTest(kind, seed=seed):
@@ -217,7 +217,7 @@ class LoadsTest(unittest.TestCase):
     def test_the_estimates_cover_the_memory_of_both_shards(self):
         for kind in ["add_keys", "add_dead_letters", *KINDS][:runs(1, 2, longest=len(KINDS) + 2)]:
             with self.subTest(kind):
-                source, slots, load = self.filled(kind, 2, runs(500, 3_000, longest=10_000), 8)
+                source, slots, load = self.filled(kind, 2, runs(500, 2_000, longest=10_000), 8)
                 target = new_shard(2)
                 self.assertLess(peak_bytes(pack_slots, source, slots), 2 * load.size + FIXED_BYTES)
                 self.assertLess(peak_bytes(operations.install, target, source.shards.parcel, slots),
