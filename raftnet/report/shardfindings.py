@@ -9,10 +9,10 @@ from typing import NamedTuple
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.calls.store import entry_of
 from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.values.statuses import check_status
 from raftnet.errors import RaftnetError
 from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.report.kinds import KINDS, NOW
-from raftnet.report.storeview import payload_of
 from raftnet.wire import requests, tokens
 from raftnet.wire.frames import Kind
 from raftnet.wire.shards import ShardMap, View
@@ -101,10 +101,12 @@ def token_ids(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float)
     if now.leader is None or view_of(now) is None:
         return None
     try:
-        return {row.id for row in tokens.decode_tokens_result(payload_of(ask_node(
+        _, status, payload = requests.decode_read_reply(ask_node(
             endpoint.only(now.server), Kind.READ,
             requests.encode_read(True, tokens.encode_tokens()), Kind.READ_REPLY, deadline,
-            timeout_s)))[1]}
+            timeout_s))
+        check_status(status, payload)
+        return {row.id for row in tokens.decode_tokens_result(payload)[1]}
     except RaftnetError:
         return None
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.endpoint import Endpoint
-from raftnet.client.values.statuses import check_status
+from raftnet.client.core.shardsearch import read_view
 from raftnet.errors import RaftnetError
 from raftnet.report.clusterview import Look
 from raftnet.report.statusview import ask_each, named_by
@@ -17,28 +17,20 @@ from raftnet.wire.operations import Operation
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.shards import ShardMap, View
 
-READ_VIEW = requests.encode_read(True, shards.encode_shards())
+_READ_VIEW = requests.encode_read(True, shards.encode_shards())
 
 
 def has_view(status: NodeStatus) -> bool:
-    """Return whether the node can answer READ_VIEW."""
+    """Return whether the node can tell its view."""
     return bool(status.members) and status.state_version >= Operation.SHARDS.row.since
-
-
-def payload_of(reply: bytes) -> bytes:
-    """Return the result in a READ_REPLY. Raises RaftnetError."""
-    _, status, payload = requests.decode_read_reply(reply)
-    check_status(status, payload)
-    return payload
 
 
 def with_views(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float) -> Look:
     """Return the look with the view of each cluster, from its leader or most advanced node."""
     def ask(address: str) -> View | None:
         try:
-            return shards.decode_view(payload_of(ask_node(
-                endpoint.only(address), Kind.READ, READ_VIEW, Kind.READ_REPLY, deadline,
-                timeout_s)))
+            return read_view(ask_node(endpoint.only(address), Kind.READ, _READ_VIEW,
+                                      Kind.READ_REPLY, deadline, timeout_s))
         except RaftnetError:
             return None     # other findings say why
 

@@ -33,7 +33,8 @@ class ShardServices:
             if not has_answered and known.map is None and number > 1:
                 raise Problem(503, f"no node is reachable to find shard {number}: retry later",
                               RETRY)
-        if number == (observer.shard if known.map else 1) and not observer.has_other_cluster:
+        own = observer.shard or (1 if known.map is None else 0)
+        if number == own and not observer.has_other_cluster:
             return None
         if known.map is None or number not in known.map.in_use():
             raise Problem(404, f"shard: there is no shard {number}; GET /shards lists them")
@@ -45,16 +46,13 @@ class ShardServices:
             if number not in self._services:
                 stack = contextlib.AsyncExitStack()
                 client = await stack.enter_async_context(
-                    AsyncClient(self._client.endpoint.at(shard.addresses)))
+                    AsyncClient(self._client.store_endpoint.at(shard.addresses)))
                 self._services[number] = key, await self._make(client, number, stack), stack
             return self._services[number][1]
 
     async def default(self) -> Any:
-        """Like `get`, for the shard that the observer shows. The client's own cluster may be
-        another one, if the server list names several."""
+        """Like `get`, for the shard that the observer shows."""
         observer = self._observer
-        if not observer.has_located:
-            await observer.locate()
         return await self.get(observer.shard) if observer.has_other_cluster else None
 
     async def health(self) -> Health:

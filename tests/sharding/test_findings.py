@@ -2,13 +2,13 @@
 
 import json
 import os
+import shutil
 import unittest
 
 from raftnet.client import Client
 from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks, launch
 from tests.web.sqs.signing import Peer
-from tools.processes import LocalCluster
 
 setUpModule = forks.instead_of_starts
 
@@ -35,13 +35,13 @@ class FindingsTest(unittest.TestCase):
 
     def check_web(self, get, kinds):
         """The web process shows shard 2, which is listed first."""
-        self.assertEqual(get("/healthz").status, 200)
         for query, cluster, kind in (("", self.second, kinds[1]),
                                      ("?shard=1", self.first, kinds[0])):
             report = get(f"/status{query}").json
             self.assertEqual((report["findings"][0]["kind"], report["error"],
                               [node["address"] for node in report["nodes"]]),
                              (kind, None, cluster.addresses))
+        self.assertEqual(get("/healthz").status, 200)
         self.assertRegex(get("/metrics").body, b"\nraftnet_clusters [01]\n")
 
     def test_a_list_of_two_shards(self):
@@ -60,21 +60,33 @@ class FindingsTest(unittest.TestCase):
         self.check_web(get, ["all_well", "all_well"])
 
     def test_a_restored_shard_is_not_healthy_until_it_is_synced(self):
-        path = os.path.join(self.first.directory, "backup")
+        (address,), path = self.second.addresses, os.path.join(self.first.directory, "backup")
+        earlier = self.start_web(address)
+        self.assertEqual(earlier("/status").json["findings"][0]["kind"], "all_well")
         with Client(self.second.endpoint, WAIT_S) as client:
             client.backup(path)
         self.second.kill()
-        restored = self.enterContext(LocalCluster(1, founders=False, status_s=WAIT_S))
-        (address,) = restored.addresses
-        restored.add(address, [address, "--restore", path])
-        restored.start(WAIT_S)
+        shutil.rmtree(self.second.data_of(address))
+        self.second.nodes[0].arguments += ["--restore", path]
+        self.second.start(WAIT_S)
         get = self.start_web(address)
+        self.assertEqual(get("/status?shard=1").status, 404)    # it may be a copy for a test
         for kind, status, sample in (("shard_restored", 503, 1), ("all_well", 200, 0)):
-            self.assertEqual(get("/status").json["findings"][0]["kind"], kind)
-            self.assertEqual(get("/healthz").status, status)
+            for each in (get, earlier):
+                self.assertEqual(each("/status").json["findings"][0]["kind"], kind)
+                self.assertEqual(each("/healthz").status, status)
             self.assertIn(b'\nraftnet_shard_restored{shard="2"} %d\n' % sample,
                           get("/metrics").body)
             self.assertEqual(launch.mqclient([address], "shards", "sync").returncode, 0)
+        self.assertEqual(earlier("/log").status, 200)
+
+    def test_the_only_listed_shard_is_removed(self):
+        get = self.start_web(*self.second.addresses)
+        self.assertEqual(launch.mqclient(self.both, "shards", "remove", 2).returncode, 0)
+        self.assertEqual(self.why(), (0, [(1, "all_well"), (2, "shard_removed")]))
+        self.assertEqual(get("/status").json["findings"][0]["kind"], "shard_removed")
+        self.second.kill()
+        self.assertEqual([get(path).status for path in ("/healthz", "/queues")], [200, 200])
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ from unittest import mock
 from raftnet.client import AsyncClient, Client, RaftnetError
 from raftnet.client.admin import shards
 from raftnet.client.aio import idempotent
+from raftnet.client.calls import routing
 from raftnet.security.credentials import read_url
 from raftnet.web import idempotency
 from raftnet.web.api.api import Api
@@ -121,6 +122,16 @@ class IsolationTest(SqsCase):
             self.assertEqual((await self.get("/queues?prefix=on2/")).status, 200)
             await self.sqs("ListQueues", QueueNamePrefix="on2/")
             self.assertEqual((await self.get("/status?shard=2")).status, 200)
+
+    async def test_a_listing_names_the_shard_that_it_lacks(self):
+        self.enterContext(mock.patch.multiple(routing, LISTING_S=0.3, _LISTING_PART=1_000))
+        self.clusters[1].kill()
+        self.addCleanup(self.clusters[1].start, WAIT_S)
+        async with asyncio.timeout(HANG_S):
+            answer = await self.get("/queues")
+            self.assertEqual(answer.status, 503)
+            self.assertIn("shard 2", answer.detail)
+            self.assertIn("shard 2", await self.refused("ServiceUnavailable", "ListQueues"))
 
     async def test_requests_that_pile_up_leave_room(self):
         async with self.suspended(2):

@@ -39,7 +39,7 @@ _NO_WAIT = argument("--no-wait", action="store_true",
 def status(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Ask each node how it is. Fail if the servers belong to several clusters that are not shards
     of one store."""
-    endpoint = client.endpoint.at(arguments.address or client.known_nodes)
+    endpoint = client.endpoint.at(arguments.address or [*client.servers, *client.known_nodes])
     each_s, deadline = min(client.timeout_s, STATUS_TIMEOUT_S), clock() + client.longest_s
     found = statusview.ask_all(endpoint, each_s, not arguments.address, deadline)
     statusview.check_credential(found)

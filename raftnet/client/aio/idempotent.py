@@ -147,7 +147,7 @@ async def send_idempotent(client: AsyncClient, session: bytes, command: Command[
 async def _read_map(client: AsyncClient) -> None:
     routes, asked = client._routes, clock()
     try:
-        await client._route(client._router().view(routes.home))
+        await client._route(client._router().find_map())
     except NoAnswerError as error:      # another process may have sent the command
         raise NoAnswerError(str(error), False, problem=error.problem) from None
     except RefusedError as error:

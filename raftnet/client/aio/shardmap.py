@@ -3,44 +3,38 @@
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.calls import queues
 from raftnet.client.calls.steps import Question, follow
-from raftnet.client.values.statuses import check_status
+from raftnet.client.core.shardsearch import read_view
 from raftnet.wire.frames import Kind
-from raftnet.wire.requests import decode_read_reply, decode_status, encode_read
-from raftnet.wire.shards import View, decode_view, encode_shards
+from raftnet.wire.requests import decode_status, encode_read
+from raftnet.wire.shards import View, encode_shards
 from raftnet.wire.slots import (
     EVERY_SLOT,
-    FIRST_SHARD,
     Subject,
-    slot_of,
     subject_of_prefix,
 )
 from raftnet.wire.statistics import Statistics
 
 
-def learn(client: AsyncClient, view: View) -> None:
-    """Give the client a shard's view, unless it uses another store."""
-    known = client._routes.map
-    if known is None or known.store_id == view.map.store_id:
-        client._routes.learn(view)
+def meet(client: AsyncClient, address: str, cluster_id: bytes, view: View) -> None:
+    """Give the client a shard's view, as if that node had greeted it."""
+    client._routes.meet(address, cluster_id, view)
+
+
+def home_of(client: AsyncClient) -> int:
+    """Return the number of the client's own cluster, or 0 if its map does not list it."""
+    return client._routes.number_of(client._nodes.cluster_id)
 
 
 def shard_of(client: AsyncClient, subject: Subject | None) -> int:
-    """Return the owner of a name or a slot by the client's map, or 0 if there is none."""
-    known = client._routes.map
-    if known is None or subject is None or (slot := slot_of(subject)) > FIRST_SHARD:
-        return 0
-    return known.owner_of(slot)
+    """Like Client.shard_of; 0 for None."""
+    return 0 if subject is None else client.shard_of(subject)
 
 
 async def local_view(client: AsyncClient, address: str) -> View:
     """Return the view in one node's own state."""
-    def read(_: object, body: bytes) -> View:
-        _index, status, payload = decode_read_reply(body)
-        check_status(status, payload)
-        return decode_view(payload)
-
-    return await client._perform(Question(Kind.READ, encode_read(True, encode_shards()),
-                                          Kind.READ_REPLY, read, address))
+    return await client._perform(Question(
+        Kind.READ, encode_read(True, encode_shards()), Kind.READ_REPLY,
+        lambda _, body: read_view(body), address))
 
 
 async def queues_page(client: AsyncClient, after: bytes, limit: int,

@@ -78,7 +78,8 @@ def _of_state(error: StateRefusedError) -> Problem:
 
 def _of_no_answer(error: NoAnswerError, has_key: bool) -> Problem:
     if error.known:
-        return Problem(_UNAVAILABLE, f"{error}; retry later", RETRY)
+        advice = "" if "retry later" in str(error) else "; retry later"
+        return Problem(_UNAVAILABLE, f"{error}{advice}", RETRY)
     advice = ("retry with the same Idempotency-Key, and the request will not be executed twice"
               if has_key else
               "check whether the request took effect before you retry; an Idempotency-Key makes "

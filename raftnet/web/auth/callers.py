@@ -7,6 +7,7 @@ Only a few unknown tokens are checked at a time; known tokens never wait for tha
 import asyncio
 import logging
 from collections import OrderedDict
+from dataclasses import replace
 from typing import Self
 
 from raftnet.client.aio.client import AsyncClient
@@ -122,9 +123,8 @@ class Callers:
         is_refused = is_unreachable = False
         for pin in [credential.pin for credential in own.endpoint.credentials]:
             # A new Endpoint, because a derived one would keep the key of the secret file.
-            watch = TokenWatch(Endpoint(tuple(own.known_nodes),
-                                        credentials=(Credential(pin, token),)), self._redials)
-            watch.follow(self._nodes)
+            watch = TokenWatch(Endpoint(tuple(self._nodes), credentials=(Credential(pin, token),)),
+                               self._redials)
             try:
                 await watch.settle()
                 if watch.grant is not None and not watch.is_refused:
@@ -150,7 +150,8 @@ class Callers:
             self.drop(idle)
         assert watch.grant is not None
         _, token_id = read_token(token)     # it stays the same under a new secret
-        service = self._own.for_token(AsyncClient(watch.endpoint), watch.grant,
+        endpoint = replace(watch.endpoint, store=self._own.client.store_endpoint.store)
+        service = self._own.for_token(AsyncClient(endpoint), watch.grant,
                                       "" if token_id == ROOT_ID else f"{token_id:016x}")
         caller = self._known[token] = Caller(watch, service, self._router)
         return caller
@@ -170,7 +171,7 @@ class Callers:
     @property
     def _nodes(self) -> list[str]:
         """The nodes that check tokens: in a store, those of all shards."""
-        return [*self._own.client.known_nodes, *self._own.store.addresses]
+        return list(dict.fromkeys((*self._own.client.known_nodes, *self._own.store.addresses)))
 
     def _look(self) -> None:
         """Drop refused and unused tokens, and follow changes of the membership."""

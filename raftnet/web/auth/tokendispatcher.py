@@ -21,6 +21,7 @@ class TokenDispatcher:
     def __init__(self, callers: Callers, own: Service) -> None:
         self._callers = callers
         self._health = own.shards.health
+        self._observer = own.observer
         self._requests = own.requests
 
     def begin(self, head: Request) -> Work | asyncio.Future[Work]:
@@ -78,7 +79,8 @@ class TokenDispatcher:
         """Answer without naming a node."""
         fault = self._callers.own_fault
         if not fault and not (await self._health()).serves:
-            fault = "no leader is available: see /status for the reason"
+            fault = ("no listed shard is serving" if self._observer.shard else
+                     "no leader is available") + ": see /status for the reason"
         response = answers.line(fault or "ok", 503 if fault else 200)
         response.headers = ALWAYS | response.headers
         self._requests[f"GET {HEALTH}", response.status] += 1

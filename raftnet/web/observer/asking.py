@@ -38,10 +38,10 @@ class Asking:
         self.views: dict[bytes, View] = {}          # the latest of each cluster, by its id
 
     async def statuses(self, wanted: list[str], found: dict[str, NodeStatus | str],
-                       heard: Callable[[NodeStatus], None]) -> None:
+                       heard: Callable[[str], None]) -> None:
         """Put into `found` how each node is, or why that is not known: the `wanted` nodes, and
-        all that they name. `heard` gets each answer as it comes. A cluster's view is read if it is
-        not in `views`, and that of a shard each time that its leader answers."""
+        all that they name. `heard` gets each address as it answers. A cluster's view is read if it
+        is not in `views`, and that of a shard each time that its leader answers."""
         late: list[str] = []
 
         async def ask(address: str) -> None:
@@ -55,7 +55,7 @@ class Asking:
                         self.views[answer.cluster_id] = view
             found[address] = answer
             if isinstance(answer, NodeStatus):
-                heard(answer)
+                heard(address)
 
         while wanted:
             found.update((address, f"{address}: no reply yet") for address in wanted)

@@ -10,22 +10,28 @@ import weakref
 from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.core.clocks import clock
-from raftnet.report.storeview import merged
 from raftnet.web.observer.asking import Asking
-from raftnet.wire.shards import ShardMap, View
+from raftnet.wire.requests import NO_CLUSTER
+from raftnet.wire.shards import Shard, ShardMap, View
 
 _SURVEY_S = 5.0         # the least time between two reads of every shard's map
 
 
 class KnownStore:
-    """`map` is None as long as no node has answered as a shard."""
+    """The map of the first client that is attached, which is the process's own. It is None as long
+    as no node has answered as a shard that serves."""
 
     def __init__(self) -> None:
-        self.map: ShardMap | None = None
-        self._view: View | None = None          # the latest, with `map`
+        self._own: AsyncClient | None = None
         self._clients: weakref.WeakSet[AsyncClient] = weakref.WeakSet()
+        self._shared: ShardMap | None = None        # the map that the clients were last given
         self._surveyed_at = -math.inf
         self._survey: asyncio.Task[None] | None = None
+
+    @property
+    def map(self) -> ShardMap | None:
+        """The newest map."""
+        return self._own.shard_map if self._own else None
 
     @property
     def addresses(self) -> list[str]:
@@ -34,29 +40,32 @@ class KnownStore:
                 for address in self.map.shards[number - 1].addresses] if self.map else []
 
     def attach(self, client: AsyncClient) -> None:
-        """Give the client this map, and every later one."""
+        """Give the client every later map."""
+        self._own = self._own or client
         self._clients.add(client)
-        if self._view is not None:
-            shardmap.learn(client, self._view)
 
-    def learn(self, view: View) -> None:
-        """Merge a cluster's view, if it is a shard of this store."""
-        old, self.map = self.map, merged(self.map, [view])
-        if self.map and view.map.store_id == self.map.store_id and view.number not in self.map.lost:
-            self._view = view._replace(map=self.map)
-            for client in self._clients if self.map != old else ():
-                shardmap.learn(client, self._view)
+    def learn(self, address: str, cluster_id: bytes, view: View) -> None:
+        """Merge the view of the node at this address, if it is a shard of this store. The
+        cluster id is NO_CLUSTER if the node has not told it."""
+        if not view.number or self._own is None:
+            return
+        shardmap.meet(self._own, address, cluster_id, view)
+        newest = self.map
+        if (newest and newest != self._shared and view.map.store_id == newest.store_id
+                and view.number in newest.in_use() and not view.is_restored):
+            self._shared, view = newest, view._replace(map=newest)
+            for client in self._clients:
+                shardmap.meet(client, address, newest.shards[view.number - 1].cluster_id, view)
 
     def refresh(self, asking: Asking) -> None:
         """Read every shard's map in the background, unless that was done recently."""
-        async def read(addresses: tuple[str, ...]) -> None:
-            for address in addresses:
+        async def read(shard: Shard) -> None:
+            for address in shard.addresses:
                 if view := await asking.view(address):
-                    return self.learn(view)
+                    return self.learn(address, NO_CLUSTER, view)
 
         async def survey(known: ShardMap) -> None:
-            await asyncio.gather(*(read(known.shards[number - 1].addresses)
-                                   for number in known.in_use()))
+            await asyncio.gather(*(read(known.shards[number - 1]) for number in known.in_use()))
 
         if self.map and clock() >= self._surveyed_at + _SURVEY_S and (
                 self._survey is None or self._survey.done()):

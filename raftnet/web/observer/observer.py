@@ -21,6 +21,7 @@ from collections import OrderedDict
 from math import inf
 from typing import Any, NamedTuple
 
+from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.statistics import BY_NAME
@@ -74,8 +75,6 @@ class Observer:
         self.store.attach(client)
         self.shard = 0                              # the one that is observed; 0: unsharded
         self._listed: set[int] = set()              # those in the server list
-        self._cluster_ids: set[bytes] = set()       # of the listed shards that have answered
-        self._elsewhere: set[str] = set()           # addresses of other shards, which are not asked
         # looks
         self._looking: asyncio.Task[ClusterReport] | None = None
         self._has_asked = False                     # the running poll has sent its requests
@@ -198,7 +197,7 @@ class Observer:
                           has_ready: bool, after: QueueStatistics | None,
                           fold_dead: bool) -> tuple[Moment, Counted]:
         leader = self._leader if clock() - self._led_at <= _LED_S_MAX else None
-        if leader is None and self.has_other_cluster:       # the client may ask another shard
+        if leader is None and self.has_other_cluster:
             leader = ClusterView(await self._ask_all({})).leader
             if leader is None:
                 raise NoAnswerError(f"shard {self.shard} has no leader", True)
@@ -273,26 +272,24 @@ class Observer:
             self._leader = None
 
     async def _ask_all(self, found: dict[str, NodeStatus | str]) -> Look:
-        """Ask the nodes, but no longer those of other shards. Returns the result of `_own`."""
+        """Ask the nodes, and return the result of `_own`."""
         known, wanted = self.store.map, self._client.known_nodes
-        if known is None or self.shard not in known.in_use():
-            self._elsewhere.clear()
-        elif self.has_other_cluster:        # the client may know the members of another shard
+        if known is not None and self.has_other_cluster:
             wanted = list(dict.fromkeys((*wanted, *known.shards[self.shard - 1].addresses)))
-        await self._asking.statuses([each for each in wanted if each not in self._elsewhere], found,
-                                    lambda status: self._heard(status, found))
-        own = self._own(found)
-        self._elsewhere |= found.keys() - own.found.keys()
+        await self._asking.statuses(wanted, found, lambda address: self._heard(address, found))
         self._complete = found
         self.store.refresh(self._asking)
-        return own
+        return self._own(found)
 
-    def _heard(self, status: NodeStatus, found: dict[str, NodeStatus | str]) -> None:
-        """Record a node's status for the health check."""
+    def _heard(self, address: str, found: dict[str, NodeStatus | str]) -> None:
+        """Record the status that this address gave, for the map and the health check."""
+        status = found[address]
+        assert isinstance(status, NodeStatus)
         self._has_run = True
         if view := self._asking.views.get(status.cluster_id):
-            self.store.learn(view)
-        if self.store.map and status not in self._own(found).found.values():
+            self.store.learn(address, status.cluster_id, view)
+        if any(each.number for each in self._asking.views.values()) and (
+                address not in self._own(found).found):
             return
         if ClusterView(Look([], {status.address: status})).leader is not None:
             self._leader, self._led_at = status, clock()
@@ -308,14 +305,10 @@ class Observer:
         client, views = self._client, self._asking.views
         running = {status.cluster_id for status in Look([], found).answered.values()}
         parts = storeview.split(Look(
-            [each for each in client.servers if each not in self._elsewhere], found,
-            has_credential=bool(client.endpoint.credentials), store=self.store.map,
+            client.servers, found, has_credential=bool(client.endpoint.credentials),
+            store=self.store.map,
             views={each: view for each, view in views.items() if each in running}))
-        self.shard = parts[0].shard
-        for part in parts if self.shard else ():
-            self._listed.add(part.shard)
-            if part.answered:
-                self._cluster_ids.add(ClusterView(part).cluster_id)
+        self.shard, self._listed = parts[0].shard, {part.shard for part in parts}
         return parts[0]
 
     async def locate(self) -> bool:
@@ -324,15 +317,12 @@ class Observer:
         return bool((await self._ask_all({})).answered)
 
     @property
-    def has_located(self) -> bool:
-        """Whether all servers have been asked once."""
-        return bool(self._complete)
-
-    @property
     def has_other_cluster(self) -> bool:
-        """Whether the client may be bound to another cluster than the observed shard, because
-        several shards are listed, or that shard was replaced by its backup."""
-        return bool(self.shard) and (len(self._listed) > 1 or len(self._cluster_ids) > 1)
+        """Whether the client is bound to another cluster than the observed shard, because its own
+        was removed, or replaced by a backup."""
+        known = self.store.map
+        return known is not None and 0 < self.shard <= len(known.shards) and (
+            self.shard != shardmap.home_of(self._client))
 
     @property
     def other_shards(self) -> set[int]:
