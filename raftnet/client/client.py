@@ -362,7 +362,7 @@ class Client(Runner):
     def token_url(self, name: str) -> str:
         """Return the URL of an existing token, derived from this client's first secret file.
         Raises StateRefusedError if no token has that name."""
-        return self._perform(tokens.url(self.endpoint, name))
+        return self._perform(tokens.url(self._router(), name))
 
     def revoke_token(self, name: str) -> bool:
         """Delete a token and end its connections. Returns whether it existed. Needs the role

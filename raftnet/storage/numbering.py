@@ -1,23 +1,17 @@
 """Chooses the number from which a restored cluster counts (design.md, Counters after a restore).
 
 Nobody knows how far the old cluster counted after its backup, or whether the backup was restored
-before. So the number comes from the wall clock, at a rate that clusters are assumed to stay
-below on average. Changing the rate or the epoch could put a later restore below an earlier one.
+before. So the number comes from the wall clock (wire/counters.py).
 """
 
 import os
 import time
-from datetime import UTC, datetime
 from typing import NamedTuple
 
 from raftnet.errors import StorageError
+from raftnet.wire import counters
 
-_NUMBERS_PER_SECOND = 250_000
 _NUMBERS_PER_INDEX = 8          # so log indexes stay below 2^45 while numbers stay below 2^48
-_NUMBER_LIMIT = 2**48
-_FIRST_YEAR, _LAST_YEAR = 2025, 2058        # the clock reaches the limit in 2060
-_EPOCH_S = datetime(_FIRST_YEAR, 1, 1, tzinfo=UTC).timestamp()
-_END_S = datetime(_LAST_YEAR + 1, 1, 1, tzinfo=UTC).timestamp()
 _DAY_S = 86_400
 _PLAUSIBLE_AGE_S = (-_DAY_S, 365 * _DAY_S)  # a copied file's date may be off by a time zone
 _RESTORE_AGAIN = "stop this node, set the clock, and restore again into a new data directory"
@@ -38,18 +32,17 @@ def choose_numbering(path: str, highest_number: int, last_index: int) -> Numberi
     """
     now_s = time.time()
     clock = f"this machine's clock shows {_date(now_s)}"
-    if not _EPOCH_S <= now_s < _END_S:
-        raise StorageError(
-            f"{clock}, but --restore needs a date from {_FIRST_YEAR} to {_LAST_YEAR} to choose "
-            "unused ids and fencing tokens: set the clock and restore again")
-    number = int((now_s - _EPOCH_S) * _NUMBERS_PER_SECOND)
+    number = counters.number_at(now_s)
+    if number is None:
+        raise StorageError(f"{clock}, but --restore needs {counters.DATES} to choose unused ids "
+                           "and fencing tokens: set the clock and restore again")
     used = max(highest_number, (last_index + 1) * _NUMBERS_PER_INDEX)
     written_s = os.path.getmtime(path)
     warning = ""
     if number <= used:
         # The clock of an earlier restore may have been the wrong one, which nobody can fix now.
-        number = used + _DAY_S * _NUMBERS_PER_SECOND
-        if number >= _NUMBER_LIMIT:
+        number = used + counters.NUMBERS_PER_DAY
+        if number >= counters.NUMBER_LIMIT:
             raise StorageError(f"{path}: its counters have reached {used}, too close to the limit "
                                "of 2^48: restore an older backup")
         warning = (f"ids and fencing tokens may repeat: {clock}, but the counters in {path} are "

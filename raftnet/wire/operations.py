@@ -105,7 +105,7 @@ class ServedBy(Enum):
     """The shard that executes an operation (slots.py)."""
 
     OWNER = auto()      # of the names and receipts in `Rule.fields`, or in the commands of a list
-    FIRST = auto()      # shard 1
+    FIRST = auto()      # shard 1, or the shard that took its place
     ALL = auto()        # only a shard that owns every slot; a client asks each shard for its part
     ANY = auto()        # the one that receives it
 
@@ -238,6 +238,8 @@ class Operation(IntEnum):
                    served_by=ServedBy.ANY)
     SIZES = Row(57, 5, "sizes", Cost(Per.STATE), Memory.READS, Rule(Role.ADMIN), reads=True,
                 served_by=ServedBy.ANY)
+    TAKE_OVER = Row(58, 5, "shards remove", Cost(Per.STATE), Memory.RECORDS, Rule(Role.ADMIN),
+                    may_miss=True, served_by=ServedBy.ANY)
 
 
 ROWS = tuple(operation.row for operation in Operation)

@@ -1,4 +1,4 @@
-"""The map of a sharded store, and the commands SHARDS and MAP (protocol.md, Shards).
+"""The map of a sharded store, and the commands SHARDS, MAP and TAKE_OVER (protocol.md, Shards).
 
 As in commands.py, an encoder returns a command with its length and a decoder takes it without.
 Decoders raise MalformedError. A set of slots is an integer with one bit for each slot.
@@ -29,7 +29,8 @@ _RUN = Struct(">HBI")               # so many slots in a row have this owner and
 _LABEL = Struct(">16sBBQQQI")       # store id, source, target, entry, time, size, checksum
 _ROW = Struct(">HI")                # slot, epoch
 _VIEW = Struct(">QBQI")             # time, number, since, token serial
-_U8, _U16 = Struct(">B"), Struct(">H")
+_TAKE_OVER = Struct(">QQ")          # counter, entry
+_U8, _U16, _U64 = Struct(">B"), Struct(">H"), Struct(">Q")
 
 
 def set_of(slots: Iterable[int]) -> int:
@@ -203,8 +204,11 @@ def _take_rows(layout: Struct, data: bytes, offset: int) -> tuple[list[tuple], i
 
 def encode_label(label: Label) -> bytes:
     """Return the bytes of a label."""
-    return _LABEL.pack(*label[:-1]) + _U16.pack(len(label.rows)) + b"".join(
-        _ROW.pack(*row) for row in label.rows)
+    return _LABEL.pack(*label[:-1]) + _encode_rows(label.rows)
+
+
+def _encode_rows(rows: tuple[tuple[int, int], ...]) -> bytes:
+    return _U16.pack(len(rows)) + b"".join(_ROW.pack(*row) for row in rows)
 
 
 def take_label(data: bytes, offset: int) -> tuple[Label, int]:
@@ -212,11 +216,15 @@ def take_label(data: bytes, offset: int) -> tuple[Label, int]:
     head, offset = fields.take(_LABEL, data, offset)
     rows, offset = _take_rows(_ROW, data, offset)
     label = Label._make((*head, tuple(rows)))
-    slots = [slot for slot, _ in rows]
-    if not (rows and slots == sorted(set(slots)) and slots[-1] < SLOTS and label.size
-            and 0 < label.source != label.target > 0):
+    if not (rows and _is_ascending(rows) and label.size and 0 < label.source != label.target > 0):
         raise MalformedError("the label of a parcel is invalid")
     return label, offset
+
+
+def _is_ascending(rows: list[tuple]) -> bool:
+    """Return whether the rows are of real slots, in order and without repeats."""
+    slots = [slot for slot, _ in rows] + [SLOTS]
+    return slots == sorted(set(slots))
 
 
 # --- SHARDS and MAP
@@ -264,3 +272,42 @@ def decode_map_command(command: bytes) -> tuple[int, ShardMap, bool]:
     if not 1 <= number <= len(shard_map.shards):
         raise MalformedError("MAP: the receiver is not in the list of shards")
     return number, shard_map, resumes
+
+
+# --- TAKE_OVER
+
+
+class Takeover(NamedTuple):
+    """The arguments of TAKE_OVER. `seen` is the shard's map on which the decision rests."""
+
+    counter: int            # ids, deliveries and versions continue from at least this number
+    entry: int              # of the parcel that the shard takes back; 0: none
+    seen: ShardMap
+    rows: tuple[tuple[int, int], ...] = ()      # (slot, its new epoch), in ascending order
+
+
+def encode_take_over(takeover: Takeover) -> bytes:
+    """Return a TAKE_OVER. Its status is EMPTY if the map has changed, or the parcel is gone."""
+    return fields.encode_command(Operation.TAKE_OVER, _TAKE_OVER.pack(*takeover[:2]),
+                                 encode_map(takeover.seen), _encode_rows(takeover.rows))
+
+
+def decode_take_over(command: bytes) -> Takeover:
+    """Return the argument of `encode_take_over`."""
+    (counter, entry), offset = fields.take(_TAKE_OVER, command, 1)
+    seen, offset = take_map(command, offset)
+    rows, offset = _take_rows(_ROW, command, offset)
+    fields.check_end(command, offset)
+    if not _is_ascending(rows):
+        raise MalformedError("TAKE_OVER: the slots are invalid, or out of order")
+    return Takeover(counter, entry, seen, tuple(rows))
+
+
+def encode_take_over_result(counter: int) -> bytes:
+    """Return the result of a TAKE_OVER: the highest of the shard's counters."""
+    return _U64.pack(counter)
+
+
+def decode_take_over_result(payload: bytes) -> int:
+    """Return the result of a TAKE_OVER."""
+    return fields.take_rest(_U64, payload, 0)[0]

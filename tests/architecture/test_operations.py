@@ -26,7 +26,8 @@ from tools.simulation.reference import Reference
 ROOT = Path(__file__).resolve().parents[2]
 # Beside the rows of wire/operations.py and the `@handles` marks in machine/.
 TABLES = [("raftnet/wire/text/describe.py", "_TEXTS")]
-SHARDING = {*range(Operation.SHARDS, Operation.TOKEN_COPY + 1), Operation.SIZES}
+SHARDING = {*range(Operation.SHARDS, Operation.TOKEN_COPY + 1), Operation.SIZES,
+            Operation.TAKE_OVER}
 SPECIAL_CASES_MAX = 3       # operations that one function may name before it counts as a table
 
 

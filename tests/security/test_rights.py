@@ -28,7 +28,7 @@ ALLOWED_KINDS = {
 FOR_ROOT = {Operation.TOKEN_PUT, Operation.CANCEL, Operation.TIME, Operation.TICK,
             Operation.THROTTLE, Operation.PARCEL, Operation.CHUNK, Operation.DROP}
 FOR_ADMINS = {Operation.TOKEN_DELETE, Operation.TOKENS, Operation.TOKEN_COPY, Operation.MAP,
-              Operation.PACK, Operation.SIZES}
+              Operation.PACK, Operation.SIZES, Operation.TAKE_OVER}
 NAMELESS = {Operation.ACK, Operation.NACK, Operation.RELEASE, Operation.REJECT, Operation.EXTEND,
             Operation.ACK_WITH, Operation.CLOSE, Operation.QUEUES, Operation.SHARDS}
 

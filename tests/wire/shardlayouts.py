@@ -3,7 +3,7 @@
 from raftnet.machine.snapshot.sections import SectionNumber
 from raftnet.wire import moves, shards, tokens
 from raftnet.wire.moves import Load, Obstacle, Packed, Room, Sizes, SlotLoad, Totals
-from raftnet.wire.shards import Label, Shard, ShardMap, View, set_of, slots_in
+from raftnet.wire.shards import Label, Shard, ShardMap, Takeover, View, set_of, slots_in
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import of_command, of_tuple
 from tests.wire.statelayouts import of_item
@@ -129,6 +129,12 @@ SHARD_LAYOUTS = {
                                 moves.encode_chunk_result, "next"),
     ("DROP",): of_command(lambda command: (moves.decode_drop(command),), moves.encode_drop,
                           "label", label=_A_LABEL),
+    ("TAKE_OVER",): of_command(
+        shards.decode_take_over, lambda *values: shards.encode_take_over(Takeover(*values)),
+        "counter entry seen rows", ("row_count",), seen=_A_MAP, row_count=1,
+        rows=(_MOVED, ((5, 6),))),
+    ("TAKE_OVER result",): of_tuple(lambda data: (shards.decode_take_over_result(data),),
+                                    shards.encode_take_over_result, "highest"),
     ("TOKEN_COPY",): of_command(
         tokens.decode_token_copy, tokens.encode_token_copy, "serial revoked tokens",
         ("length", "count"), length=8, revoked=((9).to_bytes(8), [9]), count=1,

@@ -178,7 +178,7 @@ SENTENCES = [
 NOT_SHOWN = ["checksum", "zero", "session"]     # in notes: the value says nothing
 EXAMPLE_TIME_MS = 1_000         # replicated time in the examples
 EXAMPLES_SESSION = b"examples" * 2
-ALONE = "TOKEN_", "MAP", "PACK", "CHUNK", "DROP"        # the only command of their request
+ALONE = "TOKEN_", "MAP", "PACK", "CHUNK", "DROP", "TAKE_OVER"       # alone in their request
 NO_COMMAND = b"\0\0\0\1\xff"     # of no operation: beside it, results have the long form
 
 

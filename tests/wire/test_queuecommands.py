@@ -15,7 +15,7 @@ from raftnet.wire.queueresults import (Description, Event, Inspected, Leased, Le
                                        Outcome)
 from raftnet.wire.throttle import Allowance, decode_throttle, encode_throttle
 from raftnet.wire.transactions import KeyCondition, LeasedCondition, QueueCondition
-from tests.wire.shardsamples import LABEL, SHARD_COMMANDS, SIZES, TWO_SHARDS
+from tests.wire.shardsamples import LABEL, SHARD_COMMANDS, SIZES, TAKEOVER, TWO_SHARDS
 
 U64 = 2 ** 64 - 1
 LONGEST = bytes(range(255))
@@ -49,6 +49,7 @@ COMMANDS = [
     (moves.encode_parcel(U64, 3), moves.decode_parcel, (U64, 3)),
     (SHARD_COMMANDS[Operation.CHUNK], moves.decode_chunk, (LABEL, 0, b"abc")),
     (SHARD_COMMANDS[Operation.DROP], moves.decode_drop, LABEL),
+    (SHARD_COMMANDS[Operation.TAKE_OVER], shards.decode_take_over, TAKEOVER),
     (tokens.encode_token_copy(2, [U64], []), tokens.decode_token_copy, (2, [U64], [])),
     (jobs.encode_send(SEND), jobs.decode_send, SEND),
     (jobs.encode_ack_with((1, U64), b"no", True), jobs.decode_ack_with, ((1, U64), b"no", True)),
@@ -172,6 +173,7 @@ RESULTS = [
     (moves.encode_packed(PACKED), moves.decode_packed, PACKED),
     (moves.encode_sizes_result(SIZES), moves.decode_sizes_result, SIZES),
     (moves.encode_chunk_result(7), moves.decode_chunk_result, 7),
+    (shards.encode_take_over_result(U64), shards.decode_take_over_result, U64),
 ]
 # Results that end with bytes of any number: the head is checked, a tail is a part of them.
 OPEN_RESULTS = [

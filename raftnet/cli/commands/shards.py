@@ -11,6 +11,7 @@ from raftnet.client.admin import shards
 from raftnet.client.calls.moves import MAX_SIZE, Move
 from raftnet.client.client import Client
 from raftnet.client.values.checks import key_name
+from raftnet.errors import MalformedError
 from raftnet.wire.slots import slot_of
 from raftnet.wire.text.describevalues import describe_name, readable_size
 
@@ -21,6 +22,10 @@ _MAX_SIZE = argument(
     "--max-size", metavar="SIZE", type=kinds.size, default=MAX_SIZE, help="the most data to move "
     f"at once; more data means a longer pause (default: {readable_size(MAX_SIZE)})")
 _RUN_AGAIN = " If it is interrupted, run it again."
+
+
+def _numbers(text: str) -> list[int]:
+    return sorted({kinds.shard(part) for part in text.split(",")})
 
 
 @COMMANDS.add(
@@ -85,26 +90,42 @@ def move(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 @COMMANDS.add(
-    "shards rebalance", None, "Give all shards the same number of slots, moving as few as "
-    "possible. This counts slots, not their size or load." + _RUN_AGAIN, _MAX_SIZE,
+    "shards rebalance", None, "Give all shards the same number of slots, and about the same "
+    "amount of data. This ignores their load." + _RUN_AGAIN, _MAX_SIZE,
     examples=("shards rebalance",))
 def rebalance(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Even out the slots, and print each move."""
     return _run_moves(lambda tell: shards.rebalance(client, arguments.max_size, tell), output,
-                      "nothing to move: the slots are spread evenly")
+                      "nothing to move: each shard has its share of the slots")
 
 
 @COMMANDS.add(
     "shards remove", None, "Move all slots of a shard to the others, and remove it from the store. "
-    "Keep its nodes running for 10 more minutes, so that it can answer retries. Shard 1 cannot be "
-    "removed." + _RUN_AGAIN,
-    argument("shard", metavar="N", type=kinds.shard, help="the shard's number"), _MAX_SIZE,
-    examples=("shards remove 2",))
+    "Keep its nodes running for 10 more minutes, so that it can answer retries. The lowest shard "
+    "holds the master copy of the tokens, and can be removed only if it is lost." + _RUN_AGAIN,
+    argument("shard", metavar="N", type=_numbers, help="the shard's number; with --accept-loss, "
+             "several may be separated by commas"),
+    argument("addresses", metavar="ADDRESS", nargs="*", type=kinds.node_address,
+             help="with --accept-loss: a node of another shard that was restored, or whose "
+             "addresses have all changed"), _MAX_SIZE,
+    argument("--accept-loss", action="store_true", help="give up a shard that is lost for good, "
+             "with all of its data; its slots start empty on the other shards. First make sure "
+             "that none of its nodes is running, or can ever start again"),
+    examples=("shards remove 2", "shards remove 3 --accept-loss"))
 def remove(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Empty a shard, and print each move."""
-    _run_moves(lambda tell: shards.remove(client, arguments.shard, arguments.max_size, tell),
-               output, "")
-    output.say(f"shard {arguments.shard} is removed: you can stop its nodes in 10 minutes")
+    """Empty a shard and print each move, or give up lost shards and print the losses."""
+    number, *others = arguments.shard
+    if arguments.accept_loss:
+        losses, unsynced = shards.give_up(client, arguments.shard, arguments.addresses)
+        for each in arguments.shard:
+            output.say(f"shard {each} is given up: make sure that none of its nodes is running or "
+                       "ever starts again, because clients that still reach one would lose writes")
+        return _report(losses, unsynced, output)
+    if others or arguments.addresses:
+        raise MalformedError("only --accept-loss takes several shards, or addresses: remove "
+                             "working shards one at a time, and give addresses to `shards sync`")
+    _run_moves(lambda tell: shards.remove(client, number, arguments.max_size, tell), output, "")
+    output.say(f"shard {number} is removed: you can stop its nodes in 10 minutes")
     return DONE
 
 
@@ -119,7 +140,10 @@ def remove(client: Client, arguments: argparse.Namespace, output: Output) -> int
     examples=("shards sync", "shards sync 10.0.0.7:5001 --accept-loss"))
 def sync(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Update all shards, and name those that could not be updated."""
-    losses, unsynced = shards.sync(client, arguments.addresses, arguments.accept_loss)
+    return _report(*shards.sync(client, arguments.addresses, arguments.accept_loss), output)
+
+
+def _report(losses: list[str], unsynced: list[str], output: Output) -> int:
     if output.as_json:
         output.document({"losses": losses, "problems": unsynced})
     else:
@@ -154,4 +178,4 @@ def _run_moves(run: Callable[[shards.OnMove], list[str]], output: Output, nothin
 
 def _warn(unsynced: list[str], output: Output) -> None:
     for line in unsynced:
-        output.say(f"{line}: run `raftnet shards sync` when it is back")
+        output.say(line)

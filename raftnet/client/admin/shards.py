@@ -3,10 +3,12 @@
 Each takes a Client. `table` and `listed` also take an AsyncClient, and then return an awaitable.
 """
 
+import time
 from collections.abc import Callable
 from typing import Any
 
 from raftnet.client.calls.moves import MAX_SIZE, Move, Moves
+from raftnet.client.calls.recovery import Recovery
 from raftnet.client.calls.routing import OTHER_SHARD_S
 from raftnet.client.calls.steps import Steps
 from raftnet.client.calls.store import LOOK_S, Store
@@ -62,6 +64,7 @@ def listed(client: Any) -> Any:
 
 def _listed(store: Store) -> Steps[tuple[int, tuple[Shard, ...]]]:
     routes = store.router.routes
+    yield from store.find_map()
     try:
         view = yield from store.view(routes.home, OTHER_SHARD_S if routes.map else None)
     except NoAnswerError:
@@ -77,9 +80,10 @@ def where(client: Any, names: list[bytes]) -> list[int]:
 
 
 def _where(store: Store, names: list[bytes]) -> Steps[list[int]]:
-    """The home's map may be outdated, so each owner is asked, if it answers."""
+    """The client's map may be outdated, so each owner is asked, if it answers."""
     routes = store.router.routes
-    asked = {(yield from store.view(routes.home)).number or 1}
+    yield from store.find_map()
+    asked = set() if routes.map else {1}
     while left := {store.map.owners[slot_of(name)] for name in names} - asked:
         asked.add(min(left))
         try:
@@ -97,11 +101,21 @@ def add(client: Any, addresses: list[str]) -> tuple[int, list[str]]:
 
 def sync(client: Any, addresses: list[str], accepts_loss: bool) -> tuple[list[str], list[str]]:
     """Update all shards. Returns lines about accepted losses, and about shards left out."""
+    return _recovering(client, addresses, lambda recovery: recovery.resume(accepts_loss))
+
+
+def give_up(client: Any, numbers: list[int], addresses: list[str]) -> tuple[list[str], list[str]]:
+    """Remove shards that are lost for good. Returns the same as `sync`."""
+    return _recovering(client, addresses, lambda recovery: recovery.give_up(numbers))
+
+
+def _recovering(client: Any, addresses: list[str],
+                steps: Callable[[Recovery], Steps[None]]) -> tuple[list[str], list[str]]:
     store = _store(client)
-    client._perform(store.look(addresses))
-    losses = client._perform(store.resume(addresses, accepts_loss))
+    recovery = Recovery(store, addresses, time.time)
+    client._perform(steps(recovery))
     client._perform(store.sync())
-    return losses, store.unsynced()
+    return recovery.losses, store.unsynced()
 
 
 def move(client: Any, names: list[bytes], target: int, max_size: int = MAX_SIZE,
@@ -111,7 +125,7 @@ def move(client: Any, names: list[bytes], target: int, max_size: int = MAX_SIZE,
 
 
 def rebalance(client: Any, max_size: int = MAX_SIZE, on_move: OnMove = bool) -> list[str]:
-    """Give all shards the same number of slots."""
+    """Give all shards the same number of slots, and about the same amount of data."""
     return _moving(client, Moves.rebalance, max_size, on_move)
 
 

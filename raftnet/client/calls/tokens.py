@@ -16,10 +16,16 @@ from raftnet.client.calls.store import Store
 from raftnet.client.core.endpoint import SECRET_VARIABLE, Endpoint
 from raftnet.client.values.checks import milliseconds, short_text
 from raftnet.client.values.times import Time
-from raftnet.errors import MalformedError, RaftnetError, RefusedError, StateRefusedError
+from raftnet.errors import (
+    MalformedError,
+    NoAnswerError,
+    RaftnetError,
+    RefusedError,
+    StateRefusedError,
+)
 from raftnet.input.quoting import shown
 from raftnet.input.redaction import hide_tokens
-from raftnet.security.credentials import format_url
+from raftnet.security.credentials import format_url, read_token
 from raftnet.wire import tokens
 from raftnet.wire.auth import Grant, Role
 from raftnet.wire.commands import Status
@@ -59,8 +65,8 @@ def create(router: Router, name: str, role: str | Role, prefix: str | bytes,
     if expires is not None and not life_ms:
         raise MalformedError(f"expires must be greater than 0, not {expires!r}; omit it for a "
                              "token that never expires")
-    members = (yield leader_status()).members
     store = yield from _store_if_sharded(router)
+    addresses = yield from _addresses(router)
     expires_ms = life_ms and round(now_s * 1000) + life_ms
     try:
         token_id = yield from _send(Command(
@@ -72,43 +78,71 @@ def create(router: Router, name: str, role: str | Role, prefix: str | bytes,
             raise
         raise StateRefusedError(Status.IN_USE, f"a token named {name} already exists: revoke it, "
                                 "choose another name, or print its URL with `token url`") from None
-    yield from _sync(store, f"the token {name} was created, and `token url {name}` prints its URL")
-    return format_url([member.address for member in members], secret.credential(name, token_id))
+    if store is not None:
+        _need_all((yield from store.look_and_sync()),
+                  f"the token {name} was created, and `token url {name}` prints its URL")
+        addresses = yield from _addresses(router)
+    return format_url(addresses, secret.credential(name, token_id))
 
 
-def url(endpoint: Endpoint, name: str) -> Steps[str]:
+def url(router: Router, name: str) -> Steps[str]:
     """Return the URL of an existing token."""
-    secret = _secret_of(endpoint)
+    secret = _secret_of(router.routes.home.endpoint)
     _check(name)
     row = next((row for row in (yield from listing()) if row.name == name), None)
     if row is None:
         raise StateRefusedError(Status.EMPTY, f"there is no token named {name}: `token list` shows "
                                 "all tokens")
-    members = (yield leader_status()).members
-    return format_url([member.address for member in members], secret.credential(name, row.id))
+    yield from router.find_map()
+    return format_url((yield from _addresses(router)), secret.credential(name, row.id))
+
+
+def _addresses(router: Router) -> Steps[list[str]]:
+    """Return the addresses for a URL. Those of a store are of several shards."""
+    routes = router.routes
+    if routes.map is None:
+        return [member.address for member in (yield leader_status()).members]
+    return routes.url_addresses(list(routes.map.shards[routes.map.first - 1].addresses))
 
 
 def revoke(router: Router, name: str) -> Steps[bool]:
     """Delete a token, and return whether it existed."""
     _check(name)
     store = yield from _store_if_sharded(router)
-    existed = yield from _send(Command(tokens.encode_token_delete(name),
-                                       lambda status, _: status == Status.OK))
-    yield from _sync(store, f"the token {name} is revoked on shard 1")
+    delete = Command(tokens.encode_token_delete(name), lambda status, _: status == Status.OK)
+    if store is None:
+        return (yield from _send(delete))
+    yield from store.look()
+    first = store.map.first
+    is_own = any(read_token(each.token)[0] == name
+                 for each in router.routes.home.endpoint.credentials)
+    if is_own or first in store.problems:       # then the master cannot pass the change on
+        yield from store.revoke_elsewhere(name)
+    try:
+        existed = yield delete
+    except NoAnswerError as error:
+        if first not in store.problems or not store.shards:
+            raise
+        raise NoAnswerError(f"the token {name} is revoked only on the shards that answer, and "
+                            f"shard {first} does not: run this again when it is back",
+                            error.known) from error
+    if is_own or first in store.problems:
+        store.problems.pop(first, None)
+        unsynced = store.unsynced()
+    else:
+        unsynced = yield from store.look_and_sync(looks=False)
+    _need_all(unsynced, f"the token {name} is revoked on shard {first}")
     return existed
 
 
 def _store_if_sharded(router: Router) -> Steps[Store | None]:
-    """Ask before the change, because a token may revoke itself."""
-    view = yield from _send(router.view(router.routes.home))
-    return Store(router) if view.number else None
+    yield from _send(router.find_map())
+    return Store(router) if router.routes.map else None
 
 
-def _sync(store: Store | None, done: str) -> Steps[None]:
-    """Copy shard 1's tokens to the other shards."""
-    if store is not None and (unsynced := (yield from store.look_and_sync())):
-        raise RaftnetError(f"{done}, but {'; '.join(unsynced)}: run `raftnet shards sync` when all "
-                           "shards are up")
+def _need_all(unsynced: list[str], done: str) -> None:
+    if unsynced:
+        raise RaftnetError(f"{done}, but {'; '.join(unsynced)}")
 
 
 def _check(name: str, role: Role = Role.WRITE, prefix: bytes = b"") -> None:

@@ -18,19 +18,21 @@ def follow(machine: MachineState, number: int, given: ShardMap, resumes: bool) -
         return LIMIT, OTHER_SHARD
     if given.version > table.map.version and len(given.shards) < len(table.map.shards):
         return LIMIT, b"the list of shards cannot become shorter"
+    if table.lost(machine.state_version) - given.lost:
+        return LIMIT, b"a shard was given up since this map was read: run the command again"
     merged = table.map.merged(given, number)
     if resumes and table.is_restored:
         if max(given.owners) > len(merged.shards):
             return LIMIT, b"the owner of a slot is not in the list of shards"
         merged = merged._replace(owners=given.owners, epochs=given.epochs)
-        lost = table.owned & ~merged.slots_of(number)
-        if lost:
-            _discard(machine, lost)
-            transfer.cut_links(machine, lost)
+        if gone := table.owned & ~merged.slots_of(number):
+            _discard(machine, gone)
+            transfer.cut_links(machine, gone)
         table.is_restored = False
     table.set_map(number, merged)
+    lost = table.lost(machine.state_version)
     table.incoming = {source: parcel for source, parcel in table.incoming.items()
-                      if table.is_new(parcel.label)}
+                      if table.is_new(parcel.label) and source not in lost}
     return OK, b""
 
 

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
 _UPGRADE = "upgrade raftnet on this client, which then follows moves unless it reads with --local"
 OTHER_SHARD = b"this cluster is a different shard, or belongs to a different store"
+_GIVEN_UP = b"the sending shard was given up as lost: stop its nodes"
 RESTORED_TEXT = ("this shard was restored from a backup, and serves nothing until you run "
                  "`raftnet shards sync` with its address")
 
@@ -70,7 +71,7 @@ class Shards:
         """Become that shard, or follow a new map."""
         self.number, self.map, self.owned = number, shard_map, shard_map.slots_of(number)
         self.is_here = bytes([*(owner == number for owner in shard_map.owners),
-                              number == 1, self.owned == ALL_SLOTS, False])
+                              number == shard_map.first, self.owned == ALL_SLOTS, False])
         self.first_index = number - 1 << INDEX_BITS
         self.has_changed = True
 
@@ -78,10 +79,15 @@ class Shards:
         """Return whether the queue or key is served here."""
         return not self.number or self.is_here[slot_of(name)] == 1
 
-    def why_refused(self, label: Label) -> bytes:
+    def why_refused(self, label: Label, state_version: int) -> bytes:
         """Return why this shard takes no chunk of the parcel, or b"" if it does."""
-        is_mine = (label.target, label.store_id) == (self.number, self.map.store_id)
-        return b"" if is_mine else OTHER_SHARD
+        if (label.target, label.store_id) != (self.number, self.map.store_id):
+            return OTHER_SHARD
+        return _GIVEN_UP if label.source in self.lost(state_version) else b""
+
+    def lost(self, state_version: int) -> set[int]:
+        """Return the shards whose chunks and maps this one refuses."""
+        return self.map.lost if state_version >= Operation.TAKE_OVER.row.since else set()
 
     def is_new(self, label: Label) -> bool:
         """Return whether a parcel for this shard has yet to be installed."""

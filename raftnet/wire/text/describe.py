@@ -362,6 +362,8 @@ _TEXTS = {
        if operation.name == "THROTTLE"},
     **{operation: _Texts(shard_texts.sizes, shard_texts.slot_loads) for operation in Operation
        if operation.name == "SIZES"},
+    **{operation: _Texts(shard_texts.take_over, shard_texts.counter) for operation in Operation
+       if operation.name == "TAKE_OVER"},
 }
 # The functions above that have a readable form.
 _READABLE = {reader: partial(reader, readable=True) for reader in (

@@ -47,6 +47,18 @@ def map_command(command: bytes) -> str:
     return f"for shard {number} {describe_map(shard_map)}" + (" resume" if resumes else "")
 
 
+def take_over(command: bytes) -> str:
+    """Return the arguments of a TAKE_OVER."""
+    counter, entry, seen, rows = shards.decode_take_over(command)
+    return (f"slots {describe_slots(shards.set_of(slot for slot, _ in rows))} in map version "
+            f"{seen.version} counter {counter}" + (f" parcel {entry}" if entry else ""))
+
+
+def counter(payload: bytes) -> str:
+    """Return the result of a TAKE_OVER."""
+    return f"counter {shards.decode_take_over_result(payload)}"
+
+
 def sizes(command: bytes) -> str:
     """Return the arguments of a SIZES."""
     return f"of slots {describe_slots(moves.decode_sizes(command))}"

@@ -9,7 +9,7 @@ from raftnet.client.calls.moveplans import group_of
 from raftnet.config import KIB, PagingConfig
 from raftnet.machine.paging.page import PagedBody
 from raftnet.machine.paging.pager import Pager
-from raftnet.machine.sharding import operations
+from raftnet.machine.sharding import parcels
 from raftnet.wire import (
     commands,
     jobs,
@@ -220,7 +220,7 @@ class LoadsTest(unittest.TestCase):
                 source, slots, load = self.filled(kind, 2, runs(500, 2_000, longest=10_000), 8)
                 target = new_shard(2)
                 self.assertLess(peak_bytes(pack_slots, source, slots), 2 * load.size + FIXED_BYTES)
-                self.assertLess(peak_bytes(operations.install, target, source.shards.parcel, slots),
+                self.assertLess(peak_bytes(parcels.install, target, source.shards.parcel, slots),
                                 2 * load.size + load.objects + FIXED_BYTES)     # beside the chunks
 
     def test_a_backlog_is_in_memory_only_as_its_parcel(self):
@@ -289,7 +289,7 @@ class LoadsTest(unittest.TestCase):
             commands.encode_enqueue(b"t", [b"m"]))
         pack(source, [b"a", b"b", b"t"], 2)
         slots = set_of(map(slot_of, (b"a", b"t")))
-        operations.install(target, source.shards.parcel, slots)
+        parcels.install(target, source.shards.parcel, slots)
         self.assertEqual(target.shards.owned, slots)
         self.assertEqual({name: (queue.held(), queue.subscribers) for name, queue
                           in reloaded(target).executor.queues.by_name.items()},

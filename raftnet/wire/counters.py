@@ -1,0 +1,19 @@
+"""The number from which ids, deliveries and versions continue when nobody knows the last one: after
+a restore, or after the loss of a shard (design.md, Counters after a restore).
+
+It comes from the wall clock, at a rate that clusters are assumed to stay below on average. Changing
+the rate or the epoch could put a later jump below an earlier one.
+"""
+
+_NUMBERS_PER_SECOND = 250_000
+_EPOCH_S = 1_735_689_600        # the start of 2025, UTC
+_END_S = 2_808_604_800          # the end of 2058; the clock reaches the limit in 2060
+
+NUMBER_LIMIT = 2**48
+NUMBERS_PER_DAY = 86_400 * _NUMBERS_PER_SECOND      # the jump if counters are ahead of the clock
+DATES = "a date from 2025 to 2058"
+
+
+def number_at(now_s: float) -> int | None:
+    """Return the number for a Unix time, or None if the clock cannot be right."""
+    return int((now_s - _EPOCH_S) * _NUMBERS_PER_SECOND) if _EPOCH_S <= now_s < _END_S else None
