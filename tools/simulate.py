@@ -176,7 +176,8 @@ class Campaign:
         store = SimulatedStore(seed, arguments.shards, arguments.nodes or 3,
                                network=self._network and dataclasses.replace(self._network),
                                echo=print if arguments.verbose else None,
-                               tiny_pages=arguments.tiny_pages or seed % 2 == 1)
+                               tiny_pages=arguments.tiny_pages or seed % 2 == 1,
+                               loses_shards=seed % 4 < 2)
         violation = self._violation(store, STORE_DURATION_MS)
         for shard in store.shards:
             self._count(shard)

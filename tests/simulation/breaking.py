@@ -52,6 +52,7 @@ class Variant:
     with_messages: bool = False             # and cancel, promote and list single messages
     tiny_pages: bool = False                # the nodes page bodies, and their scratch files fail
     shards: int = 0                         # a sharded store, with its own clients
+    loses_shards: bool = False              # which then gives up lost shards
 
     @contextmanager
     def applied(self) -> Iterator[None]:
@@ -71,7 +72,8 @@ class Variant:
             if self.profile is not None:
                 network, every_ms, kinds = self.profile
                 profile = Profile(NetworkProfile(**network), every_ms, kinds)
-            cluster = SimulatedStore(seed, self.shards, self.nodes, profile) if self.shards else (
+            cluster = SimulatedStore(seed, self.shards, self.nodes, profile,
+                                     loses_shards=self.loses_shards) if self.shards else (
                 SimulatedCluster(seed, self.nodes, profile=profile, workers=self.workers,
                                  with_tokens=False, with_endings=self.with_endings,
                                  with_jobs=self.with_jobs, with_messages=self.with_messages,

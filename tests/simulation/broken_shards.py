@@ -5,13 +5,13 @@ As in broken_raft.py, each function turns the real code into the broken one.
 
 from unittest.mock import patch
 
-from raftnet.client.calls import routing
+from raftnet.client.calls import restoring, routing
 from raftnet.client.calls.routing import Router
 from raftnet.client.calls.steps import Command
 from raftnet.errors import NoAnswerError
 from raftnet.machine.machine import Machine
 from raftnet.machine.operations.handlers import OK
-from raftnet.machine.sharding import operations, times, transfer
+from raftnet.machine.sharding import parcels, takeover, times, transfer
 from raftnet.machine.sharding.survey import Survey
 from raftnet.machine.sharding.table import Parcel, Shards
 from raftnet.node.serving.gateway import Gateway
@@ -154,9 +154,26 @@ def _takes_any_index(real):
     return begin
 
 
-def _variant(name, broken, *make_patches):
+def _takes_over_late(real):
+    def take_over(machine, order):
+        table = machine.shards
+        return real(machine, order._replace(seen=table.map, rows=tuple(
+            (slot, max(epoch, table.map.epochs[slot] + 1)) for slot, epoch in order.rows
+            if not table.is_here[slot])))
+    return take_over
+
+
+def _keeps_counters(real):
+    return lambda machine, order: real(machine, order._replace(counter=0))
+
+
+def _ignores_parcels(real):
+    return lambda views, lost: real(views, set())
+
+
+def _variant(name, broken, *make_patches, loses_shards=False):
     return Variant(name, broken, lambda: [make() for make in make_patches], nodes=1,
-                   run_ms=15_000, profile=LOSSY, shards=3)
+                   run_ms=15_000, profile=LOSSY, shards=3, loses_shards=loses_shards)
 
 
 VARIANTS = [
@@ -168,9 +185,9 @@ VARIANTS = [
     _variant("DROP comes early", "the mover drops the parcel before it sends the last chunk",
              lambda: wrapped(moving, "deliver", _drops_early)),
     _variant("DROP names no parcel", "a late DROP removes the next parcel",
-             lambda: patch.object(operations, "_drop", _drops_any)),
+             lambda: patch.object(parcels, "drop", _drops_any)),
     _variant("chunks of two sources mix", "a shard has one list of chunks for all parcels",
-             lambda: wrapped(operations, "_chunk", _mixes_sources)),
+             lambda: wrapped(parcels, "chunk", _mixes_sources)),
     _variant("retry at the new owner", "a command without a reply is sent to another shard",
              lambda: wrapped(Router, "_send", _retries_at_the_owner),
              lambda: wrapped(Router, "at", _gives_up_soon)),
@@ -191,4 +208,12 @@ VARIANTS = [
     _variant("listing counts no slots", "it asks each shard once, and misses what is moving",
              lambda: wrapped(Router, "_listing", _trusts_the_map)),
     _variant("watch uses another shard's index", "it continues at the new owner without a gap",
-             lambda: wrapped(Watches, "begin", _takes_any_index))]
+             lambda: wrapped(Watches, "begin", _takes_any_index)),
+    _variant("lost shard not refused", "a survivor installs its parcel after the slots were dealt",
+             lambda: patch.object(Shards, "lost", lambda *_: set()), loses_shards=True),
+    _variant("TAKE_OVER ignores the map", "a late one takes a slot that has moved on",
+             lambda: wrapped(takeover, "take_over", _takes_over_late), loses_shards=True),
+    _variant("counters do not jump", "ids in a lost shard's slots are given again",
+             lambda: wrapped(takeover, "take_over", _keeps_counters), loses_shards=True),
+    _variant("parcel for a lost shard ignored", "its slots start empty, although the data is there",
+             lambda: wrapped(restoring, "_copies", _ignores_parcels), loses_shards=True)]

@@ -15,7 +15,7 @@ from tools.simulation.sharded.store import SimulatedStore
 class StoreTest(unittest.TestCase):
     def test_a_run_sends_every_operation_of_a_move(self):
         with mock.patch.object(Process, "_send", autospec=True, side_effect=Process._send) as send:
-            SimulatedStore(2, nodes=1).run(2_000)
+            SimulatedStore(2, nodes=1, loses_shards=True).run(2_000)
         requests = [call.args[1] for call in send.call_args_list]
         sent = {each.command[OPERATION_AT] for each in requests if hasattr(each, "command")}
         sent |= {each.body[1 + OPERATION_AT] for each in requests

@@ -49,6 +49,11 @@ class Faults:
         self.running = not self._ended
         self._next()
 
+    def begin_again(self) -> None:
+        """Start another phase of faults after `end`."""
+        self._ended = False
+        self.begin()
+
     def end(self) -> None:
         """Nothing new goes wrong; the cluster heals what can be healed."""
         self.running, self._ended = False, True
@@ -144,6 +149,8 @@ class Faults:
 
     def _slow_link(self, node: SimulatedNode) -> None:
         others = self._others(node)
+        if not others:
+            return
         other = others[self._scheduler.randint(0, len(others) - 1)]
         longest = _LATE_MS_MAX if self._scheduler.chance(20) else 1_000
         self._cluster.network.slow(node.address, other, self._scheduler.randint(50, longest))

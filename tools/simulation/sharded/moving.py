@@ -72,7 +72,8 @@ class Mover(Process):
 
     def __init__(self, store: Any, address: str) -> None:
         super().__init__(store, f"mover of {address}", [address], _TIMEOUT_S)
-        self.routes.home.servers = list(store.node_at(address).cluster.nodes)
+        self._shard = store.node_at(address).cluster
+        self.routes.home.servers = list(self._shard.nodes)
         self.is_replaced = False
         self.start(self._deliver())
 
@@ -81,7 +82,10 @@ class Mover(Process):
             with suppress(NoAnswerError):
                 yield from deliver(self.router())
         except RefusedError as error:
-            raise InvariantError(f"an install is never refused: {error}") from error
+            if self._shard not in self.store.lost:
+                raise InvariantError(f"an install is never refused: {error}") from error
+            self.store.used["refused chunks of lost shards"] += 1
+            yield self.sleep(200, 500)
 
     def before_request(self) -> Iterator[int]:
         """Stall now and then."""

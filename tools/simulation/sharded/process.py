@@ -46,13 +46,21 @@ class Process:
         self.is_running = False
         self.request_ids = itertools.count(1)
         self._timeout_s = timeout_s
-        self._caller = CallerState(ClientState(Nodes(Endpoint(tuple(addresses)))))
-        self.routes = self._caller.client_state.routes
-        self._sessions: dict[Nodes, ClientSession] = {}
+        self.connect_to(addresses)
         self._connections: dict[Nodes, Connection] = {}
         self._steps: Any = None
         self._turns: Any = None
         self._attempt = 0       # a timer of an earlier attempt is ignored
+
+    def connect_to(self, addresses: list[str]) -> None:
+        """Begin as a new client, without a map."""
+        self._caller = CallerState(ClientState(Nodes(Endpoint(tuple(addresses)))))
+        self.routes = self._caller.client_state.routes
+        self._sessions: dict[Nodes, ClientSession] = {}
+
+    def reaches(self, node: Any) -> bool:
+        """Return whether a connection to the node can be opened."""
+        return node.running
 
     def start(self, steps: Any) -> None:
         """Run the generator."""
@@ -119,6 +127,8 @@ class Process:
             return result_of(request, session.take_answers()[0])
         if request.kind == PAUSE:
             return (yield round(1000 * request.wait_s))
+        if request.address and not self.reaches(self.store.node_at(request.address)):
+            raise NoAnswerError(f"{request.address}: connection refused", True)
         exchange = Read(request.kind, request.body, request.reply_kind, next(self.request_ids),
                         request.of_leader)
         yield from self._finish(nodes, exchange, limit_ms)
@@ -155,7 +165,7 @@ class Process:
         self._attempt += 1
         if nodes not in self._connections:
             node = self.store.node_at(address or self.random.choice(nodes.servers))
-            if not node.running:
+            if not self.reaches(node):
                 self._later(_BACKOFF_MS, self._try)
                 return
             self._connections[nodes] = Connection(self, node)       # type: ignore[arg-type]

@@ -2,24 +2,26 @@
 
 Each cluster has its own faults and Raft invariants. Meanwhile users make calls, and three operators
 move their names. The committed entries of each shard are also applied to a machine outside the
-nodes, on which the invariants of the map are checked.
+nodes, on which the invariants of the map are checked. In some runs, shards are then lost for good.
 """
 
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
 from raftnet.client.calls import moves, routing
 from raftnet.client.core import routes
 from raftnet.machine.machine import Machine
-from raftnet.machine.sharding import operations
+from raftnet.machine.sharding import parcels
 from raftnet.machine.snapshot import shardsection
 from raftnet.raft.entry import Entry
 from raftnet.wire import moves as wiremoves
 from raftnet.wire import shards as wire
 from raftnet.wire.shards import ALL_SLOTS, slots_in
+from raftnet.wire.slots import FIRST_SHARD
 from tools.simulation.cluster import Profile, SimulatedCluster
 from tools.simulation.events import Scheduler
 from tools.simulation.network import NetworkProfile, SimulatedNetwork
@@ -27,6 +29,7 @@ from tools.simulation.node import SimulatedNode
 from tools.simulation.promises import InvariantError
 from tools.simulation.settling import Settling
 from tools.simulation.sharded import moving
+from tools.simulation.sharded.losing import Loss
 from tools.simulation.sharded.process import Process
 from tools.simulation.sharded.users import (
     KeyUser,
@@ -65,24 +68,31 @@ class _Shard(SimulatedCluster):
         return super().new_address().replace("127.0.0.", f"127.0.{self.number}.")
 
     def _committed(self, entry: Entry) -> None:
-        parcel = self.machine.shards.parcel
+        table = self.machine.shards
+        parcel, owned = table.parcel, table.owned
         self.machine.apply(entry)
         self._store.check(self, parcel)
+        if self._store.loss and (gained := table.owned & ~owned):
+            self._store.loss.check_gain(self, gained, parcel)
 
 
 class SimulatedStore:
-    """`count` shards of `nodes` nodes each. The seed draws what `profile` and `network` omit."""
+    """`count` shards of `nodes` nodes each. The seed draws what `profile` and `network` omit.
+    With `loses_shards`, the run goes on with the loss of some shards."""
 
     def __init__(self, seed: int, count: int = 3, nodes: int = 3, profile: Profile | None = None,
                  network: NetworkProfile | None = None, echo: Callable[[str], None] | None = None,
-                 tiny_pages: bool = False) -> None:
+                 tiny_pages: bool = False, loses_shards: bool = False) -> None:
         self.seed = seed
         self.scheduler, self.trace = Scheduler(seed), Trace(echo)
         self.profile = profile or self._draw_profile()
         self.profile.network = network or self.profile.network
         self.network = SimulatedNetwork(self.scheduler, self.profile.network)
         self.used: Counter[str] = Counter()
-        self.is_ending = False
+        self.is_ending = False          # of a phase: users and operators stop
+        self.will_lose = loses_shards and count > 1
+        self.loss: Loss | None = None
+        self.lost: list[_Shard] = []
         self.shards = [_Shard(self, number, nodes, self.profile, tiny_pages)
                        for number in range(1, count + 1)]
         self.users: list[User] = [kind(self, f"user{number}", self.any_shard())
@@ -100,6 +110,11 @@ class SimulatedStore:
         """Return the addresses of a random shard."""
         return list(self.scheduler.random.choice(self.shards).nodes)
 
+    @property
+    def survivors(self) -> list[_Shard]:
+        """The shards that are not lost."""
+        return [shard for shard in self.shards if shard not in self.lost]
+
     def node_at(self, address: str) -> SimulatedNode:
         """Return the node at an address of any shard."""
         return next(shard.nodes[address] for shard in self.shards if address in shard.nodes)
@@ -108,7 +123,7 @@ class SimulatedStore:
 
     def run(self, faults_ms: int, steps: int | None = None) -> None:
         """Form the store, run it with faults, repair them and check. Raises InvariantError."""
-        first = self.shards[0]
+        first, network = self.shards[0], replace(self.network.profile)
         with self._simulated_library():
             moving.run_movers(self, {})
             founder = Process(self, "founder", list(first.nodes), 8.0 * first.slowness)
@@ -118,15 +133,46 @@ class SimulatedStore:
                 user.start(user.work())
             for shard in self.shards:
                 shard.faults.begin()
-            for number in (1, 2, 3):
-                moving.Operator(self, f"operator{number}")
-            first.run_until(self.scheduler.now_ms + faults_ms * first.slowness, steps)
-            self.is_ending = True
-            for shard in self.shards:
-                Settling(shard).heal()
-            self._await(self._what_is_missing)
-            for shard in self.shards:
+            self._start_operators()
+            phase_ms = faults_ms * first.slowness // (2 if self.will_lose else 1)
+            first.run_until(self.scheduler.now_ms + phase_ms, steps)
+            self._end_phase()
+            if self.will_lose:
+                self.network.profile = network
+                self._lose_shards(phase_ms // 2)
+            for shard in self.survivors:
                 Settling(shard).converge()
+
+    def _start_operators(self) -> None:
+        self.is_ending = False
+        for number in (1, 2, 3):
+            moving.Operator(self, f"operator{number}")
+
+    def _end_phase(self) -> None:
+        """Repair the faults, and wait until the users and the moves have finished."""
+        self.is_ending = True
+        for shard in self.survivors:
+            Settling(shard).heal()
+        self._await(self._what_is_missing)
+
+    def _lose_shards(self, phase_ms: int) -> None:
+        """Lose shards among moves and faults, and give them up. The users pause meanwhile, so that
+        each knows what must be left of its names."""
+        first = self.shards[0]
+        for shard in self.shards:
+            shard.faults.begin_again()
+        self._start_operators()
+        self.loss = loss = Loss(self)
+        self._await(loss.strike)
+        end_ms = self.scheduler.now_ms + 5 * phase_ms
+        self._await(lambda: "" if loss.is_given_up or self.scheduler.now_ms > end_ms else "a loss")
+        self._end_phase()
+        self.will_lose = False
+        self._start_operators()
+        for user in self.users:
+            loss.restart(user)
+        first.run_until(self.scheduler.now_ms + phase_ms)
+        self._end_phase()
 
     @contextmanager
     def _simulated_library(self) -> Iterator[None]:
@@ -136,7 +182,7 @@ class SimulatedStore:
             for module in (routing, moves, routes):
                 stack.enter_context(patch.object(module, "clock",
                                                  lambda: self.scheduler.now_ms / 1000))
-            for module in (wire, wiremoves, operations, shardsection):
+            for module in (wire, wiremoves, parcels, shardsection):
                 stack.enter_context(patch.object(module, "CHUNK_BYTES", chunk_bytes))
             yield
 
@@ -149,7 +195,9 @@ class SimulatedStore:
             first.run_until(self.scheduler.now_ms + _STEP_MS)
 
     def _what_is_missing(self) -> str:
-        for shard in self.shards:
+        if self.loss and not self.loss.is_given_up:
+            return f"the lost shards are not given up: {self.loss.last_error}"
+        for shard in self.survivors:
             if shard.machine.shards.parcel is not None:
                 return f"shard {shard.number} still has a parcel"
         return next((f"{user.name} is still waiting" for user in self.users if user.is_running), "")
@@ -169,8 +217,10 @@ class SimulatedStore:
             self._check_owners()
 
     def _check_owners(self) -> None:
-        tables = [shard.machine.shards for shard in self.shards if shard.machine.shards.number]
-        owned = in_parcels = 0
+        tables = [shard.machine.shards for shard in self.survivors if shard.machine.shards.number]
+        if sum(table.is_here[FIRST_SHARD] for table in tables) > 1:
+            raise InvariantError("at most one shard has the master copy of the tokens")
+        owned, in_parcels = 0, self.loss.held() if self.loss else 0
         for table in tables:
             if both := owned & table.owned:
                 raise InvariantError(f"a slot has at most one owner: slot {slots_in(both)[0]} is "

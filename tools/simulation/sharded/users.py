@@ -25,7 +25,7 @@ from raftnet.wire import (
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 from raftnet.wire.queuecommands import Setting
-from raftnet.wire.slots import slot_of, slot_session
+from raftnet.wire.slots import slot_of, slot_of_delivery, slot_session
 from tools.simulation.promises import InvariantError
 from tools.simulation.sharded.process import Process, Turns
 
@@ -51,12 +51,14 @@ class User(Process):
         self._highest: dict[tuple, int] = {}
 
     def work(self) -> Steps[None]:
-        """Make random calls until the faults end, and then check everything."""
+        """Make random calls until the faults end, and then check everything, unless a shard is
+        still to be lost."""
         try:
             while not self.store.is_ending:
                 yield from self.random.choice(self.calls())()
                 yield self.sleep(0, _THINK_MS)
-            yield from self.check_all()
+            if not self.store.will_lose:
+                yield from self.check_all()
         except RefusedError as error:
             raise InvariantError(f"no call fails: {self.name} got: {error}") from error
 
@@ -66,6 +68,10 @@ class User(Process):
 
     def check_all(self) -> Any:
         """Compare the store with the whole model."""
+        raise NotImplementedError
+
+    def forget(self, root: bytes) -> None:
+        """Expect that the names of this root are empty. Their numbers must still rise."""
         raise NotImplementedError
 
     def do(self, command: bytes, wait_s: float = 0.0) -> Steps[tuple[int, bytes]]:
@@ -128,6 +134,14 @@ class QueueUser(User):
         """Return the calls to choose from."""
         return [*[self._enqueue] * 4, self._dequeue, self._lease, self._lease, self._ack,
                 self._publish, self._subscribe]
+
+    def forget(self, root: bytes) -> None:
+        """Expect that this queue is new."""
+        self._ready[root].clear()
+        self._dedup_ids = {key: each for key, each in self._dedup_ids.items() if key[0] != root}
+        self._receipts = [receipt for receipt in self._receipts
+                          if slot_of_delivery(receipt[1]) != slot_of(root)]
+        self._is_subscribed &= root != self._topic
 
     def _enqueue(self) -> Steps[None]:
         queue, body = self.random.choice(self._queues), self.body()
@@ -207,6 +221,13 @@ class KeyUser(User):
         return [self._set, self._set, self._delete, self._get, self._set_two, self._hold,
                 self._hold, self.check_all]
 
+    def forget(self, root: bytes) -> None:
+        """Expect that the keys of this root are gone."""
+        self._values = {key: value for key, value in self._values.items()
+                        if slot_of(key) != slot_of(root)}
+        if root == self._lock:
+            self._locked_until_ms = 0
+
     def _set(self) -> Steps[None]:
         key, value = self.random.choice(self._keys), self.body()
         version = yield from self.call(keys.cas(key, self._values.get(key), value, 0))
@@ -255,6 +276,10 @@ class StreamUser(User):
         super().__init__(store, name, addresses)
         self.roots = (self._queue,) = (name.encode(),)
         self._slot = slot_of(self._queue)
+        self.forget(self._queue)
+
+    def forget(self, root: bytes) -> None:
+        """Begin with an empty queue and a new session."""
         self._session = ClientSession(slot_session(self._slot, self.random.randbytes(10)),
                                       request_ids=self.request_ids)
         self._sent: list[bytes] = []
@@ -294,6 +319,10 @@ class WatchUser(User):
     def __init__(self, store: Any, name: str, addresses: list[str]) -> None:
         super().__init__(store, name, addresses)
         self.roots = (self._key,) = (name.encode(),)
+        self.forget(self._key)
+
+    def forget(self, root: bytes) -> None:
+        """Begin with a new watch."""
         self._watch = WatchExchange(KEY, self._key, 0, False, self.request_ids)
         self._unseen: deque[bytes] = deque()
 
