@@ -136,7 +136,7 @@ class MoveRoomTest(unittest.TestCase):
 
     def test_the_room_of_an_older_shard(self):
         reply = encode_memory_reply(MemoryUse(500, 1_000, False), DiskUse(1_000, 200, 0))
-        self.assertEqual(moveroom.sizes_from_memory(reply, False).room, Room(100, 250, 100))
+        self.assertEqual(moveroom.sizes_from_memory(reply, False).room, Room(100, 200, 88))
         reply = encode_memory_reply(MemoryUse(990, 1_000, True))
         self.assertEqual(moveroom.sizes_from_memory(reply, True).room, Room(12, 0, 0))
 

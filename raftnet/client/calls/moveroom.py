@@ -86,10 +86,11 @@ def sizes_from_memory(reply: bytes, is_disk_full: bool) -> Sizes:
     those of node/capacity/memory.py, but such a shard needs twice the memory for a PACK."""
     (used, limit, _), disk = decode_memory_reply(reply), decode_disk_use(reply)
     limit = limit or _UNLIMITED
-    disk_room = ((disk.free * 5 - disk.needed * 7) // 36 if disk
+    disk_room = ((disk.free * 7 - disk.needed * 11) // 54 if disk
                  else 0 if is_disk_full else _UNLIMITED)
-    return Sizes(Room(max(limit * 9 // 10 - used, limit // 20) // 4, max(limit * 3 // 4 - used, 0),
-                      max(disk_room, 0)), Totals._make([_UNLIMITED] * len(_TOTALS)), [])
+    room = Room(max(limit * 9 // 10 - used, limit // 20) // 4, max(limit * 7 // 10 - used, 0),
+                max(disk_room, 0))
+    return Sizes(room, Totals._make([_UNLIMITED] * len(_TOTALS)), [])
 
 
 def text_of(problems: list[Problem]) -> str:

@@ -149,7 +149,9 @@ class Memory:
         self._most_bytes = 0                        # of the state, since memory was last returned
         self._has_shrunk = False                    # since the last compaction of the log
         self._snapshot_index = 0                    # as of the last look without a compaction
-        self._disk_room = UNLIMITED_BYTES           # for a parcel, below the warning level
+        # Moves stop a little before the warning, because measurements vary and caches still grow.
+        self._move_percent = self._config.warn_percent - self._config.reserve_percent
+        self._disk_room = UNLIMITED_BYTES           # the largest parcel that stays below that
         self._moves = 0, True                       # the last install, and whether no parcel waits
         self.disk_tables: list[Table] = []          # for STATISTICS, while a disk is nearly full
 
@@ -355,7 +357,7 @@ class Memory:
     def room(self) -> Room:
         """Measure, and return the room that every voter has for moves."""
         self.measure()
-        return Room(self.parcel_bytes(), max(self.left_bytes(self._config.warn_percent), 0),
+        return Room(self.parcel_bytes(), max(self.left_bytes(self._move_percent), 0),
                     max(self._disk_room, 0))
 
     # --- what follows
@@ -407,7 +409,7 @@ class Memory:
                 for address, (free, needed, _) in disks.items()]
         # Each copy of a parcel takes free space, and as much again is needed for a snapshot.
         self._disk_room = 0 if state.disk_full else min([
-            (use.limit * self._config.warn_percent // 100 - use.used)
+            (use.limit * self._move_percent // 100 - use.used)
             // (_DISK_COPIES * known[use.address][2]) for use in uses if known],
             default=UNLIMITED_BYTES)
         before = gauge.level

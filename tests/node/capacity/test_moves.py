@@ -32,10 +32,10 @@ class MovesTest(MemoryCase):
 
     def test_the_room_is_that_of_the_fullest_voter(self):
         self.use(20)
-        self.use(70, self.others[0])
-        self.assertEqual(self.room()[:2], (MB, MB // 2))
+        self.use(60, self.others[0])
+        self.assertEqual(self.room()[:2], (3 * MB // 2, MB))
         self.nodes.kill(self.others[0].begin.address)
-        self.assertEqual(self.room()[:2], (MB, MB // 2))
+        self.assertEqual(self.room()[:2], (3 * MB // 2, MB))
 
     def test_a_parcel_that_a_follower_cannot_make_is_not_packed(self):
         self.use(20)
@@ -71,7 +71,7 @@ class MovesTest(MemoryCase):
         room = self.room().disk
         self.assertGreater(room, MB // 2)
         self.execute(commands.encode_enqueue(b"q", [bytes(room - 1_000)]))
-        for copies, is_warned in ((3, False), (4, True)):
+        for copies, is_warned in ((3, False), (6, True)):
             self.others[0].state.disk_free_bytes = 12 * MB - copies * room
             self.assertLess(self.room().disk, 2_000)
             self.assertEqual(bool(self.leader.state.disk_note), is_warned)
