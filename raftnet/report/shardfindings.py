@@ -45,7 +45,7 @@ def retired(now: ClusterView) -> Finding | None:
             return Finding("shard_removed", "it was removed from the store but is still running",
                            "Stop its nodes once 10 minutes have passed since the removal, and "
                            "remove them from server lists", wrong=False)
-        fate = "removed from the store"
+        fate = "given up" if view.number in store.lost else "removed from the store"
     elif (view.map.shards[view.number - 1].cluster_id == now.cluster_id
           != store.shards[view.number - 1].cluster_id):
         fate = "replaced by its backup"

@@ -80,12 +80,14 @@ class FindingsTest(unittest.TestCase):
             self.assertEqual(launch.mqclient([address], "shards", "sync").returncode, 0)
         self.assertEqual(earlier("/log").status, 200)
 
-    def test_the_only_listed_shard_is_removed(self):
-        get = self.start_web(*self.second.addresses)
+    def test_a_listed_shard_is_removed(self):
+        get, of_both = self.start_web(*self.second.addresses), self.start_web(*self.both)
         self.assertEqual(launch.mqclient(self.both, "shards", "remove", 2).returncode, 0)
         self.assertEqual(self.why(), (0, [(1, "all_well"), (2, "shard_removed")]))
-        self.assertEqual(get("/status").json["findings"][0]["kind"], "shard_removed")
+        for each in (get, of_both):
+            self.assertEqual(each("/status").json["findings"][0]["kind"], "shard_removed")
         self.second.kill()
+        self.assertRegex(of_both("/status").json["findings"][0]["text"], "^shard 1: all is well")
         self.assertEqual([get(path).status for path in ("/healthz", "/queues")], [200, 200])
 
 

@@ -273,13 +273,17 @@ class Observer:
 
     async def _ask_all(self, found: dict[str, NodeStatus | str]) -> Look:
         """Ask the nodes, and return the result of `_own`."""
-        known, wanted = self.store.map, self._client.known_nodes
-        if known is not None and self.has_other_cluster:
-            wanted = list(dict.fromkeys((*wanted, *known.shards[self.shard - 1].addresses)))
-        await self._asking.statuses(wanted, found, lambda address: self._heard(address, found))
+        wanted = self._client.known_nodes
+        while wanted:
+            await self._asking.statuses(wanted, found, lambda address: self._heard(address, found))
+            own = self._own(found)
+            # The client does not know these nodes if its own shard has left the store.
+            listed = own.store.shards[own.shard - 1].addresses if own.store and own.shard else ()
+            wanted = [address for address in listed
+                      if address not in found and ClusterView(own).view is None]
         self._complete = found
         self.store.refresh(self._asking)
-        return self._own(found)
+        return own
 
     def _heard(self, address: str, found: dict[str, NodeStatus | str]) -> None:
         """Record the status that this address gave, for the map and the health check."""
