@@ -11,7 +11,8 @@ import time
 from pathlib import Path
 
 HEALTHY_VARIABLE = "RAFTNET_TESTS_HEALTHY"
-JOB_S = 1.0
+EXIT = "exit"           # the beginning of a message that ends its worker
+JOB_S = 2.0
 LEASE_S = 6.0
 
 
@@ -23,6 +24,9 @@ def _begin(message):
 
 def plain(message):
     _begin(message)
+    if message.text.startswith(EXIT):
+        message.ack()
+        os._exit(0)
     time.sleep(JOB_S)
 
 
@@ -35,6 +39,10 @@ async def long(message):
     """Outlast the lease."""
     await asyncio.to_thread(_begin, message)
     await asyncio.sleep(LEASE_S + JOB_S)
+
+
+def put_key(message):
+    message.client.kv_put(message.text, str(os.getpid()))
 
 
 async def gated(message):

@@ -1,12 +1,16 @@
 """Worker pools and consumers on a store of two shards, while one of them is away."""
 
+import asyncio
 import contextlib
 import tempfile
 import unittest
 from pathlib import Path
 from unittest import mock
 
+from raftnet.client.calls import leases
 from raftnet.client.workers import intake, settling, stalls
+from raftnet.client.workers.cluster import Cluster
+from raftnet.client.workers.combined import Combined
 from tests.sharding.stores import StoreCase, store_of
 from tests.support import forks
 from tests.workers.pools import LIMIT_S, PoolCase
@@ -142,6 +146,16 @@ class PoolTest(OutageCase):
                           for queue in (self.here, self.there)], [1, 1])
         self.check_ran_once(5)
 
+    def test_a_new_worker_needs_only_the_shard_that_it_calls(self):
+        self.start_pool("tests.sharding.outagejobs:put_key", [self.there.name], max_jobs=1)
+        self.there.enqueue("there/0")
+        self.check_ran_once(1)
+        with self.away(1):
+            self.there.enqueue_batch(["there/1", "there/2"])
+            self.check_ran_once(3)
+            self.assertEqual(len({self.operator.kv_get(f"there/{number}").text
+                                  for number in range(3)}), 3)
+
     def test_a_shard_that_answers_late_gets_its_turn(self):
         self.enterContext(mock.patch.object(intake, "SURPLUS_S", 0.0))
         self.there.enqueue("")
@@ -153,6 +167,30 @@ class PoolTest(OutageCase):
         self.assertIsNone(ready._surplus_timer)
         self.gate.touch()
         self.check_ran_once(2)
+
+
+class UnknownOutcomeTest(OutageCase):
+    def test_an_acknowledgement_leaves_a_silent_shard_that_its_queue_has_left(self):
+        async def run():
+            connection = Cluster(self.client, mock.Mock())
+            try:
+                found = await connection.perform(lambda caller: leases.lease(
+                    caller, self.there.name.encode(), 600, 1, 0, None))
+                self.put(1, "there")
+                with self.away():
+                    sent = asyncio.create_task(connection.perform(
+                        lambda _: Combined([leases.ack(found).command])))
+                    await asyncio.sleep(0)
+                    connection._runner.learn_shards(self.operator._perform(
+                        self.operator._router().view(self.operator._nodes)))
+                    await asyncio.wait_for(sent, LIMIT_S)
+            finally:
+                await connection.close(0.0)
+
+        self.there.enqueue("")
+        self.client.timeout_s = 0.3
+        asyncio.run(run())
+        self.assertEqual(self.there.describe().leased, 0)
 
 
 if __name__ == "__main__":

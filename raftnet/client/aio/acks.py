@@ -99,6 +99,8 @@ class AsyncAcks(AckPipeline):
             self._link.internal.add(slot.number)
             self._taken = slot, self._links.start(self._read_all(slot))
         (slot, reading), link, limit_s = self._taken, self._link, self._client._timeout_s
+        if slot.session.next_sequence == 1:     # after the link's own MOVED, sequences start again
+            self._read(slot.session)
         self._submit(slot.session, lease, replies)
         if slot.number in link.in_flight:
             slot.deadline = clock() + limit_s

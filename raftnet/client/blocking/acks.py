@@ -57,7 +57,7 @@ class BlockingAcks(AckPipeline):
             if link.connection is not None and link.search.is_healthy:
                 before = session.acknowledged
                 link.turn(session, clock() + self._client._timeout_s, block=False)
-                if session.acknowledged != before:
+                if session.acknowledged != before or not session.unanswered:
                     self._read(session)
                 self._is_written = not (session.has_unsent or self._moved)
         except RaftnetError:            # `confirm` tries again, and raises the error

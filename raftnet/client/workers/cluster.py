@@ -20,7 +20,8 @@ from raftnet.client.values.checks import queue_name
 from raftnet.client.workers.combined import Combined
 from raftnet.client.workers.log import PoolLog
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
-from raftnet.wire.slots import slot_of
+from raftnet.wire.commands import split_commands
+from raftnet.wire.slots import shard_of_session, slot_of, subjects_of
 
 PAUSE_S_MIN = 0.5           # back-off after a transient error; it doubles
 PAUSE_S_MAX = 30.0
@@ -42,6 +43,7 @@ class Cluster:
         self.timeout_s = None if client._nodes.timeouts.follows else client.timeout_s
         self._nodes = copy.copy(client._nodes)      # bound to the same cluster id
         self._runner = AsyncRunner(self._nodes, self.timeout_s, None)
+        self._routes = self._runner._routes
         self._runner._client_state.resumes_only_own = True
         self.client_state = self._runner._client_state
         self._log = log
@@ -49,17 +51,17 @@ class Cluster:
 
     @property
     def endpoint(self) -> Endpoint:
-        """The Endpoint for a new worker process, with all nodes that are known by now."""
-        return self._runner.endpoint.at(self._runner.known_nodes)
+        """The Endpoint for a new worker process, with all nodes and shards known by now."""
+        return self._runner.store_endpoint.at(self._runner.known_nodes)
 
     @property
     def is_sharded(self) -> bool:
         """Whether the cluster is known to be a shard of a store."""
-        return self._runner._routes.map is not None
+        return self._routes.map is not None
 
     def shard_of(self, queue: str) -> Nodes:
         """Return the queue's shard as far as it is known. A move can change it at any time."""
-        routes = self._runner._routes
+        routes = self._routes
         return routes.home if routes.map is None else routes.owner_of(slot_of(queue_name(queue)))
 
     async def connect(self, queue: bytes) -> None:
@@ -76,8 +78,9 @@ class Cluster:
                 raise
         finally:
             asking.cancel()
-        self._nodes.redirected = None
-        self._nodes.nobody = lambda text: self._report(text.partition(" for up to ")[0])
+        for nodes in self._routes.all_nodes():
+            nodes.redirected = None
+            nodes.nobody = lambda text: self._report(text.partition(" for up to ")[0])
 
     async def try_once(self, request: Request) -> Any:
         """Return the result of a request, or raise its error."""
@@ -94,7 +97,7 @@ class Cluster:
             try:
                 return await (self._resume(request, token) if token else self.try_once(request))
             except NoAnswerError as error:
-                token = self._runner.resume_token if error.problem and not error.known else None
+                token = self._token_to_resume() if error.problem and not error.known else None
                 if not is_shut_out(error.__cause__):        # else the next attempt raises that
                     problem = f"cluster unavailable ({error.problem})" if error.problem else error
                     self._report(f"{problem}; retrying")
@@ -107,6 +110,17 @@ class Cluster:
                 self._report(f"{error}; retrying")
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+    def _token_to_resume(self) -> str | None:
+        """Return the token of this task's newest request, unless its queue now has another shard.
+        The old one may never answer again, and the queue must not wait for it."""
+        if self.is_sharded and (newest := self._runner._caller.newest) is not None:
+            session, _, commands, _ = newest
+            nodes = self._routes.nodes_of(shard_of_session(session))
+            if any(self._routes.owner_of(slot_of(subject)) is not nodes
+                   for subject in subjects_of(split_commands(commands, 0)[0])):
+                return None
+        return self._runner.resume_token
 
     async def _resume(self, request: Request, token: str) -> Any:
         """Ask for the outcome of a request that timed out. A new request would leave the messages

@@ -144,7 +144,8 @@ class Intake:
         capacity = self._capacity = self._find_capacity()
         reserved, self._lent_jobs = self.stalls.lent() if self.stalls.stalled else (0, 0)
         self._lent = reserved + self._lent_jobs
-        self._watch_surplus()
+        if self._held > capacity or self._surplus_timer is not None:
+            self._watch_surplus()
         if self._burst and self._held + self._reserved == self._lent and not self._active():
             for source in self._sources.values():
                 if source.empty_after != self._finished:    # a job may have enqueued another
@@ -234,7 +235,7 @@ class Intake:
             count -= sum(message.queue in stalled for message in messages)
             room += sum(self.stalls.lent())
         room += count
-        share = min(math.ceil(count / max(1, self._active())), _COUNT_MAX)
+        share = 1 if count == 1 else min(math.ceil(count / max(1, self._active())), _COUNT_MAX)
         for queue, source in self._sources.items():
             asked = min(room - source.awaited, count, share)
             if asked <= 0 or queue in stalled:
