@@ -84,7 +84,7 @@ def search(variant: Variant, seeds_max: int, starts: int) -> dict | None:
 
 def _shortest(variant: Variant, seed: int, caught) -> tuple[int, str]:
     """How long faults must go on, and what notices then."""
-    if caught.at_ms <= variant.run_ms:
+    if caught.at_ms <= variant.run_ms and not variant.loses_shards:     # whose phases would move
         return caught.at_ms, caught.by      # the same course, up to the same event
     for run_ms in _SHORTER_MS:
         if run_ms < variant.run_ms and (sooner := variant.run(seed, run_ms)) is not None:

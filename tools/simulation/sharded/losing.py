@@ -37,6 +37,12 @@ class Loss:
         self.numbers = sorted(shard.number for shard in self._victims)
         self.is_given_up = False
         self.last_error = ""
+        self._is_apart = scheduler.chance(60)
+
+    @property
+    def holds_movers(self) -> bool:
+        """Whether the lost shards' movers must wait, to continue when the slots have been dealt."""
+        return self._is_apart and not self.is_given_up
 
     def strike(self) -> str:
         """Lose the shards if one of them is in a move, or the time has come. Otherwise say why."""

@@ -88,7 +88,9 @@ class Mover(Process):
             yield self.sleep(200, 500)
 
     def before_request(self) -> Iterator[int]:
-        """Stall now and then."""
+        """Stall now and then, and while a lost shard is cut off from the others."""
+        while self._shard in self.store.lost and self.store.loss.holds_movers:
+            yield _LOOK_MS
         if not self.store.is_ending and self.scheduler.chance(_STALL_PERCENT):
             self.store.used["stalled movers"] += 1
             self.is_replaced = True
