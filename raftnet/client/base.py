@@ -61,6 +61,12 @@ class ClientBase:
         """Return the router for one call. A `wait_s` below 0 shortens its time limit."""
         return Router(self._caller, self._timeout_s, self._timeout_s + min(wait_s, 0.0), is_stopped)
 
+    def _is_apart(self, settle: object, command: bytes) -> bool:
+        """Return whether `settle` waits for acknowledgements to another shard than the command's.
+        """
+        acks = getattr(settle, "__self__", None)
+        return acks in self._pipelines and acks.is_apart_from(command)
+
     # --- state of the current thread or task
 
     @property

@@ -19,6 +19,7 @@ import time
 from collections.abc import Sequence
 
 from raftnet import CLIENT_COMMAND, CLUSTER_COMMAND, IS_CHECKOUT
+from raftnet.client.core.routes import url_order
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.paths import read_path
 from raftnet.input.redaction import hide_tokens
@@ -186,8 +187,9 @@ class Runner:
         say, cluster = self._terminal.say, self._cluster
         client = ("python3 " + os.path.join(ROOT, "mqclient.py") if IS_CHECKOUT
                   else CLIENT_COMMAND)
-        if [int(address.rpartition(":")[2]) for address in cluster.addresses] != DEFAULT_PORTS:
-            client += f" -s {','.join(cluster.addresses)}"
+        addresses = url_order([each.addresses for each in self._clusters])
+        if [int(address.rpartition(":")[2]) for address in addresses] != DEFAULT_PORTS:
+            client += f" -s {','.join(addresses)}"
         if secrets := secret_options(cluster):
             client += f" {shlex.join(secrets)}"
         say()

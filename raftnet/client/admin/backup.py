@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 from zlib import crc32
 
+from raftnet.client.admin import scope
 from raftnet.client.admin.partialfile import PartialFile
 from raftnet.client.blocking.link import Link, ask_node
 from raftnet.client.core.clocks import clock
@@ -274,6 +275,7 @@ class Backups:
                 watch.moved = max(watch.moved, link.alive_at)
             if link.connection is not None:
                 watch.tell(f"{link.address} is taking a snapshot ({clock() - began:.0f} s so far)")
+        scope.check_first_address(link.nodes)
         watch.moved = clock()
         taken = take.taken
         return HeldSnapshot(link.address, taken.index, taken.term, taken.size, taken.checksum,

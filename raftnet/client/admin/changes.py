@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from raftnet.client.admin.progress import held_text, target_text
 from raftnet.client.blocking.link import ask_node
+from raftnet.client.admin import scope
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read
@@ -100,7 +101,8 @@ class Changes:
         self._run = run
         self._request_ids = request_ids
         self._timeout_s = timeout_s
-        self._endpoint, self._timeouts = nodes.endpoint, nodes.timeouts
+        self._nodes, self._endpoint, self._timeouts = nodes, nodes.endpoint, nodes.timeouts
+        self._named: list[str] = []     # the addresses in the command; checked at the first look
 
     def _clock(self) -> float:
         """The time to compare with a deadline."""
@@ -111,7 +113,7 @@ class Changes:
     def add(self, address: str, stays: bool, wait: bool, progress: Progress) -> Changed:
         """Have the node at `address` taken in; see Client.add."""
         address = format_address(*parse_address(address))
-        deadline = clock() + self._timeout_s
+        deadline, self._named = clock() + self._timeout_s, [address]
         leader = self._leader(deadline)
         deadline += self._timeouts.extra_s
         asked = self._endpoint.only(address)
@@ -147,6 +149,7 @@ class Changes:
         """Remove the member with that address or node id (16 hex digits)."""
         by_id = is_node_id(who)
         who = who.lower() if by_id else format_address(*parse_address(who))
+        self._named = [who]
         leader = self._leader(clock() + self._timeout_s)
         node_id = int(who, 16) if by_id else _one_at(leader, who)
         member = _member(leader, node_id)
@@ -163,6 +166,7 @@ class Changes:
     def transfer(self, address: str) -> Changed:
         """Hand the leadership over to the voter at `address`."""
         address = format_address(*parse_address(address))
+        self._named = [address]
         leader = self._leader(clock() + self._timeout_s)
         node_id = _one_at(leader, address)
         if node_id and leader.node_id == node_id:
@@ -181,7 +185,7 @@ class Changes:
         if not wanted or len(set(wanted)) != len(wanted):
             raise MalformedError("the list of members must have at least one address and no "
                                  "duplicates")
-        names = ", ".join(wanted)
+        names, self._named = ", ".join(wanted), wanted
         index, _ = self._perform(
             joining.CHANGE_SET, wanted,
             lambda s, _: sorted(s.target) == wanted or _are_members(s, wanted),
@@ -211,7 +215,11 @@ class Changes:
     def _leader(self, deadline: float) -> NodeStatus:
         read = Read(Kind.STATUS, b"", Kind.STATUS_REPLY, self._request_id(), of_leader=True)
         self._run(read, deadline)
-        return requests.decode_status(read.answer)
+        leader, named, self._named = requests.decode_status(read.answer), self._named, []
+        if named:
+            scope.check_first_address(self._nodes)
+            scope.check_no_other_shard(self._nodes, named, _addresses(leader))
+        return leader
 
     def _request_id(self) -> int:
         return next(self._request_ids) & 0xFFFFFFFF

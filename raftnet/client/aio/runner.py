@@ -83,8 +83,9 @@ class AsyncRunner(ClientBase):
                 await self._finish_pipelines()
                 async with asyncio.timeout(min(limit_s, self._timeout_s)):
                     await links.settle()
-                    for link in list(links.by_nodes.values()):
-                        await _end_sessions(link, limit_s)
+                    await asyncio.gather(*[future for link in list(links.by_nodes.values())
+                                           for future in _end_sessions(link, limit_s)],
+                                         return_exceptions=True)
             finally:
                 links.close()
                 await links.wait_closed()
@@ -131,10 +132,12 @@ class AsyncRunner(ClientBase):
             self._newest_task, self._newest_state = weakref.ref(task), caller
         return self._newest_state
 
-    async def _settle(self) -> None:
-        """Wait for this task's unfinished work, which must precede its next call."""
+    async def _settle(self, data: bytes = b"", start: int = OPERATION_AT) -> None:
+        """Wait for this task's unfinished work, which must precede its next call. That call's
+        command may be given, at `start`."""
         for settle in list(self._caller.unsettled):
-            await settle()
+            if not (self._routes.is_needed and self._is_apart(settle, data[start:])):
+                await settle()
 
     def _precede_next_call(self, task: "asyncio.Task[None]") -> None:
         """Make the current task's next call wait for a background task."""
@@ -185,7 +188,7 @@ class AsyncRunner(ClientBase):
         else:
             link = links.home
             if caller.unsettled:
-                await self._settle()
+                await self._settle(command)
             if self._routes.is_needed:
                 owner = self._routes.direct(command, OPERATION_AT)
                 if owner is None or client_state.resumed:
@@ -243,6 +246,9 @@ class AsyncRunner(ClientBase):
                              was_resumed: bool = False) -> Any:
         """Send a command to the shard that has its names."""
         router = self._router(request.wait_s)
+        if not was_resumed and (parts := router.split(request)):
+            return router.join(request, parts, await asyncio.gather(
+                *[self._route_command(part.command) for part in parts], return_exceptions=True))
         return await self._route(router.command(request, refusal, was_resumed))
 
     async def _route(self, steps: Operation) -> Any:
@@ -284,7 +290,7 @@ class AsyncRunner(ClientBase):
             else:
                 link = self._for_this_loop.home
                 if caller.unsettled:
-                    await self._settle()
+                    await self._settle(body if kind == _READ else b"", READ_AT)
                 if self._routes.is_needed and kind == _READ:
                     owner = self._routes.direct(body, READ_AT)
                     if owner is None:
@@ -335,11 +341,12 @@ async def _next_change(link: AsyncLink, watch: bytes, wait_s: float) -> bytes | 
     return None
 
 
-async def _end_sessions(link: AsyncLink, limit_s: float) -> None:
-    """Close the used sessions at the leader, if the link is connected."""
-    futures = []
+def _end_sessions(link: AsyncLink, limit_s: float) -> "list[asyncio.Future[CallSlot]]":
+    """Begin to close the used sessions at the leader, if the link is connected. A session that is
+    not closed expires by itself."""
     if not link.is_connected:
-        return
+        return []
+    futures = []
     for slot in link.used_sessions():
         slot.session.submit(commands.encode_close())
         futures.append(link.begin(slot, slot.session, limit_s))
@@ -347,5 +354,4 @@ async def _end_sessions(link: AsyncLink, limit_s: float) -> None:
         slot = link.take()
         session.reconnect(slot.ids)
         futures.append(link.begin(slot, session, limit_s))
-    # a session that is not closed expires by itself
-    await asyncio.gather(*futures, return_exceptions=True)
+    return futures

@@ -16,6 +16,7 @@ from raftnet.client.base import ClientBase
 from raftnet.client.blocking.link import Link, ask_node
 from raftnet.client.blocking.pool import END_S, Channel, Pool
 from raftnet.client.blocking.stopping import Stop
+from raftnet.client.blocking.threads import for_each
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import (
     OPERATION_AT,
@@ -76,8 +77,7 @@ class Runner(ClientBase):
             acks.finish()
         pool, self._pool = self._pool, Pool(self._template, self._request_ids)
         others, self._shard_pools, deadline = self._shard_pools, {}, clock() + limit_s
-        for each in (pool, *others.values()):
-            each.close(deadline)
+        for_each(lambda each: each.close(deadline), [*others.values(), pool])
 
     def _pool_of(self, nodes: Nodes) -> Pool:
         if nodes is self._nodes:
@@ -137,7 +137,7 @@ class Runner(ClientBase):
             pool = self._pool_of(nodes)
         else:
             if caller.unsettled:
-                self._settle()
+                self._settle(command)
             if self._routes.is_needed:
                 owner = self._routes.direct(command, OPERATION_AT)
                 if owner is None or client_state.resumed:
@@ -194,13 +194,18 @@ class Runner(ClientBase):
         """Send a command to the shard that has its names."""
         router = self._router(request.wait_s,
                               lambda: stop is not None and stop.asked and request.wait_s > 0)
+        if not was_resumed and (parts := router.split(request)):
+            return router.join(request, parts,
+                               for_each(lambda part: self._route(part.command, stop), parts))
         return self._perform(router.command(request, refusal, was_resumed),
                              functools.partial(self._send, stop=stop))
 
-    def _settle(self) -> None:
-        """Wait for this thread's unfinished work, which must precede its next request."""
+    def _settle(self, data: bytes = b"", start: int = OPERATION_AT) -> None:
+        """Wait for this thread's unfinished work, which must precede its next request. That
+        request's command may be given, at `start`."""
         for settle in list(self._caller.unsettled):
-            settle()
+            if not (self._routes.is_needed and self._is_apart(settle, data[start:])):
+                settle()
 
     def _ask(self, question: Question) -> Any:
         """Send a question and return its result."""
@@ -218,7 +223,7 @@ class Runner(ClientBase):
                 exchange.about = about
             elif self._routes.is_needed and kind == _READ:
                 if self._caller.unsettled:
-                    self._settle()
+                    self._settle(body, READ_AT)
                 if (shard := self._routes.direct(body, READ_AT)) is None:
                     return self._perform(self._router(wait_s).question(question))
             self._exchange(exchange, deadline, shard)

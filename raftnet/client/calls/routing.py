@@ -8,7 +8,7 @@ shard, because the first may have executed it.
 
 import contextlib
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import (
@@ -57,6 +57,13 @@ _NOT_RESUMED = ("the request was not executed, because its name had moved to ano
                 "again without --resume")
 
 Page = tuple[bool, list[Any]]       # the result of a listing: whether more follow, and sorted rows
+
+
+class Part(NamedTuple):
+    """The command for those receipts of a call that are on one shard, and their places."""
+
+    places: list[int]
+    command: Command[Any]
 
 
 class _Stopped(Exception):
@@ -248,10 +255,7 @@ class Router:
 
     def _receipts(self, request: Command[Any], refuser: Nodes | None) -> Steps[Any]:
         """Send each shard its own receipts of an ACK or the like, and join the outcomes."""
-        command = request.command[OPERATION_AT:]
-        start = receipts_at(command)
-        receipts = [(message_id, 0 if slot_of_delivery(delivery) == NO_SHARD else delivery)
-                    for message_id, delivery in queuecommands.take_receipts(command, start)]
+        receipts = _receipts_of(request)
         left = {place: slot_of_delivery(delivery) for place, (_, delivery) in enumerate(receipts)}
         outcomes = [0] * len(receipts)
         while left:
@@ -259,10 +263,7 @@ class Router:
             try:
                 nodes, part = yield from self._next_part(left, refuser)
                 refuser = nodes
-                found = yield self.at(nodes, Command(
-                    encode_counted(command[:start] + queuecommands.encode_receipts(
-                        [receipts[place] for place in part])),
-                    lambda _, payload: queueresults.decode_outcomes_result(payload)))
+                found = yield self.at(nodes, _only(request, receipts, part))
             except (RefusedError, NoAnswerError) as error:
                 if self.routes.should_follow(error):
                     continue
@@ -270,15 +271,43 @@ class Router:
                         len(part) == len(left) or getattr(error, "known", True)):
                     raise
                 self.caller.newest = None
-                raise NoAnswerError(
-                    f"some of the receipts, which are on several shards, may have been settled: "
-                    f"repeat the call ({error})", False, problem=getattr(error, "problem", "")
-                ) from error
+                raise _partly_settled(error) from error
             refuser = None
             for place, outcome in zip(part, found, strict=True):
                 outcomes[place] = outcome
                 del left[place]
         return request.read(Status.OK, queueresults.encode_outcomes_result(outcomes))
+
+    def split(self, request: Command[Any]) -> list[Part]:
+        """Return a part for each shard that has some of the command's receipts, to be sent at the
+        same time. Returns none if one command is enough."""
+        if self.caller.client_state.resumed or not receipts_at(request.command[OPERATION_AT:]):
+            return []
+        receipts = _receipts_of(request)
+        places: dict[Nodes, list[int]] = {}
+        slots = [slot_of_delivery(delivery) for _, delivery in receipts]
+        first = next((slot for slot in slots if slot is not None), FIRST_SHARD)
+        for place, slot in enumerate(slots):
+            owner = self.routes.owner_of(first if slot is None else slot)
+            places.setdefault(owner, []).append(place)
+        return [Part(some, _only(request, receipts, some))
+                for some in places.values() if len(places) > 1]
+
+    def join(self, request: Command[Any], parts: list[Part], results: list[Any]) -> Any:
+        """Return the result of a split command, given the outcomes or the error of each part."""
+        self.caller.newest = None
+        errors = [each for each in results if isinstance(each, BaseException)]
+        for error in errors:
+            if not isinstance(error, RefusedError | NoAnswerError):
+                raise error
+        if len(errors) == len(parts) and all(getattr(each, "known", True) for each in errors):
+            raise errors[0]
+        if errors:
+            raise _partly_settled(errors[0]) from errors[0]
+        found = sorted(pair for part, outcomes in zip(parts, results, strict=True)
+                       for pair in zip(part.places, outcomes, strict=True))
+        return request.read(Status.OK, queueresults.encode_outcomes_result(
+            [outcome for _, outcome in found]))
 
     def _next_part(self, left: dict[int, int | None],
                    refuser: Nodes | None) -> Steps[tuple[Nodes, list[int]]]:
@@ -353,6 +382,28 @@ class Router:
             raise NoAnswerError(f"the listing needs every shard, but {problem}: retry later, or "
                                 "use a prefix that includes a slash", True,
                                 problem=problem) from None
+
+
+def _receipts_of(request: Command[Any]) -> list[tuple[int, int]]:
+    """Return the receipts of a command. One that no shard accepts becomes a stale one."""
+    command = request.command[OPERATION_AT:]
+    return [(message_id, 0 if slot_of_delivery(delivery) == NO_SHARD else delivery)
+            for message_id, delivery in queuecommands.take_receipts(command, receipts_at(command))]
+
+
+def _only(request: Command[Any], receipts: list[tuple[int, int]],
+          places: list[int]) -> Command[Any]:
+    """Return the command with only some of its receipts. Its result is their outcomes."""
+    command = request.command[OPERATION_AT:]
+    return Command(encode_counted(command[:receipts_at(command)] + queuecommands.encode_receipts(
+        [receipts[place] for place in places])),
+        lambda _, payload: queueresults.decode_outcomes_result(payload), request.wait_s)
+
+
+def _partly_settled(error: BaseException) -> NoAnswerError:
+    return NoAnswerError("some of the receipts, which are on several shards, may have been "
+                         f"settled: repeat the call ({error})", False,
+                         problem=getattr(error, "problem", ""))
 
 
 def _is_rerouted(error: RefusedError) -> bool:

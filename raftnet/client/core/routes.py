@@ -6,7 +6,7 @@ object. Two of them may overwrite each other's news, which only causes another M
 
 import itertools
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
@@ -157,7 +157,7 @@ class Routes:
         """
         others = [shard.addresses for shard in (self.map.shards if self.map else ())
                   if not shard.is_removed and set(members).isdisjoint(shard.addresses)]
-        return _alternating([members, *others][:URL_SHARDS])
+        return url_order([members, *others])
 
     def should_follow(self, error: BaseException) -> bool:
         """Return whether the error is MOVED, and this client follows moves. For a slot session it
@@ -165,6 +165,11 @@ class Routes:
         return self.home.endpoint.redirect and isinstance(error, RaftnetError) and any(
             isinstance(each, RefusedError) and each.code == ErrorCode.MOVED
             for each in (error, error.__cause__))
+
+
+def url_order(shards: Sequence[Iterable[str]]) -> list[str]:
+    """Return one list of servers for these shards. It begins with the first shard's first node."""
+    return _alternating(shards[:URL_SHARDS])
 
 
 def _cluster_ids(shard_map: ShardMap | None) -> set[bytes]:
