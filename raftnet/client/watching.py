@@ -160,7 +160,7 @@ class WatchExchange:
         slot = _slot_of(self._what, self._name, prefix)
         return None if slot == EVERY_SLOT else slot
 
-    def leave(self) -> Refusal:
+    def leave(self, shard: int) -> Refusal:
         """The error MOVED."""
         return REROUTED
 

@@ -329,7 +329,7 @@ class AsyncLink(LoopOwner, SlotPool):
         self._routed = routes.map, now + 1.0
         slots = {slot.exchange: slot for slot in self.in_flight.values()}
         for exchange in shards.leaving(list(slots)):
-            if refusal := exchange.leave():
+            if refusal := exchange.leave(self.nodes.shard):
                 self.end(slots[exchange],
                          permanent_error(exchange, refusal.code, refusal.text, None))
             else:

@@ -220,7 +220,7 @@ class Link:
         """Whether the map has ended the exchange here; it may also raise its error."""
         shards = self.search.shards
         if shards.leaving([exchange]):
-            if refusal := exchange.leave():
+            if refusal := exchange.leave(self.nodes.shard):
                 self._fail(exchange, refusal.code, refusal.text, None)
             return True
         if not exchange.known and (problem := shards.why_gone()):

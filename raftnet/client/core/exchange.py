@@ -8,6 +8,8 @@ from raftnet.wire import frames, requests, slots, watches
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 
+_READ_COMMAND_AT = frames.HEADER_BYTES + 5      # after the mode and the command's length
+
 
 class Exchange(Protocol):
     """A ClientSession, a Read, or anything else that a link can carry."""
@@ -40,8 +42,8 @@ class Exchange(Protocol):
     def movable_slot(self, prefix: bytes) -> int | None:
         """Return the request's slot if it may go to another shard. `prefix` is the token's."""
 
-    def leave(self) -> Refusal | None:
-        """Act as if the shard had answered MOVED. Returns the error, if that answer is one."""
+    def leave(self, shard: int) -> Refusal | None:
+        """Act as if that shard had answered MOVED. Returns the error, if that answer is one."""
 
 
 class Read:
@@ -100,10 +102,10 @@ class Read:
         if self._reply_kind != Kind.READ_REPLY:
             return None
         subjects = ([self.about] if self.about != b"" else
-                    slots.subjects_of(requests.decode_read(self._frame[frames.HEADER_BYTES:])[1]))
+                    slots.subjects_of(self._frame[_READ_COMMAND_AT:]))
         return next(map(slots.slot_of, subjects), None)
 
-    def leave(self) -> Refusal | None:
+    def leave(self, shard: int) -> Refusal | None:
         """Take the status MOVED as the answer."""
         self.answer = requests.encode_read_reply(0, Status.MOVED, REROUTED.text.encode())
         return None
@@ -145,7 +147,7 @@ class NextChange(Read):
         """Return the slot of the key."""
         return slots.slot_of(watches.decode_watch(self._frame[frames.HEADER_BYTES:]).name)
 
-    def leave(self) -> Refusal | None:
+    def leave(self, shard: int) -> Refusal | None:
         """End without an answer."""
         self._is_over = True
         return None
@@ -176,7 +178,7 @@ class EarlierRequest(Read):
         """Return the slot of a slot session, whose owner has its replies."""
         return self._slot
 
-    def leave(self) -> Refusal | None:
+    def leave(self, shard: int) -> Refusal | None:
         """Return the error MOVED."""
         return REROUTED
 

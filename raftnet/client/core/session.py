@@ -337,17 +337,16 @@ class ClientSession:
         end = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES])
         return next(map(slots.slot_of, slots.subjects_of(data[_LENGTH_BYTES:end])), None)
 
-    def leave(self) -> Refusal | None:
-        """Act as if the shard had answered MOVED. A slot session returns that error. Any other
+    def leave(self, shard: int) -> Refusal | None:
+        """Act as if that shard had answered MOVED. A slot session returns that error. Any other
         answers all commands with the status, and continues with a new id, from sequence 1."""
         if slots.slot_of_session(self.session) is not None:
             return REROUTED
         first, count = self.lowest_unanswered, self.next_sequence - self.lowest_unanswered
         answers = [*self._answers,
                    Reply(first, count, None, [(Status.MOVED, REROUTED.text.encode())] * count)]
-        ClientSession.__init__(
-            self, new_session(slots.shard_of_session(self.session), self._request_ids).session,
-            request_ids=self._request_ids)
+        ids = self._request_ids
+        ClientSession.__init__(self, new_session(shard, ids).session, request_ids=ids)
         self._answers = answers
         return None
 
