@@ -17,6 +17,7 @@ from raftnet.client.admin import shards
 from raftnet.errors import ErrorCode
 from raftnet.localcluster.shards import form_store
 from raftnet.wire.slots import slot_of
+from tests.sharding import costs
 from tests.sharding.stores import WAIT_S, StoreCase, clusters_of
 from tests.support import timelimits
 from tests.support.load import LoadThread
@@ -138,6 +139,11 @@ class StoreTest(unittest.TestCase):
         timelimits.at_most(f"a leader's CPU time per enqueue, {found['leader_cpu_us_per_op']} us, "
                            f"beside {found['single_leader_cpu_us_per_op']} us",
                            max(found["cpu_ratios"]), 1.2, "times")
+
+    def test_cpu_of_a_client(self):
+        for title, (plain, sharded) in costs.compare(costs.cpu_s, 20, 60).items():
+            timelimits.at_most(f"a sharded client's CPU time: {title}", sharded / plain, 1.15,
+                               "times")
 
     def test_bytecodes_of_an_enqueue(self):
         with MeasuredCluster(ROOT, "bytecodes") as cluster, clusters_of(1) as (other,):

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from raftnet.client import AsyncClient, Client, NoAnswerError, Outcome, RefusedError
 from raftnet.client.admin import shards
-from raftnet.client.calls import routing
+from raftnet.client.calls import consuming, routing
 from raftnet.client.core import liveness
 from raftnet.client.core.resume import Resumed
 from raftnet.errors import ErrorCode
@@ -179,11 +179,13 @@ class ThreeShardsTest(Case):
 
     def test_a_job_does_not_wait_for_the_acks_of_another_shard(self):
         client = self.connect(self.servers[:1])
-        client.queue("1/loop").enqueue_many(["a", "b"])
-        with contextlib.closing(iter(client.queue("1/loop").consume(prefetch=2))) as loop:
-            next(loop)
+        client.queue("1/loop").enqueue("m")
+        with (patch.object(consuming, "QUICK_S", WAIT_S),
+              contextlib.closing(iter(client.queue("1/loop").consume(lease_s=600))) as loop):
+            message = next(loop)
             with suspended(self.clusters[0]):
-                self.assertEqual(next(loop).text, "b")
+                with message:       # sends the acknowledgement, and does not wait for it
+                    pass
                 client.kv_put("2/loop", "v")
                 self.assertEqual(client.kv_get("2/loop").text, "v")
 
@@ -266,7 +268,7 @@ class RemovedShardTest(Case):
             found = [each.result() for each in list(map(threads.submit, (
                 lambda: clients[0].queue("q").enqueue("after"), lambda: run(enqueue),
                 lambda: clients[1].queue("q").enqueue_many(["after"]),
-                lambda: clients[2].queue("q").peek().text, watch, lambda: job.result(HANG_S))))]
+                lambda: clients[2].queue("q").peek()[0].text, watch, lambda: job.result(HANG_S))))]
         self.assertEqual(found[3:], ["before", "size", "done"])
         self.assertEqual(self.operator.queue("q").size().messages, 8)
 

@@ -285,17 +285,18 @@ class AsyncRunner(ClientBase):
         if kind == PAUSE:
             return await asyncio.sleep(wait_s)
         if address is None:
+            links = self._for_this_loop
             if shard is not None:
-                link = self._for_this_loop.at(shard)
+                link = links.at(shard)
             else:
-                link = self._for_this_loop.home
+                link = links.home
                 if caller.unsettled:
                     await self._settle(body if kind == _READ else b"", READ_AT)
                 if self._routes.is_needed and kind == _READ:
                     owner = self._routes.direct(body, READ_AT)
                     if owner is None:
                         return await self._route(self._router(wait_s).question(question))
-                    link = self._for_this_loop.at(owner)
+                    link = links.by_nodes.get(owner) or links.at(owner)
             slot = link.take()
             exchange = Read(kind, body, reply_kind, slot.next_id(), of_leader)
             if shard is not None:

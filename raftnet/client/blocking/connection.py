@@ -96,7 +96,7 @@ class Connection:
         # shard may be gone. A request that is then sent would have an unknown outcome.
         self.reads_first = False
         self._is_revocable = False
-        self._checked_at = 0.0
+        self._quiet_until = 0.0         # see `has_news`
         self._tls: Tls | None = None    # set once the handshake is complete
         self._record_bytes = 0          # received of a TLS record that is not complete
         self._reader = FrameReader()
@@ -238,11 +238,13 @@ class Connection:
 
     def has_news(self, now: float) -> bool:
         """`readable`, before a request; without a token, it checks only every _CHECK_S."""
+        if now < self._quiet_until:
+            return False
+        if self._early or self._reader.error or self._is_ready(0.0):
+            return True
         if not self._is_revocable:
-            if now < self._checked_at + _CHECK_S:
-                return False
-            self._checked_at = now
-        return bool(self._early or self._reader.error or self._is_ready(0.0))
+            self._quiet_until = now + _CHECK_S
+        return False
 
     def _is_ready(self, seconds: float, to_write: bool = False) -> bool:
         """Whether the socket can be read (or written) within that time."""

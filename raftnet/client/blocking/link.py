@@ -131,7 +131,7 @@ class Link:
         try:
             # If the token was revoked while the connection was idle, nothing must be sent on it:
             # the call is then refused, instead of having an unknown outcome.
-            reads_first = connection.reads_first and exchange.known and connection.readable
+            reads_first = connection.reads_first and connection.has_news(now) and exchange.known
             data = b"" if reads_first else exchange.output(session_clock())
             if exchange.overdue:
                 self._out_of_time(exchange)

@@ -268,7 +268,7 @@ class Runner(ClientBase):
         """Run an exchange that needs no session, at that shard or else at the client's home."""
         if self._caller.unsettled and nodes is None:
             self._settle()
-        pool = self._pool if nodes is None else self._pool_of(nodes)
+        pool = self._pool if nodes is None else self._shard_pools.get(nodes) or self._pool_of(nodes)
         channel = pool.take()
         try:
             self._run(channel, exchange, deadline)
