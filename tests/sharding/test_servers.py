@@ -9,13 +9,17 @@ from unittest.mock import patch
 
 from raftnet.client import AsyncClient, Client, NoAnswerError, Outcome, RefusedError
 from raftnet.client.admin import shards
+from raftnet.client.blocking.connection import Connection
 from raftnet.client.calls import consuming, routing
 from raftnet.client.core import liveness
+from raftnet.client.core.clocks import clock
 from raftnet.client.core.resume import Resumed
 from raftnet.errors import ErrorCode
+from raftnet.wire.greeting import Sharding
 from raftnet.wire.slots import shard_of_session
 from tests.sharding.stores import WAIT_S, StoreCase, clusters_of, store_of
 from tests.support import forks, launch
+from tests.support.secretfiles import secret_file
 from tools.processes import HOST, LocalCluster, free_ports, wait_until
 
 HANG_S = 20.0       # a call that waits for a shard that is away fails after this time
@@ -224,6 +228,11 @@ class FailoverTest(Case):
         for each in (client, self.connect(servers)):
             self.assertEqual((each.kv_get("key").text, len(each.members())), ("after", 3))
 
+        self.first.kill()
+        leader.start().wait_ready(WAIT_S)       # alone, it cannot apply its log
+        with contextlib.closing(Connection(leader.endpoint, clock() + WAIT_S)) as connection:
+            self.assertEqual(connection.sharding, Sharding.UNKNOWN)
+
 
 class RemovedShardTest(Case):
     def setUp(self):
@@ -296,6 +305,37 @@ class RemovedShardTest(Case):
                 enqueued.result()
         self.assertEqual([each.text for each in self.operator.queue("q").dequeue_many(9)],
                          ["before", "before", "idle", "idle"])
+
+
+class LostShardTest(Case):
+    """The clients have a token with a prefix, whose names are on shard 2."""
+
+    def setUp(self):
+        self.clusters = self.enterContext(store_of(2, secret=secret_file()))
+        super().setUp()
+        self.put(2, "q")
+        self.url = self.operator.create_token("shop", prefix="q/")
+
+    def test_a_new_client_lists_and_watches_its_prefix(self):
+        self.client.kv_put("q/key", "v")
+        self.clusters[0].kill()
+        self.assertEqual([key for key, *_ in self.connect(self.url).kv_list()], [b"q/key"])
+        with self.connect(self.url).watch(prefix="", from_index=1) as watching:
+            self.assertEqual([watching.take(HANG_S).type for _ in range(2)], ["gone", "put"])
+
+    def test_calls_that_wait_for_a_shard_learn_that_it_was_given_up(self):
+        client, (other, run) = self.connect(self.url, WAIT_S), self.asynchronous(self.url)
+        with ThreadPoolExecutor(3) as threads:
+            waiting = [threads.submit(client.queue("q/jobs").dequeue, WAIT_S),
+                       threads.submit(run, lambda: other.queue("q/jobs").dequeue(WAIT_S))]
+            wait_until(lambda: self.client.queue("q/jobs").describe().waiting == 2, HANG_S, "both")
+            self.clusters[1].kill()
+            enqueue = threads.submit(client.queue("q/jobs").enqueue, "m")
+            shards.give_up(self.operator, [2], [])
+            enqueue.result()
+            for each in waiting:
+                self.assertRegex(str(each.exception()), "outcome unknown.*shard 2 was given up")
+        self.assertEqual(client.queue("q/jobs").size().messages, 1)
 
 
 if __name__ == "__main__":

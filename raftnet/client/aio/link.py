@@ -169,7 +169,7 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def _out_of_time(self, slot: CallSlot) -> None:
         trouble = slot.trouble or self.search.trouble
-        self.nodes.is_suspect |= not self._is_ready
+        self.nodes.is_suspect |= not self._is_ready or self._liveness.is_probing
         if self._connection is None and self._dialled and not trouble.problem:
             trouble.problem = f"{self._dialled}: timed out"
         self.end(slot, trouble.out_of_time(slot.exchange))
