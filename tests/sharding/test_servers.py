@@ -131,7 +131,7 @@ class ThreeShardsTest(Case):
         for change in (lambda: client.add(first), lambda: client.set_members([first])):
             with self.assertRaisesRegex(RefusedError, f"{first} is a node of shard 1, but"):
                 change()
-        with killed(self.clusters[1]), self.assertRaises(NoAnswerError):
+        with killed(self.clusters[1]), self.assertRaisesRegex(NoAnswerError, second):
             self.connect([second, first], 0.5).members()
 
     def test_changes_and_backups_refuse_a_first_address_of_an_unknown_shard(self):
@@ -192,6 +192,18 @@ class ThreeShardsTest(Case):
                     pass
                 client.kv_put("2/loop", "v")
                 self.assertEqual(client.kv_get("2/loop").text, "v")
+
+    def test_closing_ends_the_sessions_of_healthy_shards(self):
+        client, (other, run) = self.connect(self.servers), self.asynchronous(self.servers)
+        for root in "123":
+            client.kv_put(root, "v")
+            run(lambda root=root: other.kv_put(root, "v"))
+        (node,) = self.clusters[2].nodes
+        with suspended(self.clusters[0]), suspended(self.clusters[1]):
+            for close in (client.close, lambda: run(other.close)):
+                before = node.status().last_index
+                close()
+                wait_until(lambda before=before: node.status().last_index > before, HANG_S, "CLOSE")
 
     def test_a_listing_names_the_shard_that_it_lacks(self):
         client, run = self.asynchronous(self.servers)

@@ -119,7 +119,8 @@ class Link:
         now = clock()
         if now >= deadline:
             self._out_of_time(exchange)
-        if self.nodes.shard and self.connection and self.liveness.is_stale(now) and exchange.known:
+        if self.nodes.shard and self.connection and self.liveness.is_stale(now) and (
+                exchange.known and exchange.resume is not None):    # a command yet to be sent
             self._drop(exchange)
             self.search.target = self.address
         if self.connection is None and not self._reconnect(exchange, deadline):

@@ -42,6 +42,10 @@ _ADVISING = ErrorCode.UNAUTHENTICATED, ErrorCode.FORBIDDEN, ErrorCode.MOVED     
 _MEANING = {int(code): text for code, text in ERROR_MEANING.items()}
 
 
+class _OtherShardError(FrameError):
+    """The node is of another shard, which does not explain why this one fails."""
+
+
 class Step(NamedTuple):
     """The reaction to a refusal."""
 
@@ -213,7 +217,7 @@ class LeaderSearch:
         if theirs == pinned:
             return None
         if excuse := self.shards.excuse(met):
-            return FrameError(excuse)
+            return _OtherShardError(excuse)
         problem = (f"{met.address} belongs to cluster {theirs.hex()}, but this client was "
                    f"connected to cluster {pinned.hex()}")
         nodes.is_suspect = True
@@ -243,7 +247,7 @@ class LeaderSearch:
         or timed out. Returns the pause, which is 0.0 until all nodes have been tried."""
         text = describe_os_error(error)
         in_time = now < deadline            # otherwise the call's own time limit ended
-        if in_time or not self.trouble.problem:
+        if in_time and not isinstance(error, _OtherShardError) or not self.trouble.problem:
             self.trouble.problem = text if address in text else f"{address}: {text}"
         if in_time and address == self.trouble.leaderless:
             self.trouble.leaderless = ""
