@@ -13,7 +13,7 @@ from zlib import crc32
 from raftnet.errors import MalformedError
 from raftnet.wire import queuecommands, transactions
 from raftnet.wire.fields import take_counted, take_name, take_text
-from raftnet.wire.operations import LISTS, ROWS, Field, ServedBy, select
+from raftnet.wire.operations import LISTS, ROWS, Field, Operation, ServedBy, select
 
 SLOTS = 1_024
 FIRST_SHARD = SLOTS         # tokens, and receipts from before the cluster was sharded
@@ -93,15 +93,22 @@ def subjects_of(command: bytes) -> list[Subject]:
 
 
 def single_slot(data: bytes, start: int) -> int | None:
-    """Return the slot whose owner gets the valid command at `start`. Returns None if the command
-    has no such slot, or if its receipts may have to be split."""
+    """Return the slot whose owner gets the valid command whose length ends at `start`. Returns
+    None if the command has no such slot, or if its receipts may have to be split."""
     operation = data[start]
     if operation in _NAME_FIRST:        # `slot_of` is inlined, because each call comes here
         name = data[start + 2:start + 2 + data[start + 1]]
         if (end := name.find(b"/", 1)) > 0:
             name = name[:end]
         return crc32(name.removesuffix(b".dead")) % SLOTS
-    command = data[start:]
+    if operation in LISTS:              # the first command decides
+        at = start + 5
+        if operation == Operation.TRANSACT:
+            for _ in range(int.from_bytes(data[start + 1:at])):     # skip the conditions
+                at += 4 + int.from_bytes(data[at:at + 4])
+            at += 4
+        return single_slot(data, at + 4) if at < len(data) else None
+    command = data[start:start + int.from_bytes(data[start - 4:start])]
     if operation in _WITH_RECEIPTS and len(command) - receipts_at(command) < 2 * _RECEIPT_BYTES:
         slot = slot_of_delivery(int.from_bytes(command[-8:]))
     else:

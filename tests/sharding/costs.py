@@ -47,14 +47,13 @@ def python_calls(costs):
 
 
 def compare(measure, count, rounds):
-    """Return the unsharded and the sharded cost of `count` calls of each kind, by title. The least
-    of the rounds counts, because probes and a busy machine only add to it."""
+    """Return two lists for each kind of call, by title: the unsharded and the sharded cost of
+    `count` calls in each round. The two clients take turns."""
     with clusters_of(3) as (plain, first, second):
         with Client(first.endpoint, WAIT_S) as client:
             shards.add(client, second.addresses)
             shards.move(client, [NAME.encode()], 2)
-        costs = asyncio.run(_measure(measure, count, rounds, (plain, first)))
-    return {title: tuple(map(min, both)) for title, both in costs.items()}
+        return asyncio.run(_measure(measure, count, rounds, (plain, first)))
 
 
 async def _measure(measure, count, rounds, clusters):

@@ -6,6 +6,7 @@
 import contextlib
 import itertools
 import json
+import operator
 import statistics
 import subprocess
 import sys
@@ -141,9 +142,9 @@ class StoreTest(unittest.TestCase):
                            max(found["cpu_ratios"]), 1.2, "times")
 
     def test_cpu_of_a_client(self):
-        for title, (plain, sharded) in costs.compare(costs.cpu_s, 20, 60).items():
-            timelimits.at_most(f"a sharded client's CPU time: {title}", sharded / plain, 1.15,
-                               "times")
+        for title, (plain, sharded) in costs.compare(costs.cpu_s, 10, 200).items():
+            ratio = statistics.median(map(operator.truediv, sharded, plain))
+            timelimits.at_most(f"a sharded client's CPU time: {title}", ratio, 1.15, "times")
 
     def test_bytecodes_of_an_enqueue(self):
         with MeasuredCluster(ROOT, "bytecodes") as cluster, clusters_of(1) as (other,):
