@@ -7,13 +7,15 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from raftnet.client.calls import leases
+from raftnet.client import AsyncClient, Client, ErrorCode, RefusedError
+from raftnet.client.calls import consuming, leases
 from raftnet.client.workers import intake, settling, stalls
 from raftnet.client.workers.cluster import Cluster
 from raftnet.client.workers.combined import Combined
-from tests.sharding.stores import StoreCase, store_of
+from tests.sharding.stores import WAIT_S, StoreCase, store_of
 from tests.support import forks
 from tests.workers.pools import LIMIT_S, PoolCase
+from tools.processes import LocalCluster
 
 HOUR_S = 3_600.0        # so a request that waits for the wrong shard never ends
 GATED = "tests.sharding.outagejobs:gated"
@@ -156,6 +158,31 @@ class PoolTest(OutageCase):
             self.assertEqual(len({self.operator.kv_get(f"there/{number}").text
                                   for number in range(3)}), 3)
 
+    def replace_shard(self, number):
+        """Run another cluster at the shard's address, as after a restore, until the test ends."""
+        cluster = self.clusters[number - 1]
+        cluster.kill()
+        self.addCleanup(cluster.start, WAIT_S)
+        other = self.enterContext(LocalCluster(1, founders=False))
+        other.add(cluster.addresses[0], cluster.addresses).start()
+        with Client(cluster.addresses, WAIT_S) as client:
+            client.queue("founded").size()
+
+    def test_only_the_replacement_of_all_shards_ends_the_pool(self):
+        self.client.queue(self.here.name).enqueue("")       # so it knows the original shards
+        self.replace_shard(2)
+        pool = self.start()
+        self.until(lambda: any("belongs to cluster" in record.getMessage()
+                               for record in self.records), "the pool meets the other cluster")
+        self.here.enqueue("")
+        self.check_ran_once(2)
+        pool.stop()
+        pool.ended.result(LIMIT_S)
+        self.replace_shard(1)
+        with self.assertRaises(RefusedError) as raised:
+            self.start().ended.result(LIMIT_S)
+        self.assertEqual(raised.exception.code, ErrorCode.WRONG_CLUSTER)
+
     def test_a_shard_that_answers_late_gets_its_turn(self):
         self.enterContext(mock.patch.object(intake, "SURPLUS_S", 0.0))
         self.there.enqueue("")
@@ -191,6 +218,47 @@ class UnknownOutcomeTest(OutageCase):
         self.client.timeout_s = 0.3
         asyncio.run(run())
         self.assertEqual(self.there.describe().leased, 0)
+
+
+class ConsumeTest(OutageCase):
+    """A call for shard 1 follows an acknowledgement that shard 2 has not confirmed."""
+
+    def setUp(self):
+        super().setUp()
+        self.enterContext(mock.patch.object(consuming, "QUICK_S", HOUR_S))
+        self.there.enqueue("")
+
+    def test_blocking(self):
+        self.client.timeout_s = LIMIT_S
+        lock = self.client.lock(self.here.name, 600)
+        lock.acquire()
+        for message in self.client.queue(self.there.name).consume(600, wait_s=0):
+            with self.away():
+                with message:
+                    pass
+                self.client.queue(self.here.name).enqueue("")
+                self.assertEqual(self.client.queue(self.here.name).size().messages, 1)
+                lock.release()
+                self.assertIsNone(self.operator.kv_get(self.here.name))
+        self.until_drained(self.there)
+
+    def test_async(self):
+        async def run():
+            async with (asyncio.timeout(LIMIT_S),
+                        AsyncClient(self.client.endpoint, HOUR_S) as client):
+                lock = client.lock(self.here.name, 600)
+                await lock.acquire()
+                async for message in client.queue(self.there.name).consume(600, wait_s=0):
+                    with self.away():
+                        async with message:
+                            pass
+                        await client.queue(self.here.name).enqueue("")
+                        self.assertEqual((await client.queue(self.here.name).size()).messages, 1)
+                        await lock.release()
+                        self.assertIsNone(self.operator.kv_get(self.here.name))
+
+        asyncio.run(run())
+        self.until_drained(self.there)
 
 
 if __name__ == "__main__":

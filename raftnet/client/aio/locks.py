@@ -61,7 +61,7 @@ class AsyncLock(LockState):
         renewing.end()
         try:
             with contextlib.suppress(RaftnetError):     # the stream's own caller gets the error
-                await self._client._settle()
+                await self._client._settle(self._claim.release().command)
         finally:
             await asyncio.wait([self._links.run_in_background(self._claim.release())])
 

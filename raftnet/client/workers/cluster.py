@@ -9,6 +9,7 @@ from typing import Any
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.base import ClientBase
 from raftnet.client.calls import queues
+from raftnet.client.calls.routing import OTHER_SHARD_S
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Operation
 from raftnet.client.core.authentication import is_shut_out
@@ -76,6 +77,9 @@ class Cluster:
         except NoAnswerError:
             if not self.is_sharded:
                 raise
+        except RefusedError as error:
+            if not await self._is_shard_replaced(error):
+                raise
         finally:
             asking.cancel()
         for nodes in self._routes.all_nodes():
@@ -102,7 +106,8 @@ class Cluster:
                     problem = f"cluster unavailable ({error.problem})" if error.problem else error
                     self._report(f"{problem}; retrying")
             except RefusedError as error:
-                if error.code not in _TRANSIENT_CODES and error.limit not in _TRANSIENT_LIMITS:
+                if not (error.code in _TRANSIENT_CODES or error.limit in _TRANSIENT_LIMITS
+                        or await self._is_shard_replaced(error)):
                     raise
                 if error.code == ErrorCode.FULL and not waits_for_memory:
                     raise
@@ -110,6 +115,20 @@ class Cluster:
                 self._report(f"{error}; retrying")
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+    async def _is_shard_replaced(self, error: RefusedError) -> bool:
+        """Return whether another cluster has the address of one shard, but not of all. That ends
+        when a restored shard is synced, and must not stop the queues of the others."""
+        routes = self._routes
+        if error.code != ErrorCode.WRONG_CLUSTER or routes.map is None:
+            return False
+        for number in routes.map.in_use():
+            with contextlib.suppress(RefusedError):
+                with contextlib.suppress(NoAnswerError):
+                    await self._runner._perform(
+                        self._runner._router().view(routes.nodes_of(number), OTHER_SHARD_S))
+                return True
+        return False
 
     def _token_to_resume(self) -> str | None:
         """Return the token of this task's newest request, unless its queue now has another shard.
