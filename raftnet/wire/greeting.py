@@ -8,7 +8,7 @@ from raftnet.wire.frames import Kind
 
 BODY = requests.encode_hello(requests.Hello(requests.ROLE_CLIENT))
 FRAME = frames.encode_frame(Kind.HELLO, 0, BODY)
-_SHARDING_AT = 3
+SHARDING_AT = 3             # in the body of a HELLO_REPLY
 
 
 class Sharding(IntEnum):
@@ -19,16 +19,9 @@ class Sharding(IntEnum):
     UNKNOWN = 2             # the node has not applied its log since it started
 
 
-def encode_reply(hello: requests.Hello, sharding: Sharding) -> bytes:
-    """Return the body of a HELLO_REPLY to a client."""
-    body = bytearray(requests.encode_hello(hello))
-    body[_SHARDING_AT] = sharding
-    return bytes(body)
-
-
 def sharding_of(body: bytes) -> int:
     """Return the Sharding in a HELLO_REPLY."""
-    return int.from_bytes(body[_SHARDING_AT:_SHARDING_AT + 1])
+    return int.from_bytes(body[SHARDING_AT:SHARDING_AT + 1])
 
 
 def read_reply(address: str, frame: tuple[int, int, bytes]) -> requests.Hello:

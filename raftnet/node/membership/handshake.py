@@ -11,7 +11,7 @@ from raftnet.node.membership.knownpeers import begins_earlier, start_of
 from raftnet.node.membership.lifecycle import Lifecycle
 from raftnet.node.state import NodeState
 from raftnet.wire import requests
-from raftnet.wire.greeting import Sharding
+from raftnet.wire.greeting import SHARDING_AT, Sharding
 from raftnet.wire.requests import NO_CLUSTER, Hello
 
 _OLD_COPY_ADVICE = ("do not run this copy; to rejoin, start the node with a new data directory and "
@@ -34,7 +34,14 @@ class Handshake:
                      self._lifecycle.founders_checksum(), state.address, state.process,
                      *state.held_at_start, state.state_version_max)
 
-    def sharding(self) -> Sharding:
+    def reply_to(self, hello: Hello) -> bytes:
+        """Return the body of the HELLO_REPLY to a node or a client."""
+        body = bytearray(requests.encode_hello(self.hello()))
+        if hello.role == requests.ROLE_CLIENT:
+            body[SHARDING_AT] = self._sharding()
+        return bytes(body)
+
+    def _sharding(self) -> Sharding:
         """Return whether a client that greets this node should read the map."""
         state = self._state
         if state.machine.shards.number:

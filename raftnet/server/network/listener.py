@@ -25,7 +25,7 @@ from raftnet.server.network.idlecheck import ENDS_A_TURN, IdleCheck
 from raftnet.server.network.loop import READ, Loop
 from raftnet.server.network.serverinterface import ServerInterface
 from raftnet.server.network.sockets import bear_silence, keepalive_ms
-from raftnet.wire import greeting, requests
+from raftnet.wire import requests
 from raftnet.wire.address import check_address, format_address
 from raftnet.wire.durations import Durations
 from raftnet.wire.frames import PEER_KINDS_FROM, VERSION, Kind
@@ -352,10 +352,7 @@ class Listener:
             self._server.peer_seen(hello.address)
             if ours:
                 self._identify(connection, hello)
-        own = replica.handshake.hello()
-        connection.send(Kind.HELLO_REPLY, request_id,
-                        requests.encode_hello(own) if hello.role == requests.ROLE_PEER
-                        else greeting.encode_reply(own, replica.handshake.sharding()))
+        connection.send(Kind.HELLO_REPLY, request_id, replica.handshake.reply_to(hello))
         return True
 
     def _why_second(self, hello: requests.Hello) -> tuple[ErrorCode, str] | None:
