@@ -50,7 +50,8 @@ _ENDS = (ErrorCode.FULL, ErrorCode.TOO_LARGE, ErrorCode.SESSION_LIMIT)
 class Run:
     """A node, and the ways in which a load asks it."""
 
-    def __init__(self, stack, cluster):
+    def __init__(self, stack, cluster, other_shards=()):
+        self.other_shards = other_shards
         self.node, self._stack = cluster.leader(_WAIT_S), stack
         self.client = stack.enter_context(Client(cluster.endpoint, _WAIT_S))
         self._talk = self._waiting = None
@@ -201,7 +202,7 @@ def run_load(stack, name, has_ulimit, level_s):
     cluster, *others = [new_cluster(stack, has_ulimit) for _ in range(load.shards)]
     if others:
         form_store([cluster, *others])
-    run = Run(stack, cluster)
+    run = Run(stack, cluster, others)
     try:
         ending = repeat(run, load.steps(run), load.fills, level_s)
     finally:

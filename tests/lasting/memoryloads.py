@@ -5,12 +5,14 @@ A load is a generator. It prepares the node, and then yields after each repetiti
 ordinary request, until a request is refused or the caller has seen the memory level off.
 """
 
+import contextlib
 import time
 from collections.abc import Callable
 from itertools import count
 from typing import NamedTuple
 
 from raftnet.client.admin import shards
+from raftnet.client.calls.moves import MAX_SIZE
 from raftnet.errors import RefusedError
 from raftnet.wire import (
     commands,
@@ -26,8 +28,10 @@ from raftnet.wire import (
 )
 from raftnet.wire.auth import Role
 from raftnet.wire.commands import Status
+from raftnet.wire.moves import decode_packed, encode_pack
 from raftnet.wire.operations import Operation as Op
 from raftnet.wire.queuecommands import Overflow, Setting
+from raftnet.wire.slots import slot_of
 
 HOUR_MS = 3_600_000
 JOBS = b"jobs"
@@ -434,3 +438,20 @@ def moves(run):
             assert "free memory" in str(error), error
             return
         yield
+
+
+@load(Op.TAKE_OVER, shards=2)
+def taken_back_parcel(run):
+    """The largest parcel of small keys returns to its source, which has filled up meanwhile."""
+    shards.move(run.client, [b"k", JOBS], 1)
+    for first in range(0, MAX_SIZE // 105, 1_000):
+        run.do(*[kvcommands.encode_kv_put(b"k/%d" % number, b"v")
+                 for number in range(first, first + 1_000)])
+    run.other_shards[0].kill()
+    ((_, payload),) = run.do(encode_pack(1 << slot_of(b"k"), 2, 0, MAX_SIZE))
+    assert decode_packed(payload).slots, decode_packed(payload)
+    with contextlib.suppress(RefusedError):
+        backlog(run, 95)
+    shards.give_up(run.client, [2], [])
+    assert run.client.kv_get("k/0")
+    yield

@@ -7,6 +7,7 @@ import json
 import os
 import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from raftnet.client import Client, NoAnswerError, Outcome, RaftnetError, RefusedError
 from raftnet.client.admin import shards
@@ -17,9 +18,12 @@ from raftnet.wire import moves
 from raftnet.wire.shards import set_of
 from raftnet.wire.slots import COUNTER_MASK, slot_of
 from tests.sharding.stores import WAIT_S, StoreCase, clusters_of, store_of
-from tests.support import launch
+from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
+from tests.workers.pools import PoolCase
 from tools.processes import LocalCluster
+
+setUpModule = forks.instead_of_starts
 
 
 class LossCase(StoreCase):
@@ -61,6 +65,8 @@ class LossCase(StoreCase):
 
 
 class LossTest(LossCase):
+    start_pool, until = PoolCase.start_pool, PoolCase.until
+
     def test_all_commands_work_again_and_numbers_rise(self):
         queue = self.client.queue("on3")
         last_id = queue.enqueue_batch([b"m"] * 500)[-1]
@@ -76,8 +82,8 @@ class LossTest(LossCase):
         self.assertEqual(sorted(self.slots(1)), [1, 2])
         self.assertEqual(queue.size().messages, 0)      # this client has the old map
         self.assertGreater(queue.enqueue("new"), last_id)
-        self.assertGreater(queue.dequeue(lease_s=600).receipt.delivery & COUNTER_MASK,
-                           old.receipt.delivery & COUNTER_MASK)
+        self.assertGreater(queue.dequeue(lease_s=600).delivery & COUNTER_MASK,
+                           old.delivery & COUNTER_MASK)
         self.assertGreater(self.client.kv_put("on3", "v"), version)
         self.assertEqual(old.ack(), Outcome.STALE)
         self.assertEqual([name for name, _ in self.client.queues()], ["on1", "on2", "on3"])
@@ -108,6 +114,26 @@ class LossTest(LossCase):
         self.assertEqual(self.new_client().queue("on1").dequeue().text, "first")
         self.assertEqual(self.slots(1), {1: 1_024})
         self.succeeds("why")
+
+    def test_a_pool_and_a_waiting_call_continue(self):
+        def is_drained():
+            found = queue.describe()
+            return not (found.ready or found.leased)
+
+        queue, self.pools = self.operator.queue("on3/jobs"), []
+        self.enterContext(self.assertLogs("raftnet"))
+        self.start_pool("tests.sharding.outagejobs:gated", [queue.name])
+        queue.enqueue("")
+        self.until(is_drained, "the pool runs the job")
+        path = self.backup(2)
+        self.clusters[1].kill()
+        self.clusters[2].kill()
+        with ThreadPoolExecutor() as threads:
+            peeked = threads.submit(self.new_client().queue("on2").peek)
+            self.give_up(3, self.restore(2, path), shard=1)
+            self.assertEqual(peeked.result()[0].text, "first")
+        queue.enqueue("")
+        self.until(is_drained, "the pool runs a job at the new owner")
 
     def test_a_node_without_a_quorum_counts_as_an_answer(self):
         with clusters_of(1, 2) as (fourth,):

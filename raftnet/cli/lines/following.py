@@ -40,7 +40,7 @@ def ask_again(client: Client, question: Callable[[Client], T]) -> T | None:
         return None
     token = kinds.resumed(client.resume_token)
     try:
-        with Client(client.endpoint.at(client.known_nodes), _SETTLE_S, resume=token) as own:
+        with Client(client.store_endpoint, _SETTLE_S, resume=token) as own:
             return question(own)
     except (NoAnswerError, RefusedError):
         return None

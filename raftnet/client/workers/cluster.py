@@ -53,7 +53,7 @@ class Cluster:
     @property
     def endpoint(self) -> Endpoint:
         """The Endpoint for a new worker process, with all nodes and shards known by now."""
-        return self._runner.store_endpoint.at(self._runner.known_nodes)
+        return self._runner.store_endpoint
 
     @property
     def is_sharded(self) -> bool:
