@@ -18,7 +18,7 @@ from raftnet.client.admin import shards
 from raftnet.errors import ErrorCode
 from raftnet.localcluster.processes import reserve_port
 from tests.sharding.stores import WAIT_S, StoreCase, clusters_of, store_of
-from tests.support import launch, timelimits
+from tests.support import forks, launch, timelimits
 from tests.support.secretfiles import secret_file
 from tools.processes import (
     HOST,
@@ -28,6 +28,8 @@ from tools.processes import (
     port_is_taken,
     wait_until,
 )
+
+setUpModule = forks.instead_of_starts
 
 
 class DownTest(StoreCase):
@@ -157,6 +159,9 @@ class SecretTest(StoreCase):
 
 
 class LocalStoreTest(unittest.TestCase):
+    def setUp(self):
+        self.enterContext(forks.none())
+
     def test_a_restart_keeps_the_map_and_the_data(self):
         port = next(first for first in free_ports(50) if not any(
             port_is_taken(f"{HOST}:{each}") or not reserve_port(each)

@@ -41,8 +41,8 @@ class Loss:
 
     @property
     def holds_movers(self) -> bool:
-        """Whether the lost shards' movers must wait, to continue when the slots have been dealt."""
-        return self._is_apart and not self.is_given_up
+        """Whether the lost shards' movers must wait, to continue while the slots are being dealt."""
+        return self._is_apart and not (self._emptied or self.is_given_up)
 
     def strike(self) -> str:
         """Lose the shards if one of them is in a move, or the time has come. Otherwise say why."""
