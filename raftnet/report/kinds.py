@@ -72,6 +72,7 @@ KINDS = {
     "long_job": Kind(SOON, "A job has been running for over an hour.", True),
     "shard_restored": Kind(NOW, "This shard was restored, and serves nothing yet."),
     "shard_given_up": Kind(NOW, "This shard is no longer part of the store.", True),
+    "shard_lost": Kind(NOW, "This shard was given up.", True),
     "shard_removed": Kind(SOON, "This shard was removed but is still running."),
     "shard_replaced": Kind(NOW, "A different cluster runs at this shard's address.", True),
     "shard_refuses": Kind(SOON, "This shard rejects the token.", True),

@@ -36,8 +36,13 @@ def view_of(now: ClusterView) -> View | None:
 
 
 def retired(now: ClusterView) -> Finding | None:
-    """Return the only finding about a cluster that runs, but has no place in its store any more."""
-    view, store = view_of(now), now.look.store
+    """Return the only finding about a cluster that has no place in its store any more."""
+    view, store, number = view_of(now), now.look.store, now.look.shard
+    if store is not None and number in store.lost and not now.look.answered:
+        return Finding("shard_lost", "it was given up, so its nodes must not start again",
+                       f"Its slots have no owner yet: run `raftnet shards remove {number} "
+                       "--accept-loss` again" if number in store.owners else
+                       "Replace its addresses in the server list by those of other shards")
     if view is None or store is None:
         return None
     if view.number not in store.in_use():

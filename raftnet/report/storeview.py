@@ -72,7 +72,9 @@ def split(look: Look) -> list[Look]:
         parts.append(_only(look, asked)._replace(
             servers=[address for address in look.servers if address in own],
             shard=numbers[cluster_id], store=store))
-    return parts or [look]
+    lost = [number for number in sorted(store.lost)
+            if not look.answered and {*store.shards[number - 1].addresses} & {*look.servers}]
+    return parts or [look._replace(shard=lost[0], store=store) if lost else look]
 
 
 def _clusters(answered: dict[str, NodeStatus], store: ShardMap, numbers: dict[bytes, int],

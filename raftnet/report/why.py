@@ -127,10 +127,10 @@ def explain(look: Look, earlier: Look | None = None, has_run: bool = False) -> l
     the caller has seen these nodes running, so no new cluster is advised."""
     now = ClusterView(look)
     before = ClusterView(earlier) if earlier is not None else None
-    if not look.answered:
-        return shardfindings.of_shard(look.shard, [_nobody(look, has_run or bool(look.shard))])
     if retired := shardfindings.retired(now):
         return shardfindings.of_shard(look.shard, [retired])
+    if not look.answered:
+        return shardfindings.of_shard(look.shard, [_nobody(look, has_run or bool(look.shard))])
     findings = [finding for rule in _RULES for finding in rule(now, before)]
     findings.sort(key=lambda finding: not finding.wrong)        # stable: the rules' order stays
     if not any(finding.wrong for finding in findings):

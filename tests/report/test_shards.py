@@ -98,6 +98,15 @@ class StoreTest(unittest.TestCase):
                 (number, "shard_given_up"), (3 - number, "all_well"), (3, "all_well")])
             self.assertRegex(self.findings[0].advice, "^Stop its nodes now")
 
+    def test_a_shard_that_is_half_given_up_must_not_be_started(self):
+        newest = map_of([1, 2, 3], 2, b=Shard(LOST_ID, nodes_of("b"), True))
+        self.kill("b")
+        look = Look(["b:1"], {"b:1": self.found["b:1"]}, shard=2)
+        (finding,) = shardfindings.of_store([Checked(look, explain(look))], newest)
+        self.assertRegex(finding.line, "must not start again.*remove 2 --accept-loss` again")
+        (finding,) = explain(*split(look._replace(shard=0, store=without("b", LOST_ID))))
+        self.assertRegex(finding.line, "must not start again.*Replace its addresses")
+
     def test_the_tokens_are_compared_with_the_shard_that_has_taken_them_over(self):
         self.start_all(without("a", LOST_ID))
         self.kill("a")
